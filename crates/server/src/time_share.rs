@@ -31,7 +31,7 @@ pub fn slice_us(server: &Server, base_us: u64) -> u64 {
     base_us * stretch(server)
 }
 
-/// As `slice_us`, for the rest of a command. Redis would complete it at once, so it outweighs the slow commands.
+/// Like `slice_us`, for the rest of a command. Redis would complete it at once, so it outweighs the slow commands.
 pub(crate) fn command_slice_us(server: &Server, base_us: u64) -> u64 {
     const WEIGHT: u64 = 4;
     base_us + overrun_us(server) / TURN_US * TURN_US * WEIGHT

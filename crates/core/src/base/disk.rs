@@ -30,7 +30,7 @@ pub trait DiskFile: Send + Sync {
     /// Any I/O error.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// Reads so many bytes from this offset on.
+    /// Reads this many bytes from this offset on.
     ///
     /// # Errors
     /// On an I/O error, or if the file is shorter.
@@ -82,7 +82,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
 
-    /// As `open`, from this offset on.
+    /// Like `open`, from this offset on.
     ///
     /// # Errors
     /// Any I/O error.
@@ -205,7 +205,7 @@ type MemoryFile = Arc<Mutex<Content>>;
 #[derive(Default)]
 struct Content {
     bytes: Vec<u8>,
-    /// What is on the disk.
+    /// The content that has been synced, and so survives a crash.
     synced: Vec<u8>,
 }
 
@@ -220,7 +220,7 @@ struct Faults {
     /// The number of syncs that succeed before one fails.
     syncs_before_failure: Mutex<Option<u64>>,
     fails_renames: AtomicBool,
-    /// Directories that lie on disks of their own.
+    /// Directories that act as separate file systems.
     mounts: Mutex<Vec<PathBuf>>,
     /// Syncs of files that succeeded.
     syncs: AtomicU64,
@@ -282,7 +282,7 @@ impl MemoryDisk {
         *locked(&self.faults.records) = Some(Vec::new());
     }
 
-    /// What was recorded.
+    /// Returns the recorded states of the disk, and clears them.
     pub fn take_records(&self) -> Vec<MemoryDisk> {
         locked(&self.faults.records).take().unwrap_or_default()
     }
@@ -305,7 +305,7 @@ impl MemoryDisk {
         self.faults.is_limited.store(full, Ordering::Relaxed);
     }
 
-    /// Leaves room for so many bytes: the write that reaches the end is a short one, the next fails.
+    /// Limits the free space to `bytes`. The write that reaches the limit is short, and the next one fails.
     pub fn set_room(&self, bytes: u64) {
         self.faults.room.store(bytes, Ordering::Relaxed);
         self.faults.is_limited.store(true, Ordering::Relaxed);
@@ -338,7 +338,7 @@ impl MemoryDisk {
         self.faults.fails_renames.store(fail, Ordering::Relaxed);
     }
 
-    /// From here on this directory lies on a disk of its own: no file is moved or linked into it or out of it.
+    /// Makes this directory a separate file system: files cannot be renamed or linked into it or out of it.
     pub fn mount(&self, dir: &Path) {
         locked(&self.faults.mounts).push(dir.to_owned());
     }
@@ -364,7 +364,8 @@ impl MemoryDisk {
         disk
     }
 
-    /// As `after_crash`, but each file has a part of what was appended since its last sync: `part(len)` says how many of these bytes.
+    /// Like `after_crash`, but each file has a part of what was appended since its last sync: `part(len)` says how many
+    /// of these bytes.
     pub fn after_torn_crash(&self, mut part: impl FnMut(usize) -> usize) -> MemoryDisk {
         let disk = self.after_crash();
         for (path, file) in locked(&self.files).iter() {

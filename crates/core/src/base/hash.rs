@@ -28,13 +28,13 @@ pub const SLOT_BITS: u32 = SLOTS.ilog2();
 /// In what order a table holds its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyOrder {
-    /// By their hashes.
+    /// Keys are ordered by their hashes.
     ByHash,
     /// By their hash slots, and within a slot by their hashes: in a cluster.
     BySlot,
 }
 
-/// The hash that decides where a key stands in its table.
+/// Computes the hash that determines a key's position in its table.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHasher {
     seed: HashSeed,

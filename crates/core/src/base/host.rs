@@ -23,9 +23,9 @@ pub struct ProcessFacts {
 /// How a program ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgramEnd {
-    /// With this code.
+    /// The process exited with this code.
     Exit(i32),
-    /// By this signal.
+    /// The process was killed by this signal.
     Signal(i32),
 }
 
@@ -43,7 +43,7 @@ pub trait Host {
         Some(self.read_file(Path::new(&format!("/proc/{id}/stat"))).is_ok())
     }
 
-    /// Replaces a file's content so that either the old or the new one is there after a crash.
+    /// Atomically replaces a file's content: a crash leaves either the old or the new version.
     ///
     /// # Errors
     /// Any I/O error; the old content is still there.
@@ -105,7 +105,7 @@ pub trait Host {
     /// A callback with which jobs yield the CPU to the node.
     fn breathe(&self) -> Breathe;
 
-    /// For the statistics of jobs. A simulated host need not count.
+    /// The CPU clock for the statistics of jobs. A simulated host need not measure CPU time.
     fn cpu_clock(&self) -> CpuClock {
         || 0
     }
@@ -116,7 +116,7 @@ pub trait Host {
     /// Lets jobs run until one wakes this node or a few milliseconds have passed. For commands that wait for a job.
     fn wait_for_jobs(&mut self);
 
-    /// As `wait_for_jobs`, with a timeout in microseconds. For work that finishes before the pause would affect other
+    /// Like `wait_for_jobs`, with a timeout in microseconds. For work that finishes before the pause would affect other
     /// clients.
     fn wait_for_jobs_at_most(&mut self, us: u64);
 

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-/// What a job does when nothing is there for it to do.
+/// How a job behaves when it has no work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// It sleeps until there is: it has a thread of its own.
+    /// The job has its own thread, and blocks until work arrives.
     Block,
-    /// It returns.
+    /// The job returns immediately.
     Never,
 }
 
@@ -36,7 +36,7 @@ pub enum Urgency {
 
 /// Background work.
 pub trait Job: Send {
-    /// Does what there is to do. With `Wait::Block` it returns only when it is done.
+    /// Performs the pending work. With `Wait::Block`, returns only when the job has finished.
     fn run(&mut self, wait: Wait) -> Progress;
 
     /// The job's scheduling priority.
@@ -53,7 +53,7 @@ pub trait Job: Send {
 /// Wakes the node's owner, so that a turn begins.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// Sleeps so many microseconds (delays that tests ask for).
+/// Sleeps this many microseconds (delays that tests ask for).
 pub type Sleep = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// Briefly yields the job's CPU to the node or its clients. A low-urgency job calls it at least every 100 microseconds,
@@ -68,13 +68,13 @@ pub type CpuClock = fn() -> u64;
 pub enum Received<T> {
     /// A message.
     Item(T),
-    /// Nothing yet.
+    /// No message is available yet.
     Empty,
-    /// Nothing, and nothing will come.
+    /// The channel is empty and closed.
     Closed,
 }
 
-/// The next thing that a job was sent.
+/// Receives the next message for a job.
 pub fn receive<T>(receiver: &Receiver<T>, wait: Wait) -> Received<T> {
     match wait {
         Wait::Block => receiver.recv().map_or(Received::Closed, Received::Item),

@@ -19,10 +19,10 @@ pub enum LinkOwner {
     Proxy,
 }
 
-/// A connection between servers. Its owner numbers its links, the ones that it asks for and the ones that it accepts.
+/// Identifies a connection between servers. Each owner numbers its own links, both outbound and inbound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId {
-    /// The part of the server that gets what comes in.
+    /// The subsystem that receives the link's input.
     pub owner: LinkOwner,
     /// Never used twice by one owner.
     pub number: u64,

@@ -1,9 +1,9 @@
 //! The 80-bit extended float of the x87, in which Redis computes INCRBYFLOAT and HINCRBYFLOAT: 64 bits of mantissa,
 //! 15 of exponent, round to nearest, ties to even. Emulated with integers, so that every machine gives the same digits.
 //!
-//! A finite value is `mantissa * 2^exponent`. The mantissa has its top bit set, unless the exponent stands at its
-//! minimum (a denormal) or the value is zero. Text is read and printed exactly: what does not fit in 128 bits goes
-//! through [`Big`], whose size is bounded by the longest text taken.
+//! A finite value is `mantissa * 2^exponent`. The mantissa has its top bit set, unless the exponent is at its minimum
+//! (a denormal) or the value is zero. Text is read and printed exactly: what does not fit in 128 bits goes through
+//! [`Big`], whose size is bounded by the longest accepted input.
 
 use super::number::{parse_exponent, parse_hex_parts};
 use std::cmp::Ordering;
@@ -129,7 +129,7 @@ impl LongDouble {
         LongDouble { negative: !self.negative, ..self }
     }
 
-    /// Does it lie below `other`? Never so for NaN.
+    /// Whether this number is less than `other`. False if either is NaN.
     pub fn is_less(self, other: LongDouble) -> bool {
         let difference = other.add(self.negated());
         let is_nothing = difference.is_zero() || difference.magnitude == Magnitude::NotANumber;
@@ -169,7 +169,7 @@ impl LongDouble {
             Magnitude::Finite { mantissa: 0, .. } => return format!("{sign}0"),
             Magnitude::Finite { mantissa, exponent } => (mantissa, exponent),
         };
-        // All digits, and how many of them stand behind the point: n / 2^k is n * 5^k / 10^k.
+        // Computes all decimal digits, and the number of fractional ones: n / 2^k is n * 5^k / 10^k.
         let shift = i64::from(mantissa.trailing_zeros()).min((-exponent).max(0));
         let mut whole = Big::from(u128::from(mantissa >> shift));
         let behind = (-exponent - shift).max(0);
@@ -272,7 +272,7 @@ fn round_digits(digits: &[u8], count: usize) -> String {
     String::from_utf8_lossy(&kept).into_owned()
 }
 
-/// Whether a truncated value is exact, or lies strictly between itself and the next one.
+/// The sticky bit for rounding: whether truncation has discarded any nonzero bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sticky {
     Exact,

@@ -157,7 +157,7 @@ pub fn format_f64(value: f64) -> String {
     f64_as_i64(value).map_or_else(|| format_shortest(value), |integer| integer.to_string())
 }
 
-/// As `format_f64` without its view of integers: `-0` and `1e+17` keep their forms.
+/// Like `format_f64`, without the special case for integers: `-0` and `1e+17` keep their forms.
 pub fn format_shortest(value: f64) -> String {
     if value.is_nan() {
         return "nan".to_owned();
@@ -291,7 +291,7 @@ pub fn decimal_len(value: i64) -> usize {
 /// Why a memory size was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryError {
-    /// Not digits with a known unit.
+    /// The text is not a number followed by a known unit.
     Malformed,
     /// More than 64 bits of bytes.
     TooLarge,

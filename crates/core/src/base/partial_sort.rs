@@ -7,9 +7,9 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// Up to so many elements are sorted by insertion.
+/// Up to this many elements are sorted by insertion.
 const INSERTION_MAX: usize = 6;
-/// From so many elements on the pivot is the median of nine, not of three.
+/// With at least this many elements, the pivot is the median of nine instead of three.
 const NINE_MIN: usize = 41;
 
 /// Sorts just enough that the range `wanted` holds the same elements as after a full sort.
@@ -50,8 +50,8 @@ fn sort_by_insertion<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) 
 fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
     let len = items.len();
     items.swap(0, pivot(items, compare));
-    // Elements equal to the pivot gather at both ends: before `left_end`, and from `right_start` on. What is less
-    // lies before `low`, what is greater from `high` on.
+    // Elements equal to the pivot gather at both ends: before `left_end`, and from `right_start` on. Smaller elements
+    // are before `low`, and greater ones start at `high`.
     let (mut left_end, mut low, mut high, mut right_start) = (1, 1, len, len);
     loop {
         while low < high {

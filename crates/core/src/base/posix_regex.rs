@@ -60,7 +60,7 @@ struct Translation<'a> {
 /// The kind of the piece that was translated last: a repetition may follow some kinds only.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
-    /// Nothing that a repetition could follow.
+    /// There is no preceding expression that a repetition operator could apply to.
     Start,
     /// Something that can be repeated.
     Atom,

@@ -86,7 +86,7 @@ fn has_brace(key: &[u8]) -> bool {
     }
 }
 
-/// The part of a key that is hashed: what stands between the first `{` and the next `}`, unless that is empty.
+/// The part of a key that is hashed: the text between the first `{` and the next `}`, unless that is empty.
 fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];
@@ -159,14 +159,14 @@ mod tests {
         for slot in Slot::all() {
             assert_eq!(Slot::of_key(format!("a{{{}}}b", slot.tag()).as_bytes()), slot);
         }
-        // As cursors of Valkey have them.
+        // These are the hash tags in Valkey's cursors.
         assert_eq!([0, 1, 3, 16_383].map(|slot| Slot::of_bits(slot).tag()), ["06S", "Qi", "4Iu", "6ZJ"]);
     }
 
     #[test]
     fn a_hash_tag_decides_where_a_key_has_one() {
         let slot = |key: &str| Slot::of_key(key.as_bytes()).index();
-        // As CLUSTER KEYSLOT answers.
+        // The expected values are replies of CLUSTER KEYSLOT.
         assert_eq!((slot("foo"), slot("somekey"), slot("foo{hash_tag}")), (12182, 11058, 2515));
         assert_eq!(slot("{user1000}.following"), slot("{user1000}.followers"));
         assert_eq!(slot("foo{{bar}}zap"), slot("{bar"));

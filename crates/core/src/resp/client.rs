@@ -34,7 +34,7 @@ impl Reply {
         Reply::parse_up_to(stream, REPLY_BYTES_MAX)
     }
 
-    /// As `parse`, with another limit for bulk strings.
+    /// Like `parse`, with another limit for bulk strings.
     pub fn parse_up_to(stream: &[u8], bulk_bytes_max: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
         parse(stream, 0, bulk_bytes_max)
     }

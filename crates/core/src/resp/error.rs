@@ -1,4 +1,4 @@
-//! Client errors, with Redis's texts. Dispatch writes them to the wire; nobody else writes `-`.
+//! Client errors, with Redis's texts. Only dispatch writes error replies.
 
 use crate::base::shown::shown;
 use crate::types::json;

@@ -32,7 +32,7 @@ pub const SHARE_MIN: usize = 4 * 1024;
 pub trait LongReply: Debug {
     /// Writes some more, `SLICE_BYTES` or little over.
     fn write(&mut self, out: &mut Output);
-    /// At least so many bytes are left; zero at the end.
+    /// A lower bound on the remaining bytes; zero at the end.
     fn left_bytes_min(&self) -> u64;
     /// Bytes of memory that it holds on to.
     fn memory_bytes(&self) -> usize;
@@ -106,7 +106,7 @@ impl Output {
         self.queued + self.tail.len() - self.sent
     }
 
-    /// Bytes appended since the beginning: where the next reply will stand.
+    /// The total number of bytes appended, which is the offset of the next reply.
     #[inline]
     pub fn position(&self) -> u64 {
         self.sent_total + self.len() as u64
@@ -122,7 +122,7 @@ impl Output {
         self.len() == 0 && self.long_replies == 0
     }
 
-    /// At least so many bytes of long replies are still to be written.
+    /// At least this many bytes of long replies are still to be written.
     #[inline]
     pub fn unwritten_bytes_min(&self) -> u64 {
         if self.long_replies == 0 { 0 } else { self.long_bytes_min() }
@@ -194,7 +194,7 @@ impl Output {
         self.tail.capacity().saturating_sub(LENT_MAX) + 32 * self.pieces.len() + pieces
     }
 
-    /// As `memory_bytes`, including a buffer borrowed from the pool.
+    /// Like `memory_bytes`, including a buffer borrowed from the pool.
     pub fn allocated_bytes(&self) -> usize {
         self.memory_bytes() + self.tail.capacity().min(LENT_MAX)
     }
@@ -436,12 +436,12 @@ impl Output {
         }
     }
 
-    /// All waiting bytes in one piece, without a copy if they are.
+    /// Returns all unsent bytes as one vector, without copying if they are already contiguous.
     pub fn into_vec(self) -> Vec<u8> {
         if self.pieces.is_empty() && self.sent == 0 { self.tail } else { self.to_vec() }
     }
 
-    /// All waiting bytes in one piece, for tests and for queued replies.
+    /// Copies all unsent bytes into one vector, for tests and for queued replies.
     pub fn to_vec(&self) -> Vec<u8> {
         let mut all = Vec::with_capacity(self.queued + self.tail.len());
         self.pieces.iter().for_each(|piece| all.extend_from_slice(piece.bytes()));

@@ -54,7 +54,7 @@ pub struct RequestLimits {
     pub authenticated: bool,
 }
 
-/// Where an argument lies.
+/// The location of an argument's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgAt {
     /// `len` bytes from `start`, counted from the request's first byte.
@@ -63,7 +63,7 @@ pub enum ArgAt {
     Big(usize),
 }
 
-/// Room for so many arguments is kept from one request to the next.
+/// The capacity, in arguments, that is kept from one request to the next.
 const ARGS_KEPT: usize = 4096;
 
 /// What a call of `parse` found.

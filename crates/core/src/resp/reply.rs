@@ -91,7 +91,7 @@ impl<'a> Reply<'a> {
         self.raw(b"+OK\r\n");
     }
 
-    /// A simple string. It must hold no line end.
+    /// Writes a simple string, which must not contain CR or LF.
     pub fn simple(&mut self, text: &str) {
         let tail = self.out.reserve(text.len() + 3);
         tail.push(b'+');
@@ -260,7 +260,7 @@ impl<'a> Reply<'a> {
         tail.extend_from_slice(b"\r\n");
     }
 
-    /// The place of a header whose count is not known yet; what follows is its content.
+    /// Marks the position for an aggregate's header, which is inserted once the number of elements is known.
     pub fn mark(&self) -> Mark {
         self.out.mark()
     }

@@ -1,6 +1,6 @@
 //! Arguments of commands, as COMMAND DOCS describes them.
 
-/// What an argument is.
+/// The type of an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgKind {
     String,
@@ -48,7 +48,7 @@ pub struct Argument {
     pub display: Option<&'static str>,
     pub is_optional: bool,
     pub is_multiple: bool,
-    /// The token comes with every repetition.
+    /// Whether the token precedes each repetition of the argument.
     pub is_multiple_token: bool,
 }
 
@@ -102,7 +102,7 @@ pub const fn token(name: &'static str, word: &'static str) -> Argument {
     Argument { token: Some(word), ..argument(name, ArgKind::PureToken) }
 }
 
-/// One of several.
+/// A choice of exactly one of `arguments`.
 pub const fn oneof(name: &'static str, arguments: &'static [Argument]) -> Argument {
     argument(name, ArgKind::OneOf(arguments))
 }

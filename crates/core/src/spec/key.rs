@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::base::bits::bits;
 
 bits! {
-    /// What a command does with a key, and how sure the specification is.
+    /// How a command accesses a key, and whether the key specification is complete.
     KeyFlags: u16 {
         RW = 0, "RW";
         RO = 1, "RO";
@@ -47,7 +47,7 @@ pub enum Find {
 /// The specification of one group of key arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySpec {
-    /// What is done with them.
+    /// How the command accesses these keys.
     pub flags: KeyFlags,
     /// Where they begin.
     pub begin: Begin,
@@ -61,7 +61,7 @@ impl KeySpec {
         KeySpec::at(1, flags)
     }
 
-    /// One key, this argument.
+    /// A single key, at this argument index.
     pub const fn at(index: i64, flags: KeyFlags) -> KeySpec {
         KeySpec::range(index, 0, 1, flags)
     }
@@ -154,7 +154,7 @@ pub(super) fn bitfield_writes(argv: &[&[u8]]) -> bool {
     false
 }
 
-/// Where SORT stores its result: after the last STORE that stands where an option may.
+/// The destination key of SORT: the argument after the last STORE that is an option, not another option's value.
 pub(super) fn store_of_sort(argv: &[&[u8]]) -> Option<usize> {
     let mut at = 2;
     let mut store = None;

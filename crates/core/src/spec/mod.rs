@@ -168,11 +168,11 @@ pub struct CommandInfo {
     pub arity: Arity,
     /// The Redis version that brought it (or Valkey's, for a command only it has).
     pub since: &'static str,
-    /// Its chapter.
+    /// The command's group in COMMAND DOCS.
     pub group: Group,
     /// Time as a function of sizes.
     pub complexity: &'static str,
-    /// One sentence.
+    /// A description in one sentence.
     pub summary: &'static str,
     /// Properties.
     pub flags: Flags,
@@ -190,7 +190,7 @@ pub struct CommandInfo {
     pub is_internal: bool,
 }
 
-/// What a declaration need not repeat: `..INFO`.
+/// Default values for declarations, used as `..INFO`.
 pub const INFO: CommandInfo = CommandInfo {
     name: "",
     arity: Arity::AtLeast(1),
@@ -244,7 +244,7 @@ impl CommandInfo {
         const READ_MODIFY: KeyFlags = KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE);
         let mut found: Vec<(usize, KeyFlags)> = Vec::new();
         for spec in self.keys {
-            // What only the command knows, or a specification cannot tell for sure, is found below.
+            // Keys with an unknown or incomplete specification are found by the command-specific code below.
             if spec.begin == Begin::Unknown || spec.flags.has(KeyFlags::INCOMPLETE) {
                 continue;
             }

@@ -14,7 +14,7 @@ use std::ptr::NonNull;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-/// What is used of jemalloc's interface, under the prefix that build.rs gives it.
+/// The jemalloc functions in use, with the symbol prefix that build.rs configures.
 #[allow(non_snake_case)]
 pub(super) mod ffi {
     #[cfg(not(any(miri, fuzzing)))]
@@ -168,13 +168,13 @@ thread_local! {
     static PUBLISHED: Cell<i64> = const { Cell::new(0) };
     /// Is this the thread that calls `used_memory`? It reads its own counters and publishes nothing.
     static IS_READER: Cell<bool> = const { Cell::new(false) };
-    /// What `used_memory` leaves out of this thread's balance.
+    /// The part of this thread's net allocations that `used_memory` excludes.
     static ELSEWHERE: Cell<i64> = const { Cell::new(0) };
     /// Does a simulator run on this thread? Simulators on different threads must not affect each other.
     static IS_SIMULATOR: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Balance of all threads that publish, and of memory that changed hands.
+/// The net allocations that other threads have published, including memory transferred between threads.
 static OTHERS: AtomicI64 = AtomicI64::new(0);
 
 #[cfg(not(any(miri, fuzzing)))]
@@ -302,7 +302,7 @@ pub struct AllocatorStats {
     pub allocated: usize,
     /// Bytes in pages that hold at least one allocation.
     pub active: usize,
-    /// Bytes mapped and resident, as the allocator believes.
+    /// The allocator's estimate of its resident bytes.
     pub resident: usize,
     /// Bytes in pages kept but unused, returned lazily.
     pub retained: usize,
@@ -388,8 +388,8 @@ pub(super) unsafe fn runs_of<const N: usize>(_: &[usize; N]) -> [Run; N] {
     [Run::default(); N]
 }
 
-/// Moves an allocation to where the allocator next places one of its size: the oldest run with a free place. Where there is no
-/// memory it stays.
+/// Moves an allocation to the allocator's next free region of its size class, which is in the oldest run that is not
+/// full. If allocation fails, nothing is moved.
 ///
 /// # Safety
 /// The pointer must be an allocation of this layout, with an alignment of at most 8. The caller must use only the

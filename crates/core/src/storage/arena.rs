@@ -16,7 +16,7 @@ struct Hooks {
     others: [Option<unsafe extern "C" fn()>; 8],
 }
 
-/// The installed hooks, the allocator's own `alloc`, and what follows it.
+/// The installed hooks, the allocator's original `alloc` hook, and the callback that runs after it.
 static HOOKS: OnceLock<(Hooks, Alloc, Advise)> = OnceLock::new();
 
 /// Makes the calling thread allocate from the data's arena, so that later writes can reuse the pages of loaded keys.

@@ -1,6 +1,6 @@
-//! `Block`: one reference-counted allocation of raw bytes, which is what a segment of a large collection is made of.
-//! Its content is packed by whoever owns it; the block knows only how to share, copy and free it. Against
-//! `Shared<Vec<u8>>` it saves an allocation, a pointer and a length per segment.
+//! `Block`: a reference-counted byte allocation that stores one segment of a large collection. The owner defines the
+//! layout; the block only shares, copies and frees it. Compared with `Shared<Vec<u8>>`, it saves an allocation, a
+//! pointer and a length per segment.
 //!
 //! ```text
 //! | refs u32 | capacity u32 | content: capacity bytes, always initialised ... |
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 use super::mover::Mover;
 use super::prefetch;
 
-/// What a block's bytes own beyond themselves.
+/// Manages the allocations that a block owns through pointers in its bytes.
 pub trait Contents {
     /// `bytes` is a fresh copy of another block's content: take a reference to all that it points to.
     fn copied(bytes: &[u8]);
@@ -35,7 +35,7 @@ const HEADER_BYTES: usize = size_of::<Header>();
 const ALIGN: usize = align_of::<Header>();
 const _: () = assert!(HEADER_BYTES == 8 && ALIGN == 8);
 
-/// Shared bytes, made writable again by copying when someone else holds them too.
+/// Reference-counted bytes with copy-on-write.
 pub struct Block<C: Contents> {
     header: NonNull<Header>,
     contents: PhantomData<C>,
@@ -55,8 +55,8 @@ impl<C: Contents> Block<C> {
         unsafe { Self::begin(alloc_zeroed(layout), layout, capacity) }
     }
 
-    /// A block of `capacity` bytes made of these parts one after the other, each filled up with zeros to the length that
-    /// stands with it, and zeros after the last. Spares a large block the zeros that would be overwritten at once.
+    /// Concatenates `parts` into a block of `capacity` bytes. Each part is zero-padded to its given length, and the
+    /// remainder is zeroed. This avoids zeroing bytes that would be overwritten at once.
     ///
     /// # Panics
     /// When a part is longer than its length, or all together longer than the capacity.
@@ -100,7 +100,7 @@ impl<C: Contents> Block<C> {
         unsafe { slice::from_raw_parts(self.content(), self.capacity()) }
     }
 
-    /// The content, writable; copied first when someone else holds it too.
+    /// Mutable access to the content. A shared block is copied first.
     #[inline]
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         if !self.is_unique() {
@@ -110,7 +110,7 @@ impl<C: Contents> Block<C> {
         unsafe { slice::from_raw_parts_mut(self.content(), self.capacity()) }
     }
 
-    /// Does nobody else hold these bytes?
+    /// Whether this is the only reference to the block.
     #[inline]
     pub fn is_unique(&self) -> bool {
         // Acquire: what former owners did to the bytes happened before we write them.

@@ -311,7 +311,7 @@ impl<'a> CompressedRef<'a> {
         unsafe { Arc::decrement_strong_count(self.address()) };
     }
 
-    /// As `acquire`, for an entry, which counts toward the totals.
+    /// Like `acquire`, for an entry, which counts toward the totals.
     pub(super) fn acquire_for_entry(self) {
         self.acquire();
         self.dictionary().totals.values.fetch_add(1, Relaxed);

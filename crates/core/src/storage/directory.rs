@@ -1,10 +1,10 @@
 //! `Directory`: extendible hashing whose directory is itself made of shared nodes. It maps the leading bits of a hash
 //! to the segment that covers them.
 //!
-//! A node covers all hashes with one prefix and maps the next `bits` (1 to 8) bits of the hash to its children; a
-//! child that covers 2^k slots is named in each of them. A child that must split and has but one slot makes the map
-//! double; a map of 256 slots makes the node split in its parent instead, and the root grows a new root, so all
-//! segments lie equally deep, as in a B-tree. Joining goes the same way back.
+//! A node covers all hashes with one prefix and maps the next `bits` (1 to 8) bits of the hash to its children; a child
+//! that covers 2^k slots appears in each of them. A child that must split and has only one slot makes the map double; a
+//! map of 256 slots makes the node split in its parent instead, and the root grows a new root, so all segments have the
+//! same depth, as in a B-tree. Merging reverses these steps.
 //!
 //! Therefore cloning costs one reference count whatever the size, a later writer copies one node per level (256
 //! children at most) and the segment that it changes, and no step ever touches more than that: there is no rehash.
@@ -24,13 +24,13 @@ pub trait Segment: Clone {
     fn memory_bytes(&self) -> usize;
     /// Prefetches what cloning it will write: its reference count.
     fn prefetch_refs(&self);
-    /// Moves its allocations, if nobody else holds them.
+    /// Defragments the segment's allocations, unless they are shared.
     fn relocate(&mut self, mover: &mut Mover);
 }
 
 const BITS_MAX: u32 = 8;
 const JOIN_CHILDREN_MAX: usize = 64;
-/// Segments looked at to estimate the memory of a directory.
+/// The number of segments sampled to estimate the memory of a directory.
 const MEMORY_SAMPLES: usize = 256;
 
 /// A map from hashes to segments.
@@ -76,7 +76,7 @@ impl<S: Segment> Directory<S> {
         Directory { len: first.count() as u64, root: Child::Segment(first) }
     }
 
-    /// Elements in all segments, as told by `adjust`.
+    /// The number of elements in all segments, which `adjust` maintains.
     #[inline]
     pub fn element_count(&self) -> u64 {
         self.len
@@ -137,8 +137,8 @@ impl<S: Segment> Directory<S> {
         }
     }
 
-    /// Splits the segment that covers `hash`: `part(segment, bit)` leaves in it what has bit number `bit` of the hash
-    /// (counted from the most significant) clear and returns the rest. False when it is as deep as can be.
+    /// Splits the segment that covers `hash`. `part(segment, bit)` keeps the elements whose hash has that bit clear
+    /// (counted from the most significant), and returns the rest. False if the segment has the maximum depth.
     pub fn split(&mut self, hash: u64, mut part: impl FnMut(&mut S, u32) -> S) -> bool {
         if self.covering(hash).1 >= S::DEPTH_MAX {
             return false;
@@ -173,7 +173,8 @@ impl<S: Segment> Directory<S> {
         }
     }
 
-    /// The segment that holds the element number `index` in an arbitrary but fixed order, and its place in there.
+    /// The segment that holds the element number `index` in an arbitrary but fixed order, and the element's index in
+    /// that segment.
     pub fn nth(&self, mut index: u64) -> Option<(&S, usize)> {
         if index >= self.len {
             return None;
@@ -209,13 +210,13 @@ impl<S: Segment> Directory<S> {
         self.root.consume(visit);
     }
 
-    /// Moves the segment at the end of this path, and nodes that are met for the first time on the way. Returns the path to the
-    /// next segment, if there is one.
+    /// Defragments the segment at the end of this path, and the inner nodes not visited before. Returns the path to the
+    /// next segment, if any.
     pub(super) fn move_nodes(&mut self, path: TreePath, mover: &mut Mover) -> Option<TreePath> {
         self.root.move_nodes(path, 0, mover)
     }
 
-    /// Bytes of all allocations: exact up to a few hundred segments, above that an estimate from as many.
+    /// Bytes of all allocations: exact up to a few hundred segments, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
         let (mut bytes, mut elements, mut segments) = (0, 0, 0);
         for segment in self.segments_from(0).take(MEMORY_SAMPLES) {
@@ -288,7 +289,7 @@ fn merge_below<S: Segment>(
         _ => return merged,
     }
     let node = shared.make_mut();
-    // The lower one stays: joining nodes keeps their order.
+    // The lower child absorbs the higher one, which preserves the order.
     let (low, high) = if bit(hash, node.child_depth(index) - 1) { (neighbour, index) } else { (index, neighbour) };
     let (high, low) = node.take(high, low);
     match (&mut node.children[low], high) {
@@ -364,7 +365,7 @@ impl<S: Segment> Node<S> {
         half(high)
     }
 
-    /// The child that covers the other half of the interval that child `index` is one half of, if there is one.
+    /// The buddy of child `index`: the child that covers the other half of their common hash interval, if any.
     fn neighbour(&self, index: usize, hash: u64) -> Option<usize> {
         let depth = self.child_depth(index);
         if depth == self.depth {
@@ -475,7 +476,7 @@ impl<S: Segment> Child<S> {
         }
     }
 
-    /// Elements below and height; panics unless sound.
+    /// Returns the subtree's element count and height. Panics if an invariant is violated.
     fn check(&self, hash: u64, depth: u32, check: &mut dyn FnMut(&S, u64, u32)) -> (u64, u32) {
         let node = match self {
             Child::Segment(segment) => {

@@ -20,7 +20,7 @@ macro_rules! nibble_enum {
             pub(super) fn from_bits(bits: u8) -> $name {
                 match bits {
                     $($bits => $name::$variant,)*
-                    // No entry has other bits. This compiles to less than a panic would.
+                    // Unreachable, since entries hold only valid variants. A fallback generates less code than a panic.
                     _ => const { $name::ALL[$name::ALL.len() - 1] },
                 }
             }

@@ -1,4 +1,4 @@
-//! An entry: one key with everything about it, in one allocation.
+//! An entry: a key with its value and metadata, in one allocation.
 //!
 //! ```text
 //! byte 0     type (low 4 bits), encoding (high 4 bits)
@@ -23,7 +23,7 @@ use super::{ByteRegion, Object};
 
 pub use super::encoding::{Encoding, Type};
 
-/// What an entry holds, read.
+/// A borrowed view of an entry's value.
 #[derive(Clone, Copy, Debug)]
 pub enum Value<'a> {
     /// `Encoding::Int`.
@@ -36,7 +36,7 @@ pub enum Value<'a> {
     Object(&'a Object),
 }
 
-/// What to put into a new or overwritten entry.
+/// The value to store in a new or overwritten entry.
 #[derive(Debug)]
 pub enum NewValue<'a> {
     /// A string that is an integer.
@@ -61,7 +61,7 @@ const HEADER: usize = 5;
 /// The raw pointer of an entry, as buckets hold it. Its holder, the table, owns the entry.
 pub(super) type RawEntry = NonNull<u8>;
 
-/// Where the parts of an entry lie.
+/// The offsets of an entry's parts.
 #[derive(Clone, Copy)]
 struct Parts {
     key_at: usize,
@@ -188,7 +188,7 @@ impl Writer {
     }
 }
 
-/// Frees an entry and what it holds. The pointer must be owned and is dead afterwards.
+/// Frees an entry and its value. The caller must own the pointer, which dangles afterwards.
 pub(super) fn destroy(entry: RawEntry) {
     // SAFETY: the caller owns the entry, so reading its parts and its object once more is sound.
     let reference = unsafe { EntryRef::from_raw(entry) };
@@ -204,8 +204,8 @@ pub(super) fn destroy(entry: RawEntry) {
     unsafe { std::alloc::dealloc(entry.as_ptr(), layout(used)) };
 }
 
-/// Moves an entry to where the allocator wants one of its size, and returns its pointer from then on. The old one, which must be
-/// owned, is dead.
+/// Reallocates an entry for defragmentation, and returns the new pointer. The caller must own the old one, which
+/// dangles afterwards.
 pub(super) fn relocate(entry: RawEntry) -> RawEntry {
     // SAFETY: the caller owns the live entry.
     let used = unsafe { EntryRef::from_raw(entry) }.used();
@@ -293,7 +293,7 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// Frees what a copy made by `copy_to` owns beside its bytes.
+    /// Frees the allocations that a copy made by `copy_to` points to.
     ///
     /// # Safety
     /// The entry must be such a copy, and nobody may look at its object afterwards.
@@ -345,7 +345,7 @@ impl<'a> EntryRef<'a> {
         Encoding::from_bits(self.byte(0) >> 4)
     }
 
-    /// Was this string made by changing one in place (OBJECT ENCODING says `raw` then)?
+    /// Whether the string was modified in place, in which case OBJECT ENCODING reports `raw`.
     pub fn is_raw(self) -> bool {
         self.flags() & RAW != 0
     }
@@ -453,7 +453,7 @@ impl<'a> EntryMut<'a> {
         unsafe { EntryRef::from_raw(*self.slot) }
     }
 
-    /// Gives up write access, for the whole borrow of the slot.
+    /// Converts to a read-only reference with the same lifetime.
     pub fn into_ref(self) -> EntryRef<'a> {
         // SAFETY: as for `read`; the exclusive borrow of the slot lasts for 'a.
         unsafe { EntryRef::from_raw(*self.slot) }
@@ -520,7 +520,7 @@ impl<'a> EntryMut<'a> {
                 self.set_flag(EXPIRES, true);
             }
             None if had => {
-                // The flag goes last: the size of the allocation is computed from it.
+                // The flag is changed last, because the size of the allocation is computed from it.
                 self.splice_raw(HEADER, 8, 0);
                 self.set_flag(EXPIRES, false);
             }
@@ -532,7 +532,7 @@ impl<'a> EntryMut<'a> {
         }
     }
 
-    /// Overwrites an integer in place. The value must be one.
+    /// Overwrites an integer in place. The value must already be an integer.
     pub fn set_int(&mut self, number: i64) {
         debug_assert!(self.encoding() == Encoding::Int);
         let at = self.read().parts().value_at;

@@ -1,9 +1,9 @@
 //! The expiry index: which keys are due, in order of time, at about eight bytes a key.
 //!
-//! A record is a key's expiry and 40 bits of its hash, by which the table finds the entry again. Records lie unsorted
-//! in leaves of up to 256; a leaf covers an interval of (expiry, hash bits) and packs a record into 64 bits, as the
-//! milliseconds since the leaf's base (24 bits) and the hash bits. Adding and removing cost a search among leaves and a
-//! look through one; due records are taken leaf by leaf, from the first.
+//! A record is a key's expiry and 40 bits of its hash, by which the table finds the entry again. Records are stored
+//! unsorted in leaves of up to 256; a leaf covers an interval of (expiry, hash bits) and packs a record into 64 bits,
+//! as the milliseconds since the leaf's base (24 bits) and the hash bits. Adding and removing cost a search among
+//! leaves and a scan of one leaf; due records are taken leaf by leaf, from the first.
 
 mod leaves;
 
@@ -28,7 +28,7 @@ pub struct ExpiryIndex {
     /// Records that `forget` has left in their leaves, which are never the first. They do not count in `len`.
     forgotten: Vec<Key>,
     len: usize,
-    /// The earliest expiry, if it is known: looking for it means going through the first leaf.
+    /// The cached earliest expiry. Computing it requires a scan of the first leaf.
     first: Cell<Option<i64>>,
     /// Indexes whose records belong here too, until `merge` has moved them.
     joined: Vec<ExpiryIndex>,
@@ -171,7 +171,7 @@ impl ExpiryIndex {
         self.forgotten.clear();
     }
 
-    /// Forgets one record; false if there is none such.
+    /// Removes one record; false if it does not exist.
     pub fn remove(&mut self, at: i64, hash: u64) -> bool {
         self.remove_own(at, hash) || !self.joined.is_empty() && self.remove_joined(at, hash)
     }
@@ -208,7 +208,7 @@ impl ExpiryIndex {
         true
     }
 
-    /// Takes the records of the next leaf into this one where both are small, so that many removals leave no trail of leaves.
+    /// Merges the next leaf into this one if both are small, so that removals do not leave many sparse leaves.
     fn join_next(&mut self, position: Position) {
         let Some(next) = self.leaves.after(position) else { return };
         let base = self.leaves[position].key.0;
@@ -301,7 +301,8 @@ impl ExpiryIndex {
         }
     }
 
-    /// Bytes of the index's own allocations: exact up to a few hundred leaves, above that an estimate from as many.
+    /// Bytes of the index's own allocations: exact up to a few hundred leaves, and otherwise extrapolated from a
+    /// sample.
     pub fn memory_bytes(&self) -> usize {
         let samples = self.leaves.len().min(MEMORY_SAMPLES);
         let bytes: usize = self.leaves.iter().take(samples).map(|leaf| leaf.records.capacity() * 8 + 48).sum();
@@ -396,7 +397,7 @@ mod tests {
                         }
                     }
                     9 if step % 50 == 0 => {
-                        // Another index comes in, and is merged in between.
+                        // Merges a second index whose records interleave with these.
                         let mut other = ExpiryIndex::default();
                         for _ in 0..rng.below(700) {
                             let (at, hash) = (rng.below(spread) as i64 + step * drift, rng.below(1 << 40));

@@ -28,7 +28,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Begins with the bytes that have arrived of `total`, which includes the line end. There may be more than `total`.
+    /// Starts with the bytes received so far, which may exceed `total`. `total` includes the line terminator.
     pub fn new(beginning: &[u8], total: usize) -> Incoming {
         let argument_len = total.saturating_sub(LINE_END);
         let (argument, trailer) = beginning.split_at(beginning.len().min(argument_len));
@@ -82,15 +82,15 @@ impl Incoming {
         Ok(count)
     }
 
-    /// As `read`, without clearing memory first. `read` appends up to the given number of bytes to the vector, within its
-    /// capacity, writes any further ones to the slice, and returns the total.
+    /// Like `read`, without clearing memory first. `read` appends up to the given number of bytes to the vector, within
+    /// its capacity, writes any further ones to the slice, and returns the total.
     pub fn append<E>(
         &mut self,
         read: impl FnOnce(&mut Vec<u8>, usize, &mut [u8]) -> Result<usize, E>,
     ) -> Result<usize, E> {
         self.bytes.truncate(self.filled);
         let space = self.reserve();
-        // Not in `new`, which may run on another core.
+        // Prefetching happens here because `new` may run on another core.
         if !std::mem::replace(&mut self.is_prefetched, true) {
             prefetch_spare_capacity(&self.bytes);
         }
@@ -106,7 +106,7 @@ impl Incoming {
     /// Ensures capacity for the next read of the argument, and returns its size.
     fn reserve(&mut self) -> usize {
         let missing = self.argument_len.saturating_sub(self.filled);
-        // Without memory for the whole, it doubles: the rest may never come.
+        // If the full size cannot be allocated, the buffer doubles instead: the remaining bytes may never arrive.
         if self.filled == self.bytes.capacity() && self.bytes.try_reserve_exact(missing).is_err() {
             self.bytes.reserve_exact(missing.min(self.filled));
         }

@@ -75,7 +75,7 @@ pub fn iter(set: &[u8]) -> impl ExactSizeIterator<Item = i64> + DoubleEndedItera
     (0..len(set)).map(move |index| member(set, width, index))
 }
 
-/// Makes `region`, whatever it holds, the empty set.
+/// Resets `region` to the empty set.
 pub fn clear<R: ByteRegion>(region: &mut R) {
     let len = region.bytes().len();
     region.splice(0, len, EMPTY.len());
@@ -111,7 +111,7 @@ pub fn remove<R: ByteRegion>(region: &mut R, value: i64) -> bool {
     }
 }
 
-/// Removes up to `n` members from number `index` on; returns how many there were.
+/// Removes up to `n` members from index `index`; returns how many there were.
 pub fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> usize {
     let (width, members) = (width(region.bytes()), len(region.bytes()));
     let removed = n.min(members.saturating_sub(index));
@@ -122,7 +122,7 @@ pub fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> us
     removed
 }
 
-/// Checks every byte of an intset that comes from outside, and returns the number of its members.
+/// Checks every byte of an intset from an untrusted source, and returns the number of its members.
 ///
 /// # Errors
 /// The location of the first error: an unknown width, a length that differs from the bytes, members out of order.
@@ -193,7 +193,7 @@ fn widen<R: ByteRegion>(region: &mut R, to: usize) {
     region.splice(end, 0, members * (to - from));
     let set = region.bytes_mut();
     set[0] = to as u8;
-    // From the last on, so that no member is overwritten before it is read.
+    // Iterate backward, so that no member is overwritten before it is read.
     for index in (0..members).rev() {
         let value = member(set, from, index);
         put(set, to, index, value);

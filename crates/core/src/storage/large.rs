@@ -1,6 +1,6 @@
-//! Entries too long to lie in a segment: they are held out of line behind a `Shared`, and the segment's packed bytes
-//! hold the pointer. Moving packed bytes moves the pointers in them; only whoever copies or frees a segment
-//! counts references, once for each pointer.
+//! Entries that are too long for a segment are stored out of line in a `Shared`, and the segment holds the pointer.
+//! Moving a segment's bytes transfers ownership of the pointers; only copying or freeing a segment changes their
+//! reference counts.
 
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
@@ -45,7 +45,7 @@ impl LargeEntry {
     }
 }
 
-/// Writes the pointer into the first bytes of `at`, which from here own a reference.
+/// Writes the pointer into the first bytes of `at`, which then own the reference.
 pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
     let at = &mut at[..LARGE_POINTER_BYTES];
     // SAFETY: the slice has room for a pointer; unaligned is allowed for.
@@ -62,7 +62,7 @@ pub unsafe fn at(at: &[u8]) -> &LargeEntry {
     unsafe { Shared::peek(pointer(at)) }
 }
 
-/// The entry, writable; copied first when someone else holds it too.
+/// Mutable access to the entry. A shared entry is copied first.
 ///
 /// # Safety
 /// As for `at`.
@@ -76,7 +76,7 @@ pub unsafe fn at_mut(at: &mut [u8]) -> &mut LargeEntry {
     unsafe { &mut *writable }
 }
 
-/// Moves an entry that nobody else holds.
+/// Defragments an entry, unless it is shared.
 ///
 /// # Safety
 /// As for `at`.
@@ -99,7 +99,7 @@ pub unsafe fn retain(at: &[u8]) {
     std::mem::forget(Shared::clone(&*entry));
 }
 
-/// Gives back the reference of the pointer at the start of `at`, which must not be used again.
+/// Releases the reference of the pointer at the start of `at`, which must not be used again.
 ///
 /// # Safety
 /// As for `at`.

@@ -28,7 +28,7 @@ pub use entry::entry_bytes;
 
 /// Bytes before the first entry.
 pub const HEADER: usize = 6;
-/// Longer elements never stand in a listpack: `quicklist` gives them nodes of their own.
+/// Longer elements are never stored in a listpack: `quicklist` gives them nodes of their own.
 pub const BYTES_MAX: usize = 1 << 30;
 /// The listpack without elements.
 pub const EMPTY: [u8; 7] = [7, 0, 0, 0, 0, 0, END];
@@ -104,7 +104,7 @@ pub fn count(lp: &[u8]) -> usize {
     }
 }
 
-/// The offset behind the last entry, where [`insert_at`] appends.
+/// The offset after the last entry, where [`insert_at`] appends.
 #[inline]
 pub fn end(lp: &[u8]) -> usize {
     lp.len() - 1
@@ -138,13 +138,13 @@ pub fn get(lp: &[u8], at: usize) -> Element<'_> {
     decode(lp, at).0
 }
 
-/// The element at `at`, and the offset behind it, which may be the [`end`].
+/// The element at `at`, and the offset after it, which may be the [`end`].
 #[inline]
 pub fn get_and_next(lp: &[u8], at: usize) -> (Element<'_>, usize) {
     decode(lp, at)
 }
 
-/// The offset behind the element at `at`, which may be the [`end`].
+/// The offset after the element at `at`, which may be the [`end`].
 #[inline]
 pub fn behind(lp: &[u8], at: usize) -> usize {
     skip(lp, at)
@@ -172,8 +172,8 @@ pub fn seek(lp: &[u8], index: usize) -> Option<usize> {
     (at < end(lp)).then_some(at)
 }
 
-/// The offset of the first element from `at` on (an element's offset or the [`end`]) that is `needle`, looking at one
-/// element and then passing over `skipped`, and so on.
+/// The offset of the first element that matches `needle`, starting at `at` (an element's offset or the [`end`]). After
+/// each comparison, `skipped` elements are skipped.
 pub fn find(lp: &[u8], mut at: usize, needle: &Needle<'_>, skipped: usize) -> Option<usize> {
     let end = end(lp);
     while at < end {
@@ -197,7 +197,7 @@ pub fn iter(lp: &[u8]) -> Iter<'_> {
     iter_between(lp, HEADER, end(lp))
 }
 
-/// The elements from offset `from` up to, without, offset `to` (which may be the [`end`]), from either end.
+/// A double-ended iterator over the elements in the offset range `from..to`. `to` may be the [`end`].
 pub fn iter_between(lp: &[u8], from: usize, to: usize) -> Iter<'_> {
     debug_assert!(from <= to && to <= end(lp));
     Iter { lp, front: from, back: to }
@@ -243,7 +243,7 @@ impl DoubleEndedIterator for Iter<'_> {
     }
 }
 
-/// Makes `region`, whatever it holds, the empty listpack.
+/// Resets `region` to the empty listpack.
 pub fn clear<R: ByteRegion>(region: &mut R) {
     let len = region.bytes().len();
     region.splice(0, len, EMPTY.len());
@@ -316,8 +316,8 @@ pub fn replace<R: ByteRegion>(region: &mut R, at: usize, element: Element<'_>) {
     write_total(lp, total);
 }
 
-/// Removes up to `n` elements from offset `at` (an element's or the [`end`]) on; returns how many there were. What
-/// follows them is then at `at`.
+/// Removes up to `n` elements, starting at `at`, which is the offset of an element or the [`end`]. Returns the number
+/// removed. The next element is then at `at`.
 pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
     let lp = region.bytes();
     let (mut to, mut removed) = (at, 0);
@@ -395,7 +395,7 @@ pub fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
     write_count(lp, if known { usize::from(count) + usize::from(more) } else { usize::MAX });
 }
 
-/// The elements from offset `from` up to offset `to`, `elements` in number, as a listpack of their own.
+/// Copies the offset range `from..to`, which holds `elements` elements, into a new listpack.
 pub fn copy_between(lp: &[u8], from: usize, to: usize, elements: usize) -> Vec<u8> {
     let mut copy = Vec::with_capacity(to - from + EMPTY.len());
     copy.extend_from_slice(&EMPTY[..HEADER]);
@@ -407,7 +407,7 @@ pub fn copy_between(lp: &[u8], from: usize, to: usize, elements: usize) -> Vec<u
     copy
 }
 
-/// Checks every byte of a listpack that comes from outside, and returns the number of its elements.
+/// Checks every byte of a listpack from an untrusted source, and returns the number of its elements.
 ///
 /// # Errors
 /// The location of the first error: sizes that disagree, an entry beyond the end, a backlen that does not match.

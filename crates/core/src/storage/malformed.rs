@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// Bytes that are not what their format demands.
+/// The error for bytes that violate their format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
     /// Where in the bytes the check failed.
     pub offset: usize,
-    /// What is wrong there.
+    /// A description of the problem.
     pub what: &'static str,
 }
 

@@ -32,7 +32,7 @@ pub trait ModuleValue: Any + Send + Sync {
     /// Serializes it in the RDB format of Redis's module.
     fn save(&self, out: &mut dyn FieldWriter);
 
-    /// As `save`, for a snapshot's copy, which may release its parts as they are written.
+    /// Like `save`, for a snapshot's copy, which may release its parts as they are written.
     fn save_snapshot(self: Box<Self>, out: &mut dyn FieldWriter, _fidelity: Fidelity) {
         self.save(out);
     }

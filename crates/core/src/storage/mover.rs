@@ -12,7 +12,7 @@ use std::ptr::NonNull;
 
 use super::alloc::{self, Run, runs_of};
 
-/// Of runs that are fuller than this, in percent, nothing is moved.
+/// Allocations stay in a run whose utilization exceeds this percentage.
 const FULL_PERCENT: usize = 90;
 /// The window of each size class's moving average, in allocations.
 const WEIGHT: u32 = 256;
@@ -21,13 +21,13 @@ const SIZES: usize = 64;
 /// Decides which allocations move, and counts them.
 #[derive(Debug)]
 pub struct Mover {
-    /// By size, how full the runs of allocations are on average: percent, in `WEIGHT`ths.
+    /// The average utilization of runs for each size class, in percent, scaled by `WEIGHT`.
     full: [u32; SIZES],
-    /// Does everything move, worth it or not?
+    /// Whether to move every allocation, regardless of fragmentation.
     of_everything: bool,
     /// Allocations that were moved.
     pub moved: u64,
-    /// Their bytes.
+    /// The total size of the moved allocations.
     pub moved_bytes: u64,
     /// Allocations that stayed where they were.
     pub stayed: u64,
@@ -57,7 +57,7 @@ impl Mover {
         Mover { of_everything: true, ..Mover::default() }
     }
 
-    /// Is an allocation of this run to be moved? The allocation itself, which may be in no cache, is not looked at.
+    /// Whether to move an allocation out of this run. The allocation itself is not read, which avoids a cache miss.
     pub(super) fn is_worth_it(&mut self, run: Run) -> bool {
         let is_worth_it = self.of_everything || self.is_sparse(run);
         if is_worth_it {
@@ -70,7 +70,7 @@ impl Mover {
     }
 
     fn is_sparse(&mut self, run: Run) -> bool {
-        // One that has pages of its own stays.
+        // An allocation that occupies its own pages causes no fragmentation.
         if run.places <= 1 {
             return false;
         }
@@ -80,7 +80,7 @@ impl Mover {
         percent < FULL_PERCENT && percent as u32 <= *average / WEIGHT
     }
 
-    /// Moves an allocation if it is worth it. Returns where it is from then on.
+    /// Moves an allocation if that reduces fragmentation. Returns its current address.
     ///
     /// # Safety
     /// The pointer must be an allocation of this layout, with an alignment of at most 8, and nothing but the caller may point
@@ -139,8 +139,8 @@ fn place_of(bytes: usize) -> usize {
     (doubling * 4 + (last >> (doubling - 2) & 3)).min(SIZES - 1)
 }
 
-/// A place in a tree: for each level the number of a child, the root's in the highest byte. A tree that changes between two
-/// steps of a walk may have some nodes passed over or met twice.
+/// A position in a tree: one child index per level, with the root's in the highest byte. If the tree changes between
+/// two steps of a traversal, nodes may be skipped or visited twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TreePath(u64);
 
@@ -152,12 +152,12 @@ impl TreePath {
         if level < Self::LEVELS { usize::from(self.0.to_be_bytes()[level as usize]) } else { 0 }
     }
 
-    /// Does a walk meet the node of this level for the first time?
+    /// Whether a traversal visits the node at this level for the first time.
     pub(super) fn is_first(self, level: u32) -> bool {
         level >= Self::LEVELS || self.0 << (level * 8) == 0
     }
 
-    /// The first place below the next child of a node of this level, if it has more than this path's.
+    /// The path to the start of the next child of the node at this level. None if this path is in its last child.
     pub(super) fn next(self, level: u32, children: usize) -> Option<TreePath> {
         if level >= Self::LEVELS || self.child(level) + 1 >= children {
             return None;
@@ -205,7 +205,7 @@ mod tests {
         steps
     }
 
-    /// All that a value holds, in its own order.
+    /// All elements of a value, in iteration order.
     fn content(object: &Object) -> Vec<Vec<u8>> {
         let mut scratch = itoa::Buffer::new();
         match object {

@@ -1,4 +1,4 @@
-//! Values too large to lie in their entry: one box per key, whose content is shared nodes.
+//! Values that are too large to be stored inline in their entry: one box per key, which points to shared nodes.
 
 use super::Shared;
 use super::array::Array;
@@ -29,7 +29,8 @@ pub enum Object {
 }
 
 impl Object {
-    /// A clone to be written elsewhere, which shares its nodes with this one. Of a sorted set it holds the members in order.
+    /// A clone for serialization, which shares its nodes with this object. For a sorted set, it holds the members in
+    /// order.
     pub fn clone_for_snapshot(&self) -> Object {
         match self {
             Object::Zset(zset) => Object::Zset(Box::new(zset.clone_in_order())),
@@ -42,8 +43,8 @@ impl Object {
         self.clone_for_snapshot()
     }
 
-    /// Moves some of its nodes out of nearly empty pages, a few tens of KiB at most, and returns the next cursor; none
-    /// at the end. Nodes that a snapshot or a reply holds too stay.
+    /// Defragments at most a few tens of KiB of the value's nodes, and returns the next cursor; none at the end. Nodes
+    /// shared with a snapshot or a reply are not moved.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         match self {
             Object::Blob(blob) => {
@@ -81,7 +82,7 @@ impl Object {
         match self {
             Object::Blob(_) => 1,
             Object::List(list) => list.node_count(),
-            // A segment, a leaf holds some tens of elements.
+            // Each segment or leaf holds a few dozen elements.
             Object::Dict(dict) => dict.len() / 32 + 1,
             Object::Zset(zset) => zset.len() as usize / 24 + 1,
             Object::Stream(stream) => stream.free_effort() + 1,

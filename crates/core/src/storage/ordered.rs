@@ -1,8 +1,8 @@
 //! `OrderedMap`: keys in order with their values, as a B+tree of shared nodes. What streams are made of: their nodes by first
 //! ID, pending entries by ID and by time, groups and consumers by name.
 //!
-//! Cloning takes one reference to the root; a later writer copies one branch per level and the leaf that it changes. Keys
-//! that come in order leave full leaves behind.
+//! Cloning takes one reference to the root; a later writer copies one branch per level and the leaf that it changes.
+//! Inserting keys in ascending order fills the leaves completely.
 
 use std::borrow::Borrow;
 use std::ops::Bound;
@@ -12,9 +12,9 @@ use super::shared::Shared;
 
 /// The most items of a leaf and children of a branch. Tests make deep trees of few items.
 const FANOUT: usize = if cfg!(test) { 8 } else { 128 };
-/// A node with fewer is merged with a neighbour when both fit into one.
+/// A node with fewer items is merged with a neighbour when both fit into one.
 const FANOUT_MIN: usize = FANOUT / 4;
-/// Leaves looked at to estimate the memory of a map.
+/// The number of leaves sampled to estimate the memory of a map.
 const MEMORY_SAMPLES: usize = 64;
 
 /// A map in order of its keys.
@@ -75,7 +75,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// The value of a key, to change.
+    /// Mutable access to the value of a key.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -97,7 +97,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         }
     }
 
-    /// Gives a key this value. Returns the one that it had.
+    /// Sets a key's value, and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(root) = &mut self.root else {
             self.root = Some(Shared::new(Node::Leaf(vec![(key, value)])));
@@ -144,7 +144,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         self.run_to(Bound::Unbounded::<&K>).last().map(|(key, value)| (key, value))
     }
 
-    /// The value of the greatest key, to change.
+    /// Mutable access to the value of the greatest key.
     pub fn last_mut(&mut self) -> Option<(&K, &mut V)> {
         let mut node = self.root.as_mut()?;
         loop {
@@ -184,7 +184,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         self.iter_from(Bound::Unbounded::<&K>)
     }
 
-    /// Those of the items from a key on that lie in one leaf; empty only if there are none.
+    /// The items from `from` to the end of their leaf. Empty only if no item follows the bound.
     fn run_from<Q: Ord + ?Sized>(&self, from: Bound<&Q>) -> &[(K, V)]
     where
         K: Borrow<Q>,
@@ -216,7 +216,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         }
     }
 
-    /// Those of the items up to a key that lie in one leaf; empty only if there are none.
+    /// The items from the start of their leaf up to `to`. Empty only if no item precedes the bound.
     fn run_to<Q: Ord + ?Sized>(&self, to: Bound<&Q>) -> &[(K, V)]
     where
         K: Borrow<Q>,
@@ -281,7 +281,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         self.len / (FANOUT / 2) + 1
     }
 
-    /// Asserts order, limits and that all leaves lie equally deep.
+    /// Asserts the key order, the node sizes, and that all leaves have the same depth.
     pub fn check_invariants(&self) {
         assert_eq!(self.iter().count(), self.len);
         assert_eq!(self.root.is_none(), self.len == 0);
@@ -332,7 +332,7 @@ fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q)
     children.partition_point(|child| child.0.borrow() <= key).saturating_sub(1)
 }
 
-/// Makes room for one more, without more than a node may hold.
+/// Reserves capacity for one more item, up to a node's maximum size.
 fn reserve<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
         let room = (items.len() * 2).clamp(items.len() + 1, FANOUT.max(items.len() + 1));
@@ -439,7 +439,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Moves all of `next` behind this node's own.
+    /// Appends all items or children of `next` to this node.
     fn absorb(&mut self, next: &Node<K, V>) {
         match (self, next) {
             (Node::Leaf(items), Node::Leaf(more)) => items.extend_from_slice(more),
@@ -469,7 +469,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 }
 
-/// Joins `children[at]` with the neighbour before or behind it, if both fit into one node.
+/// Joins `children[at]` with the neighbour before or after it, if both fit into one node.
 fn merge_neighbours<K: Ord + Clone, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
     for left in [at.wrapping_sub(1), at] {
         let Some([a, b]) = children.get(left..).and_then(|rest| rest.first_chunk::<2>()) else { continue };

@@ -1,4 +1,4 @@
-//! An entry outside any table: on its way into one, out of one, or to the thread that frees it.
+//! An entry that no table owns: before insertion, after removal, or while it waits for the lazy-free thread.
 
 use super::entry::{self, EntryMut, EntryRef, NewValue, RawEntry, Type, Value};
 
@@ -52,7 +52,7 @@ impl OwnedEntry {
         OwnedEntry(raw)
     }
 
-    /// Gives the entry up to a slot of a table.
+    /// Transfers ownership of the entry to a raw pointer, for storing in a table.
     pub(super) fn into_raw(self) -> RawEntry {
         let raw = self.0;
         std::mem::forget(self);

@@ -11,9 +11,9 @@
 //!         201..=255                    the integer code - 202, from -1 to 53
 //! ```
 //!
-//! Every value has exactly one encoding, so that looking for it is comparing bytes. Items stand in groups of a
-//! `stride`: 1 for the members of a set, 2 for field and value or member and score, 3 for field, value and expiry in
-//! milliseconds (0 for none). Items are named by their offset; readers take `&[u8]`, writers any [`ByteRegion`].
+//! Every value has exactly one encoding, so that a search only compares bytes. Items form groups of a `stride`: 1 for
+//! the members of a set, 2 for field and value or member and score, 3 for field, value and expiry in milliseconds (0
+//! for none). Items are named by their offset; readers take `&[u8]`, writers any [`ByteRegion`].
 
 use super::decimal::parse_canonical;
 use super::listpack::Element;
@@ -70,7 +70,7 @@ impl<'a> Item<'a> {
     /// The item that stores `number`, exactly.
     #[inline]
     pub fn from_f64(number: f64) -> Item<'static> {
-        // The cast saturates and drops fractions: equal bits after the way back mean that nothing was lost. 2^63
+        // The cast saturates and drops fractions: equal bits after the round trip mean that nothing was lost. 2^63
         // itself would saturate to 2^63 - 1 and round up again, so the range is open above.
         let int = number as i64;
         if (int as f64).to_bits() == number.to_bits() && int != i64::MAX { Item::Int(int) } else { Item::Float(number) }
@@ -131,11 +131,11 @@ pub fn start(packed: &[u8]) -> usize {
     at + 1
 }
 
-/// The offset behind the item at `at`; the length of `packed` if that was the last.
+/// The offset after the item at `at`; the length of `packed` if that was the last.
 #[inline]
 pub fn next(packed: &[u8], at: usize) -> usize {
     match packed[at] {
-        // Most items are short strings: a predicted branch to this line takes the table out of the chain of loads.
+        // Most items are short strings. A predictable branch for them avoids a dependent load from the size table.
         len @ 0..STR_16 => at + 1 + usize::from(len),
         code @ FLOAT.. => at + usize::from(NUMBER_BYTES[usize::from(code - FLOAT)]),
         _ => at + wide_item_bytes(packed, at),
@@ -262,7 +262,7 @@ pub fn item_bytes(item: Item<'_>) -> usize {
     }
 }
 
-/// Makes `region`, whatever it holds, the empty sequence.
+/// Resets `region` to the empty sequence.
 pub fn clear<R: ByteRegion>(region: &mut R) {
     let len = region.bytes().len();
     region.splice(0, len, EMPTY.len());

@@ -189,7 +189,7 @@ impl PagedBytes {
         self.clone().consume(visit);
     }
 
-    /// As `chunks`, releasing each extent once it has been visited, so that other owners can write to it in place.
+    /// Like `chunks`, releasing each extent once it has been visited, so that other owners can write to it in place.
     pub fn consume(self, mut visit: impl FnMut(&[u8])) {
         let large = match self.0 {
             Repr::Small(small) => return visit(&small),

@@ -1,6 +1,6 @@
 //! Prefetches memory before it is read, so that cache misses overlap.
 
-/// Asks for the cache line at `address`, which may be any.
+/// Prefetches the cache line at `address`, which need not be valid.
 #[inline]
 #[allow(clippy::not_unsafe_ptr_arg_deref, reason = "a prefetch does not dereference")]
 pub fn prefetch(address: *const u8) {

@@ -1,5 +1,5 @@
-//! A run of bytes that can grow and shrink in the middle: what the packed encodings are written on, so that
-//! the same code serves a value inline in its entry and one in an allocation of its own.
+//! A byte buffer that can grow and shrink at any offset. The packed encodings operate on it, so that the same code
+//! handles inline values and separately allocated ones.
 
 /// Bytes with a splice. Implemented by `Vec<u8>` and by the inline value of an entry.
 pub trait ByteRegion {

@@ -43,7 +43,7 @@ impl<'a, C> View<'a, C> {
         u16_at(self.bytes, 0)
     }
 
-    /// Elements that there is room for.
+    /// The capacity, in elements.
     #[inline]
     pub fn slots(self) -> usize {
         u16_at(self.bytes, 2)
@@ -56,7 +56,7 @@ impl<'a, C> View<'a, C> {
     }
 }
 
-/// What follows the head, as far as blocks must know it.
+/// Describes the bytes after a segment's header, to the extent that a block needs to manage them.
 ///
 /// # Safety
 /// `for_each_large` shows each pointer to an element out of line (see `large`) that the bytes hold, once, and nothing else.
@@ -81,7 +81,7 @@ impl<L: Layout> Contents for L {
     }
 }
 
-/// Bytes of a block with all elements out of line.
+/// The memory of a block, including its out-of-line elements.
 pub fn memory_bytes<L: Layout>(block: &Block<L>) -> usize {
     let mut bytes = block.memory_bytes();
     L::for_each_large(block.bytes(), |at| {
@@ -91,7 +91,7 @@ pub fn memory_bytes<L: Layout>(block: &Block<L>) -> usize {
     bytes
 }
 
-/// Moves a block, with all elements out of line.
+/// Defragments a block and its out-of-line elements.
 pub fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
     let Some(bytes) = block.relocate(mover) else { return };
     let (start, mut places) = (bytes.as_ptr().addr(), Vec::new());
@@ -103,7 +103,7 @@ pub fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
 }
 
 impl<C: Contents> Block<C> {
-    /// The content, to be read as its layout says.
+    /// A view that interprets the content according to its layout.
     #[inline]
     pub fn view(&self) -> View<'_, C> {
         View::of(self.bytes())

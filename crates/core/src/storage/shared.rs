@@ -18,12 +18,12 @@ const OVERFLOW: u32 = 1 << 30;
 
 struct Inner<T> {
     refs: AtomicU32,
-    /// How often a string has been sent. It takes padding bytes.
+    /// How often a string has been sent. The counter fits into the struct's padding.
     sends: AtomicU8,
     value: T,
 }
 
-/// A shared, immutable value, made mutable again by copying when someone else holds it too.
+/// A reference-counted value with copy-on-write.
 pub struct Shared<T> {
     inner: NonNull<Inner<T>>,
     owns: PhantomData<Inner<T>>,
@@ -47,7 +47,7 @@ impl<T> Shared<T> {
         unsafe { self.inner.as_ref() }
     }
 
-    /// Does nobody else hold this value?
+    /// Whether this is the only reference to the value.
     pub fn is_unique(&self) -> bool {
         self.inner().refs.load(Ordering::Acquire) == 1
     }
@@ -63,7 +63,7 @@ impl<T> Shared<T> {
         prefetch(self.inner.as_ptr().cast());
     }
 
-    /// The value, writable, if nobody else holds it.
+    /// Mutable access to the value, unless it is shared.
     pub fn get_mut(&mut self) -> Option<&mut T> {
         if !self.is_unique() {
             return None;
@@ -72,7 +72,7 @@ impl<T> Shared<T> {
         Some(unsafe { &mut self.inner.as_mut().value })
     }
 
-    /// Moves the value if nobody else holds it and it is worth it. Returns it, writable, if nobody else holds it.
+    /// Defragments the value and returns mutable access to it. None if it is shared.
     pub(super) fn relocate(&mut self, mover: &mut Mover) -> Option<&mut T> {
         const { assert!(align_of::<Inner<T>>() <= 8) };
         if !self.is_unique() {
@@ -83,7 +83,7 @@ impl<T> Shared<T> {
         self.get_mut()
     }
 
-    /// Gives the value up for a pointer, which holds its reference.
+    /// Converts this reference into a raw pointer, which owns it.
     pub(super) fn into_raw(self) -> NonNull<u8> {
         std::mem::ManuallyDrop::new(self).inner.cast()
     }
@@ -130,7 +130,7 @@ impl<T: Default> Default for Shared<T> {
 }
 
 impl<T: Clone> Shared<T> {
-    /// The value, writable; copied first when someone else holds it too.
+    /// Mutable access to the value. A shared value is copied first.
     pub fn make_mut(&mut self) -> &mut T {
         if !self.is_unique() {
             *self = Shared::new(self.inner().value.clone());

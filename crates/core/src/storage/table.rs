@@ -2,15 +2,15 @@
 //!
 //! A bucket is one cache line: seven entry pointers, seven one-byte tags (seven bits of the hash, and whether the entry
 //! is away from the bucket where it belongs; 0 is empty) and a byte with the parity bit and a count of the entries that
-//! found this bucket full and stand in a later one. A segment is a line of
-//! header and up to 63 buckets: one page. A directory, indexed by the top bits of the hash, points to the segments;
-//! the pointer's low six bits hold the segment's number of buckets, so that a lookup touches the directory, one bucket
-//! (rarely a second) and the entry, and never the header. In a cluster the hash begins with the slot, and each slot has a
-//! directory of its own (`places`): its keys are counted, and stand together in the table's order.
+//! found this bucket full and overflowed into a later one. A segment is a line of header and up to 63 buckets: one
+//! page. A directory, indexed by the top bits of the hash, points to the segments; the pointer's low six bits hold the
+//! segment's number of buckets, so that a lookup touches the directory, one bucket (rarely a second) and the entry, and
+//! never the header. In a cluster the hash begins with the slot, and each slot has a directory of its own (`places`):
+//! its keys are counted, and are contiguous in the table's order.
 //!
 //! Within a segment a bucket is chosen by the hash bits below the segment's prefix, in order. **So the buckets of the
-//! whole table stand in hash order**, and a SCAN cursor is a position in that order: splitting, growing, shrinking or
-//! merging segments never changes which side of the cursor an entry is on. Against a table that doubles: no step is
+//! whole table are in hash order**, and a SCAN cursor is a position in that order: splitting, growing, shrinking or
+//! merging segments never changes which side of the cursor an entry is on. Unlike in a table that doubles, no step is
 //! ever larger than one segment (some 400 entries), no second table lives during growth, and memory grows smoothly.
 //!
 //! **An entry is away from its home only as long as all buckets in between are full.** A deletion from a bucket that
@@ -63,7 +63,8 @@ pub struct Table {
     pinned_slot: Option<Slot>,
     /// May segments shrink and merge? (DEBUG DICT-RESIZING)
     pub resizing: bool,
-    /// The parity bit of buckets that have been walked: it changes with each snapshot. A segment that is rebuilt or split hands on its own.
+    /// The parity bit of buckets that have been walked: it changes with each snapshot. A segment that is rebuilt or
+    /// split keeps its parity.
     parity: u8,
     /// Is a snapshot running?
     snapshotting: bool,
@@ -75,7 +76,7 @@ unsafe impl Send for Table {}
 unsafe impl Sync for Table {}
 
 impl Table {
-    /// An empty table whose keys stand where `hasher` says.
+    /// An empty table that orders its keys by `hasher`.
     pub fn new(hasher: impl Into<KeyHasher>) -> Table {
         let hasher = hasher.into();
         let (places, segment_count) = match hasher.order() {
@@ -168,7 +169,7 @@ impl Table {
         self.find_from(segment, home, tag_of(hash), is_it)
     }
 
-    /// An entry with this tag that belongs into the bucket `home` and `is_it`.
+    /// Finds an entry with this tag and home bucket that satisfies `is_it`.
     #[inline]
     fn find_from(
         &self,
@@ -230,14 +231,14 @@ impl Table {
         self.find(hash, is_it).map(|position| self.entry_at(position))
     }
 
-    /// As `get_by_hash`, to change.
+    /// The mutable version of `get_by_hash`.
     pub fn get_mut_by_hash(&mut self, hash: u64) -> Option<EntryMut<'_>> {
         let position = self.find(hash, |entry| self.hasher.hash_near(hash, entry.key()) == hash)?;
         // SAFETY: the slot is occupied by a live entry, borrowed with self.
         Some(unsafe { EntryMut::from_slot(self.slot_at(position)) })
     }
 
-    /// The entry of a key, to change.
+    /// Mutable access to the entry of a key.
     #[inline]
     pub fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_>> {
         let position = self.find(hash, |entry| entry.key() == key)?;
@@ -245,8 +246,8 @@ impl Table {
         Some(unsafe { EntryMut::from_slot(self.slot_at(position)) })
     }
 
-    /// The entry of a key if there is one and `judge` accepts it (it may change what it is shown); otherwise the table
-    /// comes back, so that the caller can continue without a second borrow.
+    /// Returns a key's entry if it exists and `judge`, which may modify it, accepts it. Otherwise returns the table, so
+    /// that the caller can continue without a second borrow.
     #[inline]
     pub fn lookup(&mut self, hash: u64, key: &[u8], judge: impl FnOnce(&mut EntryMut<'_>) -> bool) -> Lookup<'_> {
         let Some(position) = self.find(hash, |entry| entry.key() == key) else { return Lookup::Absent(self) };
@@ -259,10 +260,10 @@ impl Table {
         Lookup::Found(unsafe { EntryMut::from_slot(self.slot_at(position)) })
     }
 
-    /// The entry whose hash begins with these 40 bits (32 at the top, 8 for the tag) and that `is_it`.
+    /// The entry whose hash begins with these 40 bits (32 at the top, 8 for the tag) and that satisfies `is_it`.
     pub fn find_by_prefix(&self, prefix: u64, mut is_it: impl FnMut(EntryRef<'_>) -> bool) -> Option<EntryRef<'_>> {
-        // The bits between the prefix and the tag are unknown: the home lies between that of all zeros and of all ones. That is
-        // one bucket or two, and more in a slot with millions of keys.
+        // The bits between the prefix and the tag are unknown: the home bucket is between those for all zeros and for
+        // all ones. That is one bucket or two, and more in a slot with millions of keys.
         let mut is_it = |entry: EntryRef<'_>| {
             prefix_of_hash(self.hasher.hash_near(hash_of_prefix(prefix), entry.key())) == prefix && is_it(entry)
         };
@@ -367,7 +368,7 @@ impl Table {
         }
     }
 
-    /// The nearest entry that passed over the bucket of this position, and its home.
+    /// The nearest entry that overflowed past this position's bucket, and its home bucket.
     fn find_passed(&self, near: u64, position: Position) -> Option<(Position, usize)> {
         let segment = position.segment;
         // SAFETY: live, and `&self` excludes writers.
@@ -417,7 +418,7 @@ impl Table {
         self.place(hash, entry.into_raw());
     }
 
-    /// Places an entry of this hash, whose key has none.
+    /// Inserts an entry with this hash. Its key must not be in the table.
     pub fn insert_owned(&mut self, hash: u64, entry: OwnedEntry) {
         debug_assert!(self.get(hash, entry.read().key()).is_none());
         self.place(hash, entry.into_raw());

@@ -1,7 +1,8 @@
 //! Templates: the field names that many small hashes share. Such a hash holds the number of its template and its values alone.
 //!
-//! Templates belong to the process and are never freed, so that an entry can be copied and read on any thread without counting.
-//! Their number and size are bounded: where the bound is reached, further hashes hold their names themselves.
+//! Templates belong to the process and are never freed, so that an entry can be copied and read on any thread without
+//! reference counting. Their number and size are bounded: where the bound is reached, further hashes hold their names
+//! themselves.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -50,7 +51,7 @@ impl Template {
         TEMPLATES[usize::from(number)].get().expect("a number comes from its template")
     }
 
-    /// The template of these names, which are in order and differ. None if there are too many already.
+    /// The template for these names, which must be sorted and distinct. None if the limit of templates is reached.
     pub fn share<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
         let hash = hash_of(names.clone());
         let mut known = lock();
@@ -71,8 +72,8 @@ impl Template {
         )
     }
 
-    /// The template of the names of a hash that comes from a file or another server. They become one when many hashes had them.
-    /// None if the names are out of order.
+    /// Finds the template for the field names of a hash from a file or another server. A template is created once many
+    /// hashes have had the same names. None if the names are out of order.
     pub fn recognize<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
         if !names.clone().is_sorted_by(|a, b| compare_names(a, b).is_lt()) {
             return None;
@@ -106,13 +107,13 @@ impl Template {
         self.names.len()
     }
 
-    /// The name at a place.
+    /// The field name at an index.
     #[inline]
     pub fn name(&self, place: usize) -> Option<&[u8]> {
         self.names.get(place).map(|name| &**name)
     }
 
-    /// The place of a name.
+    /// The index of a field name.
     #[inline]
     pub fn place_of(&self, name: &[u8]) -> Option<usize> {
         self.names.binary_search_by(|known| compare_names(known, name)).ok()

@@ -12,7 +12,7 @@ pub fn read<'a>(entry: EntryRef<'a>) -> Option<&'a Array> {
     }
 }
 
-/// The array that an entry holds, to change.
+/// Mutable access to the array that an entry holds.
 pub fn write<'e>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut Array> {
     match entry.object_mut() {
         Some(Object::Array(array)) => Some(array),
@@ -20,7 +20,7 @@ pub fn write<'e>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut Array> {
     }
 }
 
-/// This array, for a key about to be added.
+/// Wraps an array as the value of a new key.
 pub fn new_value(array: Array) -> NewValue<'static> {
     NewValue::Object(Encoding::Array, Box::new(Object::Array(Box::new(array))))
 }
@@ -37,7 +37,7 @@ pub fn limits(config: &Config) -> SliceLimits {
     SliceLimits { sparse_max, dense_min: dense_min.min(sparse_max) }
 }
 
-/// The index behind the last element that ARINSERT or ARRING added; None if there is no index left.
+/// The index after the last element that ARINSERT or ARRING added; None if there is no index left.
 pub fn next_index(array: &Array) -> Option<u64> {
     match array.cursor {
         None => Some(0),
@@ -53,7 +53,7 @@ pub fn latest_indexes(array: &Array, from: u64, count: u64) -> impl Iterator<Ite
     std::iter::successors((end > 0).then_some(from), wrap).take(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// Adds an element to a ring of `size` places, over the oldest one if the ring is full. Returns its index.
+/// Adds an element to a ring buffer of `size` elements, overwriting the oldest if it is full. Returns its index.
 pub fn push_to_ring(array: &mut Array, text: &[u8], size: u64, limits: SliceLimits) -> u64 {
     let index = array.cursor.map_or(0, |last| (last + 1) % size);
     array.set(index, text, limits);
@@ -61,8 +61,8 @@ pub fn push_to_ring(array: &mut Array, text: &[u8], size: u64, limits: SliceLimi
     index
 }
 
-/// Makes an array a ring of `size` places. If it was one of another size, its latest elements move to the indexes from 0 on, in
-/// their order; a missing element ends them.
+/// Resizes an array to a ring buffer of `size` elements. If the size changes, the most recent elements, back to the
+/// first gap, are renumbered from 0 in their order.
 pub fn fit_to_ring(array: &mut Array, size: u64, limits: SliceLimits) {
     let len = array.len();
     let is_inside = array.cursor.is_some_and(|last| last + 1 < len);
@@ -101,7 +101,7 @@ mod tests {
         text
     }
 
-    /// A ring of five places after eight elements, `fgcde`, without the element at `gone`, then of `size` places.
+    /// Pushes eight elements into a ring of five (`fgcde`), removes the element at `gone`, and resizes it to `size`.
     fn resized(gone: Option<u64>, size: u64) -> String {
         let mut array = Array::new(256);
         for letter in "abcdefg".bytes() {

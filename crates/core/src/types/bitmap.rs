@@ -7,19 +7,19 @@ use crate::storage::{ByteRegion, Encoding, EntryMut, NewValue, Object, Shared, T
 
 use super::string::INLINE_MAX;
 
-/// Room for growth beyond a string's length is at most so many bytes.
+/// The maximum spare capacity of a growing string, in bytes.
 const SPARE_MAX: usize = 1 << 20;
 /// Up to this length a string grows only from one size class of the allocator to the next.
 const SPARE_FROM: usize = 16 * 1024;
 
-/// What the bounds of a range count.
+/// The unit of a range's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     Byte,
     Bit,
 }
 
-/// A string of bytes that is not to be looked at as a number.
+/// A string value that is never encoded as an integer.
 pub fn new_bytes(bytes: &[u8]) -> NewValue<'_> {
     super::string::new_bytes(bytes, None)
 }
@@ -76,7 +76,7 @@ pub fn bit_range(len_bytes: usize, start: i64, end: i64, unit: Unit) -> Option<R
     (start <= end).then(|| start as usize * scale..(end as usize + 1) * scale)
 }
 
-/// How many bits of a range are set. The range must lie inside.
+/// Counts the set bits in a range, which must be within `bytes`.
 pub fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
     let (first, last) = (bits.start / 8, (bits.end - 1) / 8);
     let head = 0xffu8 >> (bits.start % 8);
@@ -119,7 +119,7 @@ pub enum Operation {
     Not,
     /// The first without all others.
     Diff,
-    /// All others without the first.
+    /// The bits that are set in any other source, but not in the first.
     Diff1,
     /// The first where any other is set.
     AndOr,
@@ -226,7 +226,7 @@ impl Field {
         }
     }
 
-    /// The number at a bit offset; what lies beyond the end is zero.
+    /// Reads the number at a bit offset. Bits past the end read as zero.
     pub fn read(self, bytes: &[u8], offset: u64) -> i64 {
         let mut number = 0u64;
         for bit in offset..offset + u64::from(self.bits) {
@@ -239,7 +239,7 @@ impl Field {
         number as i64
     }
 
-    /// Writes the number's low bits at an offset inside.
+    /// Writes the number's low bits at a bit offset, which must be within `bytes`.
     pub fn write(self, bytes: &mut [u8], offset: u64, number: i64) {
         for index in 0..self.bits {
             let bit = offset + u64::from(index);

@@ -16,10 +16,11 @@ use crate::storage::{NewValue, OwnedEntry, Type};
 use super::string;
 
 const CLASSES: usize = 16;
-/// With this many dictionaries in use, no class replaces its own.
+/// With this many dictionaries in use, no class replaces its dictionary.
 const DICTIONARIES_MAX: usize = 128;
 const OLDER_ENCODERS_MAX: usize = 16;
-/// The longest dictionary with templates. All of them may take three times as much, and this fraction of the saved memory.
+/// The maximum size of a dictionary with templates. Together, such dictionaries may take three times as much, and this
+/// fraction of the saved memory.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
 const EXTENDED_DIVISOR: usize = 64;
 /// This fraction of the samples tests a new dictionary instead of training it.
@@ -54,7 +55,7 @@ pub struct Codec {
 
 struct Class {
     encoder: Encoder,
-    /// Some while the next dictionary is being prepared.
+    /// Training samples, present while the next dictionary is being prepared.
     samples: Option<Samples>,
     /// Plain and stored bytes since the ratio was last checked.
     window: (usize, usize),
@@ -82,11 +83,11 @@ struct Samples {
 }
 
 impl Thresholds {
-    /// Is a string worth an attempt? Reads only a few cache lines of it.
+    /// Whether compression should be attempted for a string. Reads only a few cache lines of it.
     #[inline]
     pub fn admit(self, plain: &[u8]) -> bool {
         match self {
-            // A loaded HyperLogLog does not show that it changes in place.
+            // A HyperLogLog is modified in place, but is not marked as such after loading.
             Thresholds::Normal if plain.starts_with(b"HYLL") => false,
             Thresholds::Normal => (100..=PLAIN_BYTES_MAX).contains(&plain.len()) && !looks_random(plain),
             Thresholds::Lowered => (1..=PLAIN_BYTES_MAX).contains(&plain.len()),
@@ -335,7 +336,7 @@ impl Codec {
 
 impl Samples {
     fn push(&mut self, sample: &[u8]) {
-        // Charged first: the event loop would take the new memory for data.
+        // The memory is charged before it is allocated, or the event loop would count it as data.
         let capacity = (self.bytes.len() + sample.len()).next_power_of_two();
         self.charge.set(capacity + (self.lengths.len() + 1).next_power_of_two() * size_of::<usize>());
         self.bytes.reserve_exact(capacity - self.bytes.len());

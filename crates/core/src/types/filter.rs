@@ -56,7 +56,7 @@ enum Operator {
     Not,
 }
 
-/// Each operator's text, its meaning, and how tightly it binds. Of texts that begin alike the longer comes first.
+/// Each operator's text, meaning and precedence. An operator is listed before any that is its prefix.
 const OPERATORS: [(&[u8], Operator, u8); 19] = [
     (b"or", Operator::Or, 1),
     (b"||", Operator::Or, 1),
@@ -91,7 +91,7 @@ struct Parser<'a> {
     steps: Vec<Step>,
     /// Operators that are waiting for their right operand.
     waiting: Vec<Operator>,
-    /// Does a value stand to the left?
+    /// Whether an operand precedes the current token.
     has_value: bool,
 }
 
@@ -379,7 +379,7 @@ fn number(text: &[u8]) -> Option<(f64, usize)> {
     Some((value, len))
 }
 
-/// The value of an attribute. None if there is none of this name, or it is an object, or what comes before it is no JSON.
+/// The value of an attribute. None if it is missing, is an object, or follows invalid JSON.
 fn attribute<'a>(json: &'a [u8], name: &[u8]) -> Option<Value<'a>> {
     let mut left = json.trim_ascii_start().strip_prefix(b"{")?;
     loop {
@@ -408,7 +408,7 @@ fn raw_string(text: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// The text behind the value that it begins with. Of lists and objects only the brackets are looked at.
+/// Skips one JSON value, and returns the rest. In arrays and objects, only the brackets are checked.
 fn skip_value(text: &[u8]) -> Option<&[u8]> {
     match text.first()? {
         b'"' => raw_string(text).map(|(_, rest)| rest),
@@ -466,7 +466,7 @@ fn scalar(text: &[u8]) -> Option<(Value<'_>, &[u8])> {
     }
 }
 
-/// The text that a JSON string stands for.
+/// Decodes the escapes of a JSON string.
 fn unescape(raw: &[u8]) -> Cow<'_, [u8]> {
     if !raw.contains(&b'\\') {
         return Cow::Borrowed(raw);

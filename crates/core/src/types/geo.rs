@@ -1,8 +1,8 @@
-//! Places on the globe as scores of a sorted set: the 52 bits of a geohash, latitude and longitude interleaved, and which
-//! ranges of scores to look through for the places near another. Distances are those of a sphere.
+//! Geographic points as scores of a sorted set: 52-bit geohashes, with latitude and longitude interleaved, and the
+//! score ranges that a proximity search must scan. Distances assume a spherical Earth.
 //!
-//! A geohash of `step` bits a coordinate names a cell of a grid of 2^step by 2^step; a cell is a range of scores. A search
-//! takes the cell of its centre in a grid so coarse that it and its eight neighbours hold all that can be near enough.
+//! A geohash with `step` bits per coordinate identifies a cell in a grid of 2^step by 2^step, and each cell is a range
+//! of scores. A search picks a grid coarse enough that the centre's cell and its eight neighbours cover the area.
 
 use std::ops::Range;
 
@@ -19,7 +19,7 @@ const STEP_MAX: u32 = 26;
 const HASH_ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 const HASH_CHARS: usize = 11;
 
-/// A place in degrees.
+/// A longitude and a latitude, in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
     /// East of Greenwich.
@@ -28,7 +28,7 @@ pub struct Point {
     pub latitude: f64,
 }
 
-/// What a search looks within, in metres.
+/// The search area, in metres.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Shape {
     /// A circle of this radius.
@@ -46,12 +46,12 @@ struct Cell {
 }
 
 impl Point {
-    /// Can this place be stored?
+    /// Whether the coordinates are within the range that can be stored.
     pub fn is_valid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The place's score: its geohash of 52 bits.
+    /// The point's score: its 52-bit geohash.
     pub fn score(self) -> u64 {
         self.cell(STEP_MAX, LATITUDE_MAX).bits()
     }
@@ -78,7 +78,7 @@ impl Point {
         text
     }
 
-    /// Metres between two places along a great circle (the haversine formula).
+    /// Metres between two points along a great circle (the haversine formula).
     pub fn distance(self, other: Point) -> f64 {
         let half = |a: f64, b: f64| ((b.to_radians() - a.to_radians()) / 2.0).sin();
         let v = half(self.longitude, other.longitude);
@@ -99,7 +99,7 @@ impl Point {
 }
 
 impl Shape {
-    /// The distance of a place from the centre, if it lies within.
+    /// The distance of a point from the centre, if the point is inside the shape.
     pub fn distance_within(self, centre: Point, place: Point) -> Option<f64> {
         match self {
             Shape::Circle(radius) => Some(centre.distance(place)).filter(|&distance| distance <= radius),
@@ -135,8 +135,8 @@ impl Shape {
         )
     }
 
-    /// The ranges of scores that hold all places within, in the order in which Redis looks through them: the centre's cell,
-    /// then north, south, east, west, and the corners. A place may lie in two of them when the grid is very coarse.
+    /// The score ranges that cover the shape, in the order in which Redis searches them: the centre's cell, then north,
+    /// south, east, west, and the corners. Ranges may overlap when the grid is very coarse.
     pub fn score_ranges(self, centre: Point) -> Vec<Range<u64>> {
         let (longitudes, latitudes) = self.bounds(centre);
         let mut step = estimate_step(self.reach(), centre.latitude);
@@ -173,14 +173,14 @@ impl Cell {
         spread(self.longitude) << 1 | spread(self.latitude)
     }
 
-    /// The scores of the places in the cell.
+    /// The scores of the points in the cell.
     fn scores(self) -> Range<u64> {
         let shift = 2 * (STEP_MAX - self.step);
         self.bits() << shift..(self.bits() + 1) << shift
     }
 
-    /// The cell so many steps away, around the globe if need be. A coordinate at its very upper bound lies in a cell beyond the
-    /// last; it stays there unless it is moved.
+    /// The cell at this offset, wrapping around the globe. A coordinate at its exact upper bound maps to a cell past
+    /// the last, and wraps only if its offset is nonzero.
     fn moved(self, east: i32, north: i32) -> Cell {
         let mask = (1u32 << self.step) - 1;
         let turn = |at: u32, by: i32| if by == 0 { at } else { at.wrapping_add_signed(by) & mask };
@@ -216,7 +216,7 @@ fn estimate_step(reach: f64, latitude: f64) -> u32 {
         reach *= 2.0;
         step += 1;
     }
-    // The radius must fit whatever the place of the centre in its cell, and cells narrow towards the poles.
+    // The radius must fit wherever the centre is in its cell, and cells narrow towards the poles.
     step -= 2;
     step -= i32::from(latitude.abs() > 66.0) + i32::from(latitude.abs() > 80.0);
     step.clamp(1, STEP_MAX as i32) as u32

@@ -2,8 +2,8 @@
 //! field, value and expiry in order of expiry (fields that do not expire last). Large ones are a `Dict`. A large hash
 //! is never packed again.
 //!
-//! Small hashes whose names many others have may leave the names to a template (`storage/template.rs`). Such a hash gets names of
-//! its own with the first change of its fields beyond a new value.
+//! Small hashes with common field names may share them through a template (`storage/template.rs`). Such a hash gets its
+//! own copy of the names at the first change other than overwriting a value.
 
 use std::borrow::Cow;
 
@@ -58,14 +58,14 @@ impl<'a> From<FieldRef<'a>> for Field<'a> {
     }
 }
 
-/// What becomes of the expiry of a field that is set.
+/// How setting a field affects its expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldTtl {
     /// The expiry is removed.
     Clear,
     /// The expiry is kept.
     Keep,
-    /// It becomes this time.
+    /// The field expires at this time.
     At(i64),
 }
 
@@ -140,7 +140,7 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// All fields, due ones included.
+    /// All fields, including expired ones.
     pub fn iter(self) -> Fields<'a> {
         match self {
             HashRef::Packed(bytes, stride) => Fields::Packed(bytes, packed::start(bytes), stride),
@@ -154,7 +154,7 @@ impl<'a> HashRef<'a> {
 pub enum Fields<'a> {
     /// The bytes and the offset of the next field.
     Packed(&'a [u8], usize, Stride),
-    /// The place of the next name, and the values from its own on.
+    /// The template, the index of the next field name, and the remaining values.
     Template(&'static Template, usize, packed::Iter<'a>),
     /// A large hash.
     Dict(Box<dyn Iterator<Item = Field<'a>> + 'a>),
@@ -193,7 +193,7 @@ pub fn next_field_expiry(entry: EntryRef<'_>) -> Option<i64> {
     }
 }
 
-/// What OBJECT ENCODING calls a hash.
+/// The encoding of a hash, as OBJECT ENCODING reports it.
 pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.encoding() {
         Encoding::Packed => "listpack",
@@ -203,7 +203,7 @@ pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     }
 }
 
-/// Makes the hash large ahead of `count` fields being set, if it could not hold them packed.
+/// Converts the hash to a `Dict` in advance if `count` fields would exceed the packed encoding's limits.
 pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: Limits, seed: HashSeed) {
     if count > limits.entries && entry.encoding() != Encoding::Dict {
         make_dict(entry, seed);
@@ -312,7 +312,7 @@ fn fits<R: ByteRegion>(region: &R, name: &[u8], value: &[u8]) -> bool {
     region.bytes().len() + name.len() + value.len() < PACKED_BYTES_MAX
 }
 
-/// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, showing each.
+/// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, and passes each to the callback.
 pub fn pop_due(entry: &mut EntryMut<'_>, now: i64, limit: usize, mut visit: impl FnMut(&[u8])) {
     if entry.encoding() != Encoding::PackedEx {
         if let Some(Object::Dict(dict)) = entry.object_mut() {
@@ -336,7 +336,8 @@ pub fn pop_due(entry: &mut EntryMut<'_>, now: i64, limit: usize, mut visit: impl
     packed::remove(&mut region, start, count * Stride::Triple as usize);
 }
 
-/// Sets a field of a hash of triples; `None`, and nothing done, if there is no room.
+/// Sets a field of a hash that is packed as (name, value, expiry) triples. Returns `None`, and changes nothing, if the
+/// field does not fit.
 fn set_triple<R: ByteRegion>(region: &mut R, name: &[u8], value: &[u8], ttl: FieldTtl, limits: Limits) -> Option<bool> {
     let stride = Stride::Triple as usize;
     let found = packed::find(region.bytes(), stride, name);
@@ -375,7 +376,8 @@ fn insert_triple<R: ByteRegion>(region: &mut R, name: &[u8], value: &[u8], expir
     packed::insert_at(region, at, &items);
 }
 
-/// Gives a field of a template a new value. False, and nothing done, if the template has no such field or the values no room.
+/// Overwrites a value in a template hash. Returns false, and changes nothing, if the template lacks the field or the
+/// value does not fit.
 fn set_in_template(entry: &mut EntryMut<'_>, name: &[u8], value: &[u8]) -> bool {
     let Some(HashRef::Template(template, values)) = HashRef::of(entry.read()) else { return false };
     if values.len() + value.len() >= PACKED_BYTES_MAX {

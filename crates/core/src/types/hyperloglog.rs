@@ -21,7 +21,7 @@ const SPARSE_VALUE_MAX: u8 = 32;
 const MAGIC: &[u8; 4] = b"HYLL";
 const HASH_SEED: u64 = 0xadc8_3b19;
 
-/// The bytes are no HyperLogLog, or a broken one.
+/// The bytes are not a HyperLogLog, or are corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invalid {
     /// The value is not a HyperLogLog.
@@ -160,7 +160,7 @@ pub fn to_dense(bytes: &mut Vec<u8>) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Raises a register of a dense one. True if it was lower.
+/// Raises a register of a dense HyperLogLog. True if it was lower.
 pub fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
     let registers = &mut bytes[HEADER..];
     let raised = dense_get(registers, index) < value;
@@ -170,8 +170,8 @@ pub fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
     raised
 }
 
-/// Raises a register; a sparse one that would grow beyond `sparse_max` bytes, or cannot hold the value, becomes dense.
-/// True if it was lower.
+/// Raises a register; a sparse HyperLogLog that would grow beyond `sparse_max` bytes, or cannot hold the value, becomes
+/// dense. True if it was lower.
 ///
 /// # Errors
 /// If its registers do not add up.
@@ -196,7 +196,7 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
     if run.value >= value {
         return Ok(false);
     }
-    // The run, cut in three around the register.
+    // Splits the run into the part before the register, the register, and the part after it.
     let mut parts = Vec::with_capacity(5);
     let (before, after) = (index - first, first + run.len - 1 - index);
     let put = |out: &mut Vec<u8>, len: usize| {
@@ -295,7 +295,7 @@ fn tau(mut x: f64) -> f64 {
     }
 }
 
-/// The runs of a sparse one as PFDEBUG DECODE shows them.
+/// The runs of a sparse HyperLogLog, as PFDEBUG DECODE shows them.
 ///
 /// # Errors
 /// If its registers do not add up.

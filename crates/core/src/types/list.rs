@@ -1,7 +1,8 @@
 //! Lists: a listpack inline in the entry while it is small, a quicklist above.
 //!
-//! A listpack that would grow beyond the limits of a node becomes a quicklist. A quicklist that has shrunk to one node of at
-//! most half these limits becomes a listpack again, so that a list at the border does not change its form at every step.
+//! A listpack that would grow beyond the limits of a node becomes a quicklist. A quicklist that has shrunk to one node
+//! of at most half these limits becomes a listpack again, so that a list near the limit is not converted at every
+//! operation.
 
 use crate::storage::listpack::{self, Element, Needle, Order};
 use crate::storage::quicklist::{Entry, Iter, NodeLimits, Quicklist};
@@ -73,7 +74,7 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    /// The elements from number `index` on, to the last or back to the first.
+    /// The elements from index `index`, to the last or back to the first.
     pub fn iter_from(self, index: usize, order: Order) -> Elements<'a> {
         let lp = match self {
             ListRef::Quick(list) => return Elements::Quick(list.iter_from(index, order)),
@@ -95,7 +96,7 @@ impl<'a> ListRef<'a> {
         self.iter_from(0, Order::Forward)
     }
 
-    /// Visits up to `count` elements from number `start` on.
+    /// Visits up to `count` elements from index `start`.
     #[inline]
     pub fn for_range(self, start: usize, count: usize, visit: impl FnMut(Entry<'_>)) {
         match self {
@@ -105,7 +106,7 @@ impl<'a> ListRef<'a> {
     }
 }
 
-/// What OBJECT ENCODING calls a list.
+/// The encoding of a list, as OBJECT ENCODING reports it.
 pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     if entry.encoding() == Encoding::Listpack { "listpack" } else { "quicklist" }
 }
@@ -134,7 +135,7 @@ pub fn shrink(entry: &mut EntryMut<'_>, limits: NodeLimits) {
     }
 }
 
-/// Adds an element at an end. `reserve` was called.
+/// Adds an element at one end. The caller must have called `reserve`.
 #[inline]
 pub fn push(entry: &mut EntryMut<'_>, end: End, value: &[u8], limits: NodeLimits) {
     match (entry.object_mut(), end) {
@@ -146,7 +147,7 @@ pub fn push(entry: &mut EntryMut<'_>, end: End, value: &[u8], limits: NodeLimits
     }
 }
 
-/// Takes the element at an end and returns what `read` makes of it; None if there is none. The caller must call
+/// Takes the element at an end and returns the result of `read` on it; None if there is none. The caller must call
 /// `shrink`.
 #[inline]
 pub fn pop<R>(entry: &mut EntryMut<'_>, end: End, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
@@ -184,7 +185,7 @@ pub fn insert(entry: &mut EntryMut<'_>, index: usize, value: &[u8], limits: Node
 
 /// Overwrites element number `index`; false if there is none.
 pub fn replace(entry: &mut EntryMut<'_>, index: usize, value: &[u8], limits: NodeLimits) -> bool {
-    // Counted as one more element, as Redis does, though it takes the place of one.
+    // The new value counts as an additional element, as in Redis, although it replaces one.
     reserve(entry, value.len(), 1, limits);
     let is_replaced = match entry.object_mut() {
         Some(Object::List(list)) => list.replace(index, value, limits),
@@ -202,7 +203,7 @@ pub fn replace(entry: &mut EntryMut<'_>, index: usize, value: &[u8], limits: Nod
     is_replaced
 }
 
-/// Removes up to `count` elements from number `start` on.
+/// Removes up to `count` elements from index `start`.
 pub fn remove_range(entry: &mut EntryMut<'_>, start: usize, count: usize, limits: NodeLimits) {
     match entry.object_mut() {
         Some(Object::List(list)) => {
@@ -219,7 +220,7 @@ pub fn remove_range(entry: &mut EntryMut<'_>, start: usize, count: usize, limits
     shrink(entry, limits);
 }
 
-/// Keeps the `count` elements from number `start` on.
+/// Keeps the `count` elements from index `start`.
 pub fn trim(entry: &mut EntryMut<'_>, start: usize, count: usize, limits: NodeLimits) {
     if let Some(Object::List(list)) = entry.object_mut() {
         list.trim(start, count, limits);

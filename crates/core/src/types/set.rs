@@ -1,5 +1,5 @@
-//! Sets. Small ones lie inline in the entry: integers alone as an intset, others packed. Large ones are a `Dict` whose
-//! values are empty. A set never returns to a smaller encoding.
+//! Sets. Small ones are stored inline in the entry: as an intset if all members are integers, otherwise packed. Large
+//! ones are a `Dict` whose values are empty. A set never returns to a smaller encoding.
 
 use crate::base::hash::HashSeed;
 use crate::storage::decimal::parse_canonical;
@@ -16,7 +16,7 @@ use super::{Limits, PACKED_BYTES_MAX};
 pub struct SetLimits {
     /// Members of an intset.
     pub intset: usize,
-    /// Those of a packed set.
+    /// The size limits of a packed set.
     pub packed: Limits,
 }
 
@@ -70,7 +70,8 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// The member number `index` in the order of `iter`; for a large set, in another order that no reading changes.
+    /// The member number `index` in the order of `iter`; for a large set, in another order that is stable until the
+    /// next write.
     pub fn nth(self, index: usize) -> Option<Element<'a>> {
         match self {
             SetRef::Intset(bytes) => intset::get(bytes, index).map(Element::Int),
@@ -89,7 +90,7 @@ impl<'a> SetRef<'a> {
     }
 }
 
-/// What OBJECT ENCODING calls a set.
+/// The encoding of a set, as OBJECT ENCODING reports it.
 pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.encoding() {
         Encoding::Intset => "intset",
@@ -98,7 +99,7 @@ pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     }
 }
 
-/// A value without members for a key that is to get `count` members, of which `first` is one.
+/// An empty set, encoded to suit `count` members that include `first`.
 pub fn new_value(first: &[u8], count: usize, limits: SetLimits, seed: HashSeed) -> NewValue<'static> {
     if count <= limits.intset && parse_canonical(first).is_some() {
         return NewValue::Bytes(Encoding::Intset, &intset::EMPTY);
@@ -109,7 +110,7 @@ pub fn new_value(first: &[u8], count: usize, limits: SetLimits, seed: HashSeed) 
     NewValue::Object(Encoding::Dict, Box::new(Object::Dict(Dict::new(seed))))
 }
 
-/// Makes the set large ahead of `count` members being added, if so many could not be small.
+/// Converts the set to a `Dict` in advance if `count` members would exceed the small encodings' limits.
 pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: SetLimits, seed: HashSeed) {
     let is_over = match entry.encoding() {
         Encoding::Intset => count > limits.intset,
@@ -232,7 +233,7 @@ impl SetBuilder {
 enum Addition {
     /// The member is in; was it new?
     Done(bool),
-    /// It does not fit before the set has this encoding.
+    /// The member fits only after the set is converted to this encoding.
     Convert(Encoding),
 }
 
@@ -262,7 +263,7 @@ fn add_small<R: ByteRegion>(region: &mut R, encoding: Encoding, member: &[u8], l
         let is_there = intset::contains(region.bytes(), number);
         return if is_there { Addition::Done(false) } else { Addition::Convert(Encoding::Dict) };
     }
-    // The longest integer stands at one of the ends.
+    // The integer with the most digits is the minimum or the maximum.
     let ends = [intset::min(region.bytes()), intset::max(region.bytes())];
     let longest = ends.into_iter().flatten().map(crate::base::number::decimal_len).max().unwrap_or(0);
     let to = if packs(count, longest.max(member.len())) { Encoding::Packed } else { Encoding::Dict };

@@ -17,7 +17,7 @@ pub fn read<'a>(entry: EntryRef<'a>) -> Option<&'a Stream> {
     }
 }
 
-/// The stream that an entry holds, to change.
+/// Mutable access to the stream that an entry holds.
 pub fn write<'e>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut Stream> {
     match entry.object_mut() {
         Some(Object::Stream(stream)) => Some(stream),
@@ -25,7 +25,7 @@ pub fn write<'e>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut Stream> {
     }
 }
 
-/// This stream, for a key about to be added.
+/// Wraps a stream as the value of a new key.
 pub fn new_value(stream: Stream) -> NewValue<'static> {
     NewValue::Object(crate::storage::Encoding::Stream, Box::new(Object::Stream(Box::new(stream))))
 }
@@ -59,7 +59,7 @@ pub fn parse_id(text: &[u8], seq: u64) -> Option<StreamId> {
     }
 }
 
-/// A part of an ID. White space, a plus sign and zeros may come before it, as C's `strtoull` has it.
+/// Parses one half of a stream ID. Like C's `strtoull`, it accepts leading white space, a plus sign and zeros.
 pub fn parse_part(text: &[u8]) -> Option<u64> {
     let text = text.trim_ascii_start();
     let digits = text.strip_prefix(b"+").unwrap_or(text);
@@ -67,7 +67,7 @@ pub fn parse_part(text: &[u8]) -> Option<u64> {
     parse_u64(&digits[zeros.min(digits.len().saturating_sub(1))..])
 }
 
-/// The same, or `-` for the least and `+` for the greatest.
+/// Like `parse_id`, but also accepts `-` for the smallest ID and `+` for the largest.
 pub fn parse_id_or_end(text: &[u8], seq: u64) -> Option<StreamId> {
     match text {
         b"-" => Some(StreamId::MIN),

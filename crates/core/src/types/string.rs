@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::base::number::{decimal_len, parse_i64};
 use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Type, Value, prefetch_spare_capacity};
 
-/// Strings up to this length lie in their entry. Replies share longer ones instead of copying them.
+/// Strings up to this length are stored inline in their entry. Replies share longer ones instead of copying them.
 pub const INLINE_MAX: usize = 4 * 1024 - 1;
 /// Up to this length OBJECT ENCODING says `embstr`.
 const EMBSTR_MAX: usize = 44;
@@ -22,7 +22,7 @@ pub fn new_value<'a>(value: &'a [u8], shared: Option<Shared<Vec<u8>>>) -> NewVal
     new_bytes(value, shared)
 }
 
-/// As `new_value`, but never as an integer.
+/// Like `new_value`, but never as an integer.
 #[inline(always)]
 pub fn new_bytes<'a>(value: &'a [u8], shared: Option<Shared<Vec<u8>>>) -> NewValue<'a> {
     if value.len() <= INLINE_MAX {
@@ -80,7 +80,7 @@ pub fn digest(entry: EntryRef<'_>) -> [u8; DIGEST_LEN] {
     std::array::from_fn(|digit| b"0123456789abcdef"[(hash >> (60 - 4 * digit)) as usize & 15])
 }
 
-/// What OBJECT ENCODING calls a string.
+/// The encoding of a string, as OBJECT ENCODING reports it.
 pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.value() {
         Value::Int(_) => "int",

@@ -212,12 +212,12 @@ impl<'a> Iterator for PackedMembers<'a> {
     }
 }
 
-/// What OBJECT ENCODING calls a sorted set.
+/// The encoding of a sorted set, as OBJECT ENCODING reports it.
 pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     if entry.encoding() == Encoding::Packed { "listpack" } else { "skiplist" }
 }
 
-/// A value without members for a key that is to get `count` members.
+/// An empty sorted set, encoded to suit `count` members.
 pub fn new_value(count: usize, limits: Limits, seed: HashSeed) -> NewValue<'static> {
     if count <= limits.entries {
         return NewValue::Bytes(Encoding::Packed, &packed::EMPTY);
@@ -225,7 +225,7 @@ pub fn new_value(count: usize, limits: Limits, seed: HashSeed) -> NewValue<'stat
     NewValue::Object(Encoding::Tree, Box::new(Object::Zset(Box::new(Zset::new(seed)))))
 }
 
-/// Makes the sorted set large ahead of `count` members being added, if so many could not be small.
+/// Converts the sorted set to a `Zset` in advance if `count` members would exceed the packed encoding's limits.
 pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: Limits, seed: HashSeed) {
     if count > limits.entries && entry.encoding() == Encoding::Packed {
         make_tree(entry, seed);

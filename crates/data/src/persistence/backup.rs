@@ -27,7 +27,7 @@ pub enum BackupState {
 }
 
 impl BackupState {
-    /// As BACKUP STATUS names it.
+    /// The name that BACKUP STATUS reports.
     pub fn name(self) -> &'static str {
         match self {
             BackupState::Idle => "idle",

@@ -87,7 +87,7 @@ pub struct RdbSource {
 type Decoded = Result<(Vec<LoadedKey>, LoadReport), LoadError>;
 
 impl RdbSource {
-    /// All keys of this loader.
+    /// A source that yields all keys of this loader.
     pub fn new(loader: RdbLoader<'static>) -> RdbSource {
         RdbSource { loader, next: None, workers: None, pending: VecDeque::new() }
     }

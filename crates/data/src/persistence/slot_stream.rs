@@ -41,7 +41,7 @@ pub enum Encoded {
     Bytes(Vec<u8>),
     /// The preceding bytes end at a command boundary.
     Whole,
-    /// Nothing yet.
+    /// No bytes are available yet.
     Nothing,
     /// The output is complete.
     End,
@@ -55,7 +55,7 @@ impl SlotStream {
         SlotStream::with_ledger(&Ledger::default(), key_delay_us, wake, sleep)
     }
 
-    /// As `new`, with the buffers charged to `ledger`.
+    /// Like `new`, with the buffers charged to `ledger`.
     pub fn with_ledger(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
         let ((orders, received), (sender, made)) = (channel(), channel());
         let sink =

@@ -165,7 +165,7 @@ pub struct Persistence {
 }
 
 impl Persistence {
-    /// Nothing saved yet.
+    /// The initial state, before any save.
     pub fn new(now: Now) -> Persistence {
         Persistence {
             pace: Pace::new(),

@@ -117,7 +117,7 @@ impl Job for Writing {
         loop {
             match receive(&self.orders, wait) {
                 Received::Item(order) => {
-                    // A newer text replaces an older one that is not begun.
+                    // Only the newest of the queued versions is written.
                     let order = self.orders.try_iter().last().unwrap_or(order);
                     match self.write(&order) {
                         Ok(()) => self.results.written.store(order.number, Ordering::Release),

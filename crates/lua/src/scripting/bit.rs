@@ -54,7 +54,7 @@ fn signed(bits: u32) -> f64 {
     f64::from(bits as i32)
 }
 
-/// A number as 32 bits: rounded to the nearest even, then cut.
+/// Converts an argument to 32 bits: rounds it to the nearest integer, ties to even, and keeps the low bits.
 fn bits_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<u32> {
     if let text @ Some(Value::String(_)) = args.get(index)
         && lua.coerce_number(text.cloned().unwrap_or(Value::Nil))?.is_none()

@@ -31,7 +31,7 @@ pub(super) fn built_max(lua: &Lua) -> usize {
     lua.app_data_ref::<MemoryMax>().map_or(BUILT_MAX, |max| max.0.min(BUILT_MAX))
 }
 
-/// Notes that a function has made a string of so many bytes, as it may do in each instruction.
+/// Notes that a function has made a string of this many bytes, as it may do in each instruction.
 pub(super) fn made(lua: &Lua, bytes: usize) -> Result<()> {
     if bytes > engine::CALM_BYTES / 2 {
         engine::look_at_memory(lua)?;

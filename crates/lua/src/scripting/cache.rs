@@ -23,7 +23,7 @@ impl Sha {
         Sha(digits)
     }
 
-    /// A digest as a client gives it. None if it cannot be one.
+    /// Parses a SHA-1 digest from a client. None if it is malformed.
     pub fn parse(text: &[u8]) -> Option<Sha> {
         let mut digits: [u8; 40] = text.try_into().ok()?;
         digits.make_ascii_lowercase();
@@ -34,7 +34,7 @@ impl Sha {
 /// How long a script stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stay {
-    /// As long as it is among the last few hundred of its kind that were used.
+    /// The script stays cached while it is among the few hundred most recently used evictable scripts.
     ForNow,
     /// Until all are flushed.
     ForGood,
@@ -43,9 +43,9 @@ pub enum Stay {
 /// A script that was compiled.
 #[derive(Clone, Debug)]
 pub struct CachedScript {
-    /// Its text.
+    /// The script's source.
     pub body: Vec<u8>,
-    /// What its first line says.
+    /// The options of the script's `#!` line.
     pub shebang: Shebang,
     /// Where the Lua state keeps it.
     pub slot: Slot,

@@ -196,7 +196,7 @@ fn unpack(lua: &Lua, level: usize, args: &MultiValue, (limit, offset): (i64, i64
 
 struct Reader<'a> {
     lua: &'a Lua,
-    /// The level of Lua's stack at which the function's caller stands.
+    /// The Lua stack level of the function's caller.
     level: usize,
     rest: &'a [u8],
     bounds: Bounds<'a>,

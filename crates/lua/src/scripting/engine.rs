@@ -50,7 +50,7 @@ pub struct Slot(u32);
 pub struct Run {
     /// Where it is kept.
     pub slot: Slot,
-    /// What errors call it: its digest, or the function's name.
+    /// The name in error messages: the script's digest, or the function's name.
     pub id: Arc<[u8]>,
     /// KEYS.
     pub keys: Texts,
@@ -95,9 +95,9 @@ pub struct Registration {
 /// How a script ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// With this reply, written out.
+    /// The script returned this encoded reply.
     Reply(Vec<u8>),
-    /// With an error line; was it counted among the error replies already?
+    /// The script failed with an error, which may already be counted in the error statistics.
     Failed {
         /// The line, without the leading `-`.
         line: Vec<u8>,
@@ -170,7 +170,7 @@ const COLLECT_STEPS: usize = 64;
 /// Address space for the stack; it is backed by memory as far as it was used. Debug builds have larger frames.
 const STACK_BYTES: usize = if cfg!(any(fuzzing, debug_assertions)) { 64 << 20 } else { 16 << 20 };
 
-/// A Lua state. Nothing outside its machine refers to what is in it, so that another thread may free it.
+/// A Lua state. Nothing outside its `Machine` points into it, so another thread may free it.
 pub struct Engine {
     machine: Machine<Order, Pause>,
     used_memory: usize,
@@ -183,7 +183,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// A fresh state, which may use so much memory. None if the system has no room for its stack.
+    /// Creates a Lua state that may use `memory_max` bytes. None if its stack cannot be allocated.
     pub fn new(kind: Kind, memory_max: usize, versions: Versions, random: Random) -> Option<Engine> {
         let machine = Machine::new(STACK_BYTES, move |yielder: &Yielder<Order, Pause>, order: Order| {
             // If the state cannot be created, the coroutine ends and `resume` reports the failure.

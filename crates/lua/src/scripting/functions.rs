@@ -32,7 +32,7 @@ pub struct Function {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Library {
     pub name: Vec<u8>,
-    /// With its first line.
+    /// The library's source, including the `#!` line.
     pub code: Vec<u8>,
     pub functions: Vec<Function>,
 }
@@ -116,7 +116,7 @@ impl Libraries {
         Some(library)
     }
 
-    /// All of them, in order of their names.
+    /// All libraries, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Library> {
         self.libraries.values()
     }

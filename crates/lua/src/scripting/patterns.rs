@@ -16,7 +16,7 @@ const CAPTURES_MAX: usize = 32;
 /// The maximum recursion depth of a pattern match.
 const DEPTH_MAX: usize = 10_000;
 
-/// What is done to each byte of a text.
+/// An in-place transformation of a string's bytes.
 type Change = fn(&mut [u8]);
 
 /// The replacements for Lua's own `string` functions.

@@ -5,7 +5,7 @@ use std::fmt;
 
 use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 
-/// What was raised.
+/// The value of a Lua error.
 #[derive(Clone, Debug)]
 pub(super) enum Raised {
     /// A message, with the source position if known.
@@ -23,7 +23,7 @@ impl fmt::Display for Raised {
 
 impl std::error::Error for Raised {}
 
-/// Raises a message that begins with the place of the call, if a script made it.
+/// Raises an error, prefixed with the caller's source location if the caller is a script.
 pub(super) fn fail<T>(lua: &Lua, text: impl AsRef<[u8]>) -> Result<T> {
     fail_from(lua, 1, text)
 }
@@ -168,7 +168,7 @@ pub(super) fn integer_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<
     Ok(number_arg(lua, args, index)? as i64)
 }
 
-/// As `integer_arg`, with a default for a missing argument.
+/// Like `integer_arg`, with a default for a missing argument.
 pub(super) fn optional_integer(lua: &Lua, args: &MultiValue, index: usize, or: i64) -> Result<i64> {
     match args.get(index) {
         None | Some(Value::Nil) => Ok(or),

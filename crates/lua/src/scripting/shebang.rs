@@ -22,7 +22,7 @@ impl ScriptFlags {
     }
 }
 
-/// What the first line of a script says.
+/// The options of a script's `#!` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shebang {
     /// None where there is no such line: the script is of the old kind.

@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads a function, and how it and those within it use the globals. None if it is no function.
+/// Parses a function's bytecode, and returns how it and its nested functions use globals. None if it is malformed.
 fn function(reader: &mut Reader<'_>, depth: usize) -> Option<Use> {
     if depth > DEPTH_MAX {
         return None;

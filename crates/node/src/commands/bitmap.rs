@@ -228,8 +228,8 @@ fn string_of<'a>(entry: Option<EntryRef<'a>>) -> Result<std::borrow::Cow<'a, [u8
     }
 }
 
-/// A bit offset; with `#` before it, one that counts in fields of `bits`. As in Redis, only the first bit of a field must
-/// be within `proto-max-bulk-len`.
+/// Parses a bit offset. With a `#` prefix, the number is multiplied by `bits`. As in Redis, only the first bit of a
+/// field must be within `proto-max-bulk-len`.
 fn bit_offset(cx: &mut DataContext<'_>, arg: &[u8], bits: Option<u32>) -> Result<u64, CommandError> {
     let refusal = || CommandError::err("bit offset is not an integer or out of range");
     let (digits, scale) = match (arg.strip_prefix(b"#"), bits) {

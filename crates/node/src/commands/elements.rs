@@ -38,7 +38,7 @@ pub(super) fn reply_double(reply: &mut Reply<'_>, number: f64) {
 pub(super) struct ScanOptions<'a> {
     /// About how many elements are wanted.
     pub count: usize,
-    /// What elements must match.
+    /// The glob pattern of the MATCH option.
     pub pattern: Option<&'a [u8]>,
     /// HSCAN NOVALUES, ZSCAN NOSCORES: the fields or members alone.
     pub alone: bool,
@@ -161,7 +161,7 @@ pub(super) struct RandomChoice {
     pub count: RandomCount,
     /// The size of the collection; at least one.
     pub size: usize,
-    /// Does a value or a score come with each?
+    /// Whether each element is followed by its value or score.
     pub pairs: bool,
     /// Disposes of the copy from which a long reply is written.
     pub bin: Bin,

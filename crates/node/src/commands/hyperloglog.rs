@@ -114,7 +114,7 @@ fn read(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Command
     bytes_of(cx.db.lookup_read(key))
 }
 
-/// As `read`, for a key that is about to be changed.
+/// Like `read`, for a key that is about to be changed.
 fn read_to_change(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
     bytes_of(cx.db.lookup_before_write(key))
 }

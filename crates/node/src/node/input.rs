@@ -117,7 +117,7 @@ impl Node {
         }
     }
 
-    /// As `receive`, for one read of a batch.
+    /// Like `receive`, for one read of a batch.
     pub fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
         let (index, bytes) = (read.index, widen(&read.bytes));
         let Some(client) = self.server.clients.at(index) else { return };
@@ -221,7 +221,7 @@ impl Node {
         self.server.host.mono_us() >= self.scheduler.deadline_us
     }
 
-    /// As `is_turn_spent`, judged by the last reading of the clock.
+    /// Like `is_turn_spent`, judged by the last reading of the clock.
     pub fn seems_turn_spent(&self) -> bool {
         self.batch.slice_start_us.max(self.server.clock_us) >= self.scheduler.deadline_us
     }

@@ -436,7 +436,7 @@ impl Node {
         self.propagate_timed(&mut |_| {});
     }
 
-    /// As `write_append_only_file`, and reports phases as `end_turn_timed` does.
+    /// Like `write_append_only_file`, and reports phases as `end_turn_timed` does.
     fn propagate_timed(&mut self, ended: &mut impl FnMut(&'static str)) {
         if !self.is_script_parked() && !self.server.is_over {
             commit::write_turn(&mut self.server);
@@ -485,7 +485,7 @@ impl Node {
         snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
     }
 
-    /// Handles SIGINT or SIGTERM: the next cron shuts down as the configuration says.
+    /// Handles SIGINT or SIGTERM: the next cron shuts down as configured.
     pub fn shut_down_by_signal(&mut self, is_interrupt: bool) {
         let config = &self.server.config;
         let flags = if is_interrupt { config.shutdown_on_sigint } else { config.shutdown_on_sigterm };

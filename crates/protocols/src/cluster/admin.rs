@@ -18,7 +18,7 @@ pub enum SlotAction {
     Importing(NodeKey),
     /// The slot is neither migrating nor importing.
     Stable,
-    /// It belongs to this node from here on.
+    /// Assigns the slot to the given node.
     Node(NodeKey),
 }
 
@@ -79,7 +79,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER REPLICATE. `has_keys`: is there any key here?
+    /// CLUSTER REPLICATE. `has_keys` is whether this node stores any key.
     ///
     /// # Errors
     /// If the target is not a master, or this node would lose slots or keys.
@@ -148,7 +148,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER ADDSLOTS: takes slots that nobody owns.
+    /// CLUSTER ADDSLOTS: assigns unassigned slots to this node.
     ///
     /// # Errors
     /// If a slot already has an owner, or is named twice.
@@ -166,7 +166,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER DELSLOTS: forgets who owns these slots.
+    /// CLUSTER DELSLOTS: marks these slots as unassigned in this node's view.
     ///
     /// # Errors
     /// If a slot has no owner, or is named twice.

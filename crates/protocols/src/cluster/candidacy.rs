@@ -11,7 +11,7 @@ use crate::base::time::MonoTime;
 pub(super) enum Reason {
     /// CLUSTER FAILOVER, or the master's shutdown.
     Manual,
-    /// A majority has not heard the master for the node timeout.
+    /// A majority has been unable to reach the master for the node timeout.
     Failed,
     /// The master's process has exited, and this replica has every write that it acknowledged.
     Exited,
@@ -24,12 +24,12 @@ pub(super) enum Reason {
 /// Where a replica's data come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Origin {
-    /// Its own files. It has not synced since its start.
+    /// The replica loaded its own files, and has not synced since it started.
     #[default]
     Files,
     /// A master of this shard, to which it was last connected at this time.
     Synced(MonoTime),
-    /// Its own time as this shard's master. Its successor may have accepted any number of writes since.
+    /// The replica was this shard's master. Its successor may have accepted any number of writes since.
     Demoted,
     /// Another shard.
     Foreign,

@@ -22,8 +22,8 @@ const STAGGER_US: u64 = 30_000;
 /// How long the first attempt waits for votes. Each further one waits twice as long, up to four node timeouts.
 const FIRST_PATIENCE_US: u64 = 1_000_000;
 /// The number of epochs that a replica skips when it replaces a master without its agreement. A master takes one or two
-/// epochs without votes when it claims slots, and may crash or be cut off before anybody hears of that. Its return must
-/// not win against the successor.
+/// epochs without votes when it claims slots, and may crash or be partitioned before any node learns of them. If it
+/// returns, it must not win against the successor.
 pub(super) const EPOCHS_AHEAD: u64 = 8;
 
 /// How long an early candidate waits for other nodes to object, or to stop as well if the whole cluster is being stopped.

@@ -11,8 +11,8 @@ use crate::base::log;
 
 /// Masters that are notified at once of a node whose process is gone. Each can find the majority.
 const COLLECTORS: usize = 3;
-/// A failed master that has restarted and still owns its slots is trusted again so many microseconds after it failed: a replica
-/// would have taken over by then.
+/// A failed master that has restarted and still owns its slots is trusted again this many microseconds after it failed:
+/// a replica would have taken over by then.
 const REFUSED_UNDO_US: u64 = 5_000_000;
 
 impl Cluster {

@@ -93,7 +93,7 @@ impl Cluster {
         self.random_ping();
     }
 
-    /// Was this node heard so lately that it needs no ping? `cluster-ping-interval` asks for all pings.
+    /// Whether the node was seen recently enough to skip its ping. With `cluster-ping-interval`, no ping is skipped.
     fn is_known_to_be_well(&self, node: &Node, interval_us: u64) -> bool {
         let myself = self.nodes.myself();
         let is_watched = myself.is_master() && node.is_voter() || myself.shard_id == node.shard_id;
@@ -102,7 +102,7 @@ impl Cluster {
         is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
     }
 
-    /// Keeps a replica that takes over without votes from counting itself cut off from the masters that it did not ping.
+    /// Prevents a replica that takes over without votes from treating masters whose pings it skipped as unreachable.
     pub(super) fn trust_gossip_for_skipped_pings(&mut self) {
         for key in self.nodes.other_keys() {
             if let Some(node) = self.nodes.get_mut(key).filter(|node| node.ping_sent.is_none()) {
@@ -314,7 +314,7 @@ impl Cluster {
         node.data_received = now;
         node.repl_offset = header.repl_offset;
         let mut told = header.flags.of(NodeFlags::TOLD.without(NodeFlags::EXTENSIONS));
-        // Redis 7.0 says that it reads extensions only where it sends some.
+        // Redis 7.0 advertises support for extensions only in packets that contain some.
         if header.message_flags.has(MessageFlags::EXTENSIONS) || node.flags.has(NodeFlags::EXTENSIONS) {
             told = told.or(NodeFlags::EXTENSIONS);
         }
@@ -560,7 +560,7 @@ impl Cluster {
         }
         if node.is_master() {
             log::notice(&format!("Node {} is now a replica of node {master_id}", node.shown_at()));
-            // Its slots go with it to its master, so that no request finds them without an owner in between.
+            // The demoted node's slots pass directly to its new master, so that no request finds them unassigned.
             if let Some(master) = master.filter(|master| *master != MYSELF) {
                 self.take_newer_claim(master, header.config_epoch, &header.slots);
             }
@@ -640,7 +640,7 @@ impl Cluster {
         }
     }
 
-    /// As `take_claim`, if the claim is newer than what is known of the master.
+    /// Like `take_claim`, if the claim is newer than what is known of the master.
     fn take_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
         let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
         node.config_epoch = epoch;
@@ -786,7 +786,7 @@ impl Cluster {
         self.banned.get(id).is_some_and(|until| *until > self.now.mono)
     }
 
-    /// Keeps gossip from bringing a node back for so many seconds.
+    /// Keeps gossip from bringing a node back for this many seconds.
     pub(super) fn ban(&mut self, id: NodeId, seconds: u64) {
         let until = self.now.mono.plus_us(seconds.saturating_mul(1_000_000));
         if until > self.now.mono && self.banned.len() < NODES_MAX {

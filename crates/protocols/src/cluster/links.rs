@@ -13,7 +13,8 @@ use crate::base::time::{MonoTime, Now};
 
 /// Microseconds from one attempt to open a link to the next.
 const RETRY_US: u64 = 100_000;
-/// As `RETRY_US`, where a link that was open has ended: either the peer is there again at once, or its process is gone.
+/// Replaces `RETRY_US` after an established link has closed: either the peer accepts a new connection at once, or its
+/// process has exited.
 const FIRST_RETRY_US: u64 = 30_000;
 /// Between two attempts to find a node by its name, since each asks the resolver.
 const LOOK_UP_US: u64 = 1_000_000;
@@ -37,14 +38,14 @@ pub(super) struct Link {
     pub(super) created: Now,
     /// When bytes last arrived, or when the link was created.
     last_received: MonoTime,
-    /// Has a heartbeat of `node` come on it, and from which process?
+    /// Whether a heartbeat of `node` has arrived on this link, and from which process.
     pub(super) has_answered: bool,
     pub(super) run: Option<RunId>,
     /// Has an inbound link carried more than the one packet of a handshake?
     is_established: bool,
     /// Has it carried a published message?
     has_published: bool,
-    /// The beginning of a packet whose rest has not come.
+    /// The buffered start of an incomplete packet.
     received: Vec<u8>,
     /// Bytes queued for sending but not yet written.
     pub(super) unsent: usize,
@@ -170,7 +171,7 @@ impl Cluster {
             &received[..]
         };
         let done = self.handle_packets(number, stream);
-        // A long packet is not copied again for each piece of it that comes.
+        // Avoids copying a long packet again each time a fragment arrives.
         let rest = if done == 0 && !received.is_empty() { received } else { stream[done..].to_vec() };
         if let Some(link) = self.links.by_number.get_mut(&number) {
             link.received = rest;
@@ -443,7 +444,7 @@ impl Cluster {
         }
     }
 
-    /// As `send_to`, but holds the message until the current nodes.conf is on disk.
+    /// Like `send_to`, but holds the message until the current nodes.conf is on disk.
     pub(super) fn send_saved(&mut self, key: NodeKey, header: Header, body: Body) {
         self.save_first();
         if let Some(number) = self.open_link_to(key) {
@@ -451,7 +452,7 @@ impl Cluster {
         }
     }
 
-    /// As `send_on`, with this header.
+    /// Like `send_on`, with this header.
     pub(super) fn send_with(&mut self, number: u64, header: Header, body: Body) {
         self.send_packet(number, Packet { header: Some(Box::new(header)), body }, false);
     }

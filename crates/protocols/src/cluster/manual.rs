@@ -123,7 +123,7 @@ impl Cluster {
         self.hand_over_keeping(now, Durability::None)
     }
 
-    /// As `hand_over`, but only to a replica that has at least this persistence, or does not report any.
+    /// Like `hand_over`, but only to a replica that has at least this persistence, or does not report any.
     pub fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
         self.now = now;
         let is_weaker = |status: Status| status.run.is_some() && status.flags.durability() < durability;
@@ -264,7 +264,7 @@ impl Cluster {
                 replica.can_start = true;
                 log::notice("All master replication stream processed, manual failover can start.");
             } else if !replica.can_start {
-                // The rest of the stream comes by another link.
+                // The rest of the replication stream does not arrive on the bus, so the offset is polled.
                 self.wake_at(now.plus_us(LOOK_US));
             }
         }

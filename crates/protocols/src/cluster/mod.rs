@@ -141,7 +141,7 @@ pub enum Event {
     NodeFailed { id: NodeId },
     /// A new process of this replica's master has loaded its files, and waits for its replicas to connect.
     MasterRestarted,
-    /// A process of this node has been heard for the first time.
+    /// The first message from a new process of this node has arrived.
     NodeStarted { id: NodeId },
     /// A message of synchronous replication.
     QuorumMessage { sender: NodeId, payload: Vec<u8> },
@@ -230,13 +230,13 @@ pub struct Cluster {
     pub links_over_limit: u64,
     /// Messages of this kind are dropped, for tests.
     pub dropped_kind: Option<Kind>,
-    /// Is the link closed on which a dropped message came?
+    /// Whether dropping a message also closes the link on which it arrived.
     pub closes_on_drop: bool,
     outputs: VecDeque<Output>,
     save_need: SaveNeed,
     /// Must `settle` recompute the derived state?
     has_changed: bool,
-    /// Has this node's role or description changed, so that all others are to hear of it without waiting for their next ping?
+    /// Whether this node's role or description has changed, and must be broadcast before the next regular ping.
     has_news: bool,
     /// Was this node a replica without data at the last cron?
     was_loading: bool,

@@ -79,7 +79,7 @@ impl NodeFlags {
     pub const MASTER: NodeFlags = NodeFlags(1);
     /// A replica.
     pub const REPLICA: NodeFlags = NodeFlags(2);
-    /// It does not answer this node: `fail?`.
+    /// The node does not answer this node's pings; shown as `fail?`.
     pub const PFAIL: NodeFlags = NodeFlags(4);
     /// A majority of masters considers it failed: `fail`.
     pub const FAIL: NodeFlags = NodeFlags(8);
@@ -178,9 +178,9 @@ pub struct Node {
     pub id: NodeId,
     pub shard_id: NodeId,
     pub flags: NodeFlags,
-    /// Of a replica: its master, if that is known.
+    /// A replica's master, if known.
     pub master: Option<NodeKey>,
-    /// Of a master: the version of its claim to its slots.
+    /// A master's configuration epoch, which versions its claim to its slots.
     pub config_epoch: u64,
     /// The slots that this node owns (`Nodes::assign` keeps them).
     pub slots: SlotSet,
@@ -199,7 +199,7 @@ pub struct Node {
     pub pong_received: Option<Now>,
     /// When the node last sent anything.
     pub data_received: MonoTime,
-    /// When the node last answered another node, as far as gossip tells.
+    /// When the node last answered another node, according to gossip.
     pub answered_others: MonoTime,
     /// When the flag `FAIL` was set.
     pub failed_at: MonoTime,
@@ -341,12 +341,12 @@ impl Node {
         self.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL))
     }
 
-    /// Does it speak Valkey's dialect of the bus? Only its nodes take light headers.
+    /// Whether the node uses Valkey's bus protocol. Only Valkey accepts light headers.
     pub fn speaks_valkey(&self) -> bool {
         self.flags.has(NodeFlags::LIGHT_PUBLISH.or(NodeFlags::LIGHT_MODULE))
     }
 
-    /// Is it a Redis 8? Its slots are moved in its own way.
+    /// Whether the node runs Redis 8, which has its own slot migration protocol.
     pub fn is_redis_8(&self) -> bool {
         self.dialect() == Dialect::Redis8
     }
@@ -366,7 +366,7 @@ impl Node {
         format!("{} ({})", self.id, self.human_name)
     }
 
-    /// As `shown`, with its address.
+    /// Like `shown`, with its address.
     pub(super) fn shown_at(&self) -> String {
         format!("{} at {}", self.shown(), self.shown_address())
     }
@@ -423,7 +423,7 @@ impl Nodes {
         self.by_key.iter().map(|(key, node)| (*key, node))
     }
 
-    /// All nodes but this one, to be changed.
+    /// Iterates mutably over all nodes except this one.
     pub fn others_mut(&mut self) -> impl Iterator<Item = (NodeKey, &mut Node)> {
         self.by_key.iter_mut().filter(|(key, _)| **key != MYSELF).map(|(key, node)| (*key, node))
     }
@@ -484,7 +484,7 @@ impl Nodes {
         self.owners[slot.index()]
     }
 
-    /// Gives a slot to a node, or to nobody.
+    /// Assigns a slot to a node, or unassigns it.
     pub fn assign(&mut self, slot: Slot, to: Option<NodeKey>) {
         let before = std::mem::replace(&mut self.owners[slot.index()], to);
         if before == to {

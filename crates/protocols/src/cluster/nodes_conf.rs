@@ -21,7 +21,7 @@ use crate::base::time::{MonoTime, Now};
 pub struct CorruptNodesConf {
     /// The line number, from 1; 0 if the error concerns no single line.
     pub line: usize,
-    /// What is wrong.
+    /// A description of the problem.
     pub why: &'static str,
 }
 
@@ -31,7 +31,7 @@ impl fmt::Display for CorruptNodesConf {
     }
 }
 
-/// What a file holds.
+/// The parsed content of nodes.conf.
 pub(super) struct File {
     pub(super) nodes: Nodes,
     pub(super) migrating: BTreeMap<Slot, NodeKey>,

@@ -194,7 +194,7 @@ impl Cluster {
         }
     }
 
-    /// The master that has taken the place of this node, if one has.
+    /// The master that has replaced the given node, if any.
     fn heir_of(&self, key: NodeKey) -> Option<NodeKey> {
         let node = self.nodes.get(key)?;
         if node.is_replica() {

@@ -13,7 +13,7 @@ use crate::base::time::{MonoTime, Now};
 const REFUSALS: u32 = 2;
 /// How long a known process may leave a ping unanswered before another process with the same node id replaces it.
 const PROBE_US: u64 = 2_000_000;
-/// Two processes run side by side if the first still answers so long after the second has appeared.
+/// Two processes are running concurrently if the first still answers this long after the second has appeared.
 const OVERLAP_US: u64 = 500_000;
 
 /// This node's view of another node's process.
@@ -23,7 +23,8 @@ pub(super) struct Process {
     pub(super) status: Status,
     /// Has any heartbeat come since this node started?
     pub(super) is_heard: bool,
-    /// From its latest heartbeat on its own link, where heartbeats are in order. A process that is loading leaves them as they are.
+    /// The flags from the node's latest heartbeat on its own link, where heartbeats are ordered. Heartbeats of a
+    /// process that is loading do not update them.
     pub(super) pushed: StatusFlags,
     /// The latest process that was heard after it had finished loading. No later one has been confirmed by this node.
     pub(super) loaded_run: Option<RunId>,
@@ -54,7 +55,7 @@ impl Process {
 }
 
 impl Cluster {
-    /// Has this node closed its links, and not come back?
+    /// Whether the node has closed its links and not reconnected.
     pub(super) fn has_hung_up(&self, node: &Node) -> bool {
         node.process.eof_at.is_some() && !self.is_linked(node)
     }
@@ -157,7 +158,7 @@ impl Cluster {
     pub(super) fn address_status(&self, status: &mut Status, receiver: NodeKey) {
         let Some(replica) = self.nodes.get(receiver) else { return };
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
-        // The receiver may never hear its successor, so the voters judge what that node has saved.
+        // The receiver may never get a message from its successor, so the voters judge what that node has saved.
         let is_last_resort = |(at, successor)| {
             self.now.mono.since(at) < self.settings.node_timeout_us()
                 && self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes())

@@ -32,7 +32,7 @@ impl Cluster {
         self.nodes.myself().is_voter() && heard < self.nodes.quorum()
     }
 
-    /// A master that was cut off learns within this time what has changed meanwhile.
+    /// The time that a master needs after a partition to learn of configuration changes.
     fn rejoin_us(&self) -> u64 {
         self.settings.node_timeout_us().clamp(*REJOIN_US.start(), *REJOIN_US.end())
     }

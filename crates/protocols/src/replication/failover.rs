@@ -40,7 +40,7 @@ pub enum Failover {
 }
 
 impl Failover {
-    /// As INFO names it.
+    /// The name that INFO reports.
     pub fn name(&self) -> &'static str {
         match self {
             Failover::None => "no-failover",

@@ -368,7 +368,7 @@ impl Master {
             match &mut self.phase {
                 Phase::Connected | Phase::Loading => {
                     let rest = std::mem::take(&mut self.rest);
-                    // Nothing follows a snapshot on a link of its own.
+                    // A dedicated snapshot connection carries nothing after the snapshot.
                     if self.early.way.is_none() {
                         self.stream.push(&rest);
                     }

@@ -32,15 +32,15 @@ pub enum Channel {
 
 /// The sync stage, which determines what a replica is sent.
 pub enum Stage {
-    /// Nothing: the handshake is in progress.
+    /// Nothing is sent yet: the handshake is in progress.
     Greeting,
-    /// Nothing: the replica is to ask for the snapshot on another connection.
+    /// Nothing is sent yet: the replica must request the snapshot on another connection.
     Apart,
-    /// It waits for the next snapshot to begin.
+    /// The replica waits for the next snapshot to begin.
     Waiting,
     /// The snapshot and its framing.
     Snapshot(SnapshotTransfer),
-    /// Nothing: the replica loads the snapshot, and reports when it is ready for the stream.
+    /// Nothing is sent: the replica loads the snapshot, and reports when it is ready for the stream.
     Loading,
     /// The stream, which the replica buffers until it has loaded the snapshot from another connection.
     Parallel,

@@ -10,7 +10,7 @@ use super::instance::Instance;
 use super::master::{Master, Replica};
 use super::{Address, Period, Sentinel};
 
-/// For this long after its start, a master's new writes are worth less than the dataset that it came back without.
+/// For this long after a master restarts without its data, recovering that dataset takes priority over its new writes.
 pub(super) const RECENT_START_SECONDS: u64 = 60;
 
 impl Sentinel {

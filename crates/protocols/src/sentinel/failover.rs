@@ -73,7 +73,7 @@ pub enum Reason {
     Down,
     /// An operator wants another master. Nobody votes.
     Forced,
-    /// As `Forced`, but the master fails over gracefully: it stops writes and waits until the replica has them all.
+    /// Like `Forced`, but the master fails over gracefully: it stops writes and waits until the replica has them all.
     Coordinated,
 }
 

@@ -18,7 +18,7 @@ const SENTINELS_MAX: usize = 1000;
 pub struct Hello {
     /// Where the sentinel listens.
     pub sentinel: Address,
-    /// Its name.
+    /// The sending sentinel's ID.
     pub id: String,
     /// The highest epoch that it knows of.
     pub current_epoch: u64,

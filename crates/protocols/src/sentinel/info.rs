@@ -2,7 +2,7 @@
 
 use super::Address;
 
-/// What a server says it is.
+/// The role that a server reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Role {
     #[default]
@@ -24,9 +24,9 @@ impl Role {
 pub(super) struct ServerInfo {
     pub(super) run_id: String,
     pub(super) role: Option<Role>,
-    /// Of a master: its replicas.
+    /// The server's replicas, if it is a master.
     pub(super) replicas: Vec<Address>,
-    /// Of a replica: its master.
+    /// The server's master, if it is a replica.
     pub(super) master: Option<Address>,
     pub(super) is_master_link_up: bool,
     pub(super) master_link_down_seconds: u64,

@@ -31,7 +31,7 @@ pub(super) struct Witness {
     pub(super) sdown: Option<MonoTime>,
     pub(super) last_hello: MonoTime,
     pub(super) last_asked: Option<MonoTime>,
-    /// When it last said whether the master is down, and what it said.
+    /// The time of this sentinel's last report on the master, and whether it reported the master down.
     pub(super) opinion: Option<(MonoTime, bool)>,
     /// The candidate that it has voted for, and the epoch.
     pub(super) vote: Option<(String, u64)>,
@@ -52,7 +52,7 @@ pub(super) struct Master {
     pub(super) down_after_ms: u64,
     pub(super) failover_timeout_ms: u64,
     pub(super) parallel_syncs: usize,
-    /// For how long a master that was started again may load its data. Zero: as long as it takes.
+    /// How long a restarted master may take to load its data. Zero means no limit.
     pub(super) reboot_down_after_ms: u64,
     /// Programs to call, if there are any.
     pub(super) notification_script: String,
@@ -118,7 +118,7 @@ impl Master {
         (self.instance == key && self.sdown.is_some()) || self.replicas.values().any(is_replica_down)
     }
 
-    /// As events name it.
+    /// The description that event messages use.
     pub(super) fn text(&self, names: &Names) -> String {
         let address = names.told(&self.address);
         format!("master {} {} {}", self.name, address.host, address.port)

@@ -110,7 +110,7 @@ enum Period {
     ScriptRetryDelay,
 }
 
-/// Their names and defaults in milliseconds, in the order of `Period`.
+/// The periods' names and defaults in milliseconds, in the order of `Period`.
 const PERIODS: [(&str, u64); 13] = [
     ("info-period", 10_000),
     ("ping-period", 1000),

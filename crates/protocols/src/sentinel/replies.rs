@@ -196,7 +196,7 @@ impl Sentinel {
     pub fn info_text(&self) -> String {
         let tilt = self.tilt_since.map_or(-1, |since| (self.now.mono.since(since) / 1_000_000) as i64);
         let (running, scripts) = self.script_counts();
-        // One bit for each.
+        // Each simulated crash has one bit.
         let bits = [(Crash::AfterElection, 1), (Crash::AfterPromotion, 2)];
         let crashes: u8 = bits.iter().filter(|(crash, _)| self.crashes.contains(crash)).map(|(_, bit)| bit).sum();
         let mut text = format!(

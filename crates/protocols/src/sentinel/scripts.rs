@@ -14,9 +14,9 @@ const RUNS_MAX: u32 = 10;
 /// How a script ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptEnd {
-    /// With this code.
+    /// The script exited with this code.
     Exit(i32),
-    /// By this signal.
+    /// The script was killed by this signal.
     Signal(i32),
 }
 
@@ -82,7 +82,7 @@ impl Sentinel {
         self.call_script(&path, &[name, role, "start", &from.host, &from_port, &to.host, &to_port]);
     }
 
-    /// Starts the scripts whose time has come, and ends those that run for too long.
+    /// Starts the scripts that are due, and kills those that exceed their time limit.
     pub(super) fn run_scripts(&mut self) {
         let now = self.now.mono;
         let runtime_us = self.period_us(Period::ScriptMaxRuntime);

@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    /// Lets so many milliseconds pass.
+    /// Lets this many milliseconds pass.
     fn run(&mut self, ms: u64) {
         for _ in 0..ms * 1000 / STEP_US {
             self.now = self.now.plus_us(STEP_US);
@@ -415,7 +415,7 @@ fn a_minority_never_fails_over() {
     assert_eq!(world.masters()[0], 1);
     assert!(world.count("+odown") > 0 && world.count("+elected-leader") == 0);
     assert!(world.count("-failover-abort-not-elected") > 0);
-    // The others come back: the majority is there again.
+    // Healing the partition restores the majority.
     world.cut.clear();
     world.run_until(60_000, |world| world.masters() == [2, 2, 2], "the promotion");
 }
@@ -617,7 +617,7 @@ fn servers_may_go_by_names() {
     assert_eq!(sentinel.master_address(b"named"), Some(Address::new("db.example", 1)));
     assert!(sentinel.config_lines().contains(&b"monitor named db.example 1 1".to_vec()));
     restored(sentinel, world.now);
-    // A name that was not reached yet has no address to take its place.
+    // A hostname that has never been reached has no cached address to fall back on.
     assert_eq!(sentinel.monitor("lost", "lost.example", "1", "1"), Ok(()));
     assert_eq!(sentinel.configure("resolve-hostnames", "no"), Err(ConfigRefusal::BadValue));
     assert!(sentinel.remove(b"lost"));

@@ -156,7 +156,7 @@ pub struct RealHost {
     /// Programs that run, by their numbers.
     pub(super) programs: Vec<(u64, Child)>,
     pub(super) is_replica: bool,
-    /// As `memory_limit` last read it.
+    /// The cgroup's state, as last read by `memory_limit`.
     pub(super) cgroup: Cgroup,
 }
 
@@ -164,8 +164,8 @@ pub struct RealHost {
 const CANNOT_LISTEN: &str = "Unable to listen on this port, check server logs.";
 
 impl RealHost {
-    /// Replaces the listeners of one kind as the configuration says. After a failure there are none of this kind; the
-    /// caller then applies the previous configuration again.
+    /// Replaces the listeners of one kind as configured. After a failure there are none of this kind; the caller then
+    /// applies the previous configuration again.
     fn listen(&mut self, kind: Kind, config: &Config) -> io::Result<()> {
         let mut changes = self.changes.borrow_mut();
         changes.has_new_listeners = true;

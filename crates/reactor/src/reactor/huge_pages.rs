@@ -39,7 +39,7 @@ struct Sample {
 }
 
 impl HugePages {
-    /// Forbids huge pages for now, and for good if the configuration or the parent process does.
+    /// Disables huge pages initially, and permanently if the configuration or the parent process forbids them.
     pub(super) fn start(config: &Config) -> HugePages {
         let is_available = sys::allow_huge_pages(false)
             && !config.disable_thp
@@ -69,7 +69,7 @@ impl HugePages {
         if self.decide(now_us, limit, sample) != was_allowed {
             sys::allow_huge_pages(self.is_allowed);
         }
-        // The lower threshold for keeping them again lets a decay that has begun make progress.
+        // The threshold for retaining unused pages again is lower, so that a decay that has started can make progress.
         let unused_max = sample.used / UNUSED_DIVISOR / if self.keeps_unused { 1 } else { 2 };
         let keeps_unused = self.is_allowed && alloc::dirty_bytes() <= unused_max;
         if std::mem::replace(&mut self.keeps_unused, keeps_unused) != keeps_unused {

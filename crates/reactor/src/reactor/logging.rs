@@ -72,7 +72,7 @@ pub(super) fn probe(config: &Config) -> Result<(), String> {
     opened.map(drop).map_err(|error| format!("Can't open the log file: {}", reason(&error)))
 }
 
-/// Starts the log as the configuration says.
+/// Starts the log as configured.
 pub(super) fn start(config: &Config, role: Role) {
     set_level(config);
     set_format(config);

@@ -86,7 +86,7 @@ mod linux {
         }
     }
 
-    /// The processor on which this thread is running; None if the system does not tell.
+    /// The processor on which this thread is running; None if the system does not report it.
     pub fn current_cpu() -> Option<usize> {
         // SAFETY: no arguments, no effects.
         usize::try_from(unsafe { libc::sched_getcpu() }).ok()

@@ -12,7 +12,7 @@ use crate::config::Supervised;
 
 use super::sys;
 
-/// The supervisor of this process, as the configuration and the environment tell.
+/// The supervisor of this process, according to the configuration and the environment.
 pub(super) struct Supervisor {
     wanted: Supervised,
     /// The address that systemd listens on.

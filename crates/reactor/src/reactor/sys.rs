@@ -83,7 +83,7 @@ pub fn page_bytes() -> usize {
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
-/// The processor time that this thread has used, in microseconds; None if the system does not tell.
+/// The CPU time that this thread has used, in microseconds; None if the system does not report it.
 pub fn thread_cpu_us() -> Option<u64> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a live timespec.
@@ -183,7 +183,7 @@ pub fn syslog(priority: i32, text: &str) {
     }
 }
 
-/// As `syslog`, without copying the text.
+/// Like `syslog`, without copying the text.
 pub(super) fn syslog_c_str(priority: i32, text: &CStr) {
     // SAFETY: the format takes one string, which is NUL-terminated.
     unsafe { libc::syslog(priority, c"%s".as_ptr(), text.as_ptr()) };

@@ -23,7 +23,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// A catalog of these commands, numbered as they come. The subcommands of `a` are those called `a|...`.
+    /// A catalog of these commands, numbered in iteration order. The subcommands of `a` are those called `a|...`.
     pub fn new(commands: impl IntoIterator<Item = (String, Categories)>) -> Catalog {
         let mut catalog = Catalog::default();
         for (name, categories) in commands {

@@ -26,7 +26,7 @@ pub struct Request<'a> {
     pub all_dbs: bool,
 }
 
-/// What a user may not do.
+/// The reason why an ACL check failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
     /// Use the database that this argument names (0: the selected one, or all).

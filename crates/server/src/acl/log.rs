@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::base::time::UnixMillis;
 
-/// Refusals of one kind within so many milliseconds are one entry.
+/// Similar denials within this many milliseconds are merged into one entry.
 const SAME_MS: i64 = 60_000;
 
 /// Why access was denied.
@@ -19,7 +19,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// As ACL LOG shows it.
+    /// The name that ACL LOG reports.
     pub fn name(self) -> &'static str {
         match self {
             Reason::Auth => "auth",
@@ -41,7 +41,7 @@ pub enum Context {
 }
 
 impl Context {
-    /// As ACL LOG shows it.
+    /// The name that ACL LOG reports.
     pub fn name(self) -> &'static str {
         match self {
             Context::Toplevel => "toplevel",

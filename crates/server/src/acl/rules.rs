@@ -66,7 +66,7 @@ impl RuleError {
         }
     }
 
-    /// As ACL SETUSER answers.
+    /// The error text of ACL SETUSER.
     pub fn text(&self) -> String {
         match self {
             RuleError::Rule(rule, why) => {
@@ -79,7 +79,7 @@ impl RuleError {
     }
 }
 
-/// A word up to its first zero byte: what comes after it counts in passwords only.
+/// Truncates an argument at its first NUL byte. Later bytes are significant only in passwords.
 fn up_to_nul(word: &[u8]) -> &[u8] {
     word.split(|&byte| byte == 0).next().unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use crate::spec::Categories;
 
 use super::catalog::Catalog;
 
-/// What is done with a key.
+/// The kinds of access to a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyAccess {
     pub reads: bool,
@@ -20,7 +20,7 @@ pub struct KeyAccess {
 /// Keys that may be touched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPattern {
-    /// As a glob.
+    /// A glob pattern.
     pub pattern: Vec<u8>,
     /// The permitted access.
     pub access: KeyAccess,
@@ -45,11 +45,11 @@ pub enum NewChannels {
 pub struct Selector {
     /// One bit for each command and subcommand.
     allowed: Vec<u64>,
-    /// All commands, also those that do not exist yet.
+    /// Whether all commands are allowed, including future ones.
     all_commands: bool,
     /// Did the rules start from all commands, rather than from none?
     from_all: bool,
-    /// The rules since then that are not superseded, as they are shown.
+    /// The command rules that are still in effect since the last `+@all` or `-@all`, as ACL LIST shows them.
     rules: Vec<String>,
     /// Commands that are allowed only with one of these first arguments.
     first_args: BTreeMap<u16, Vec<String>>,
@@ -62,7 +62,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// One that allows nothing, on all databases.
+    /// A selector that allows nothing, on all databases.
     pub fn none(catalog: &Catalog) -> Selector {
         Selector { allowed: vec![0; catalog.len().div_ceil(64)], ..Selector::default() }
     }
@@ -261,7 +261,7 @@ impl Selector {
         self.dbs.is_none()
     }
 
-    /// The rules about commands, as they are shown.
+    /// The command rules, formatted for ACL replies.
     pub fn commands_text(&self) -> String {
         let mut text = if self.from_all { "+@all".to_owned() } else { "-@all".to_owned() };
         for rule in &self.rules {
@@ -271,7 +271,7 @@ impl Selector {
         text
     }
 
-    /// The patterns of keys, as they are shown.
+    /// The key patterns, formatted for ACL replies.
     pub fn keys_text(&self) -> Vec<u8> {
         if self.all_keys {
             return b"~*".to_vec();
@@ -287,7 +287,7 @@ impl Selector {
         shown.collect::<Vec<_>>().join(&b' ')
     }
 
-    /// The patterns of channels, as they are shown.
+    /// The channel patterns, formatted for ACL replies.
     pub fn channels_text(&self) -> Vec<u8> {
         if self.all_channels {
             return b"&*".to_vec();
@@ -295,7 +295,7 @@ impl Selector {
         self.channels.iter().map(|channel| [b"&", channel.as_slice()].concat()).collect::<Vec<_>>().join(&b' ')
     }
 
-    /// The databases, as they are shown. None where there is no limit.
+    /// The allowed databases, formatted for ACL replies. None if all are allowed.
     pub fn dbs_text(&self) -> Option<String> {
         let dbs = self.dbs.as_ref()?;
         if dbs.is_empty() {
@@ -321,7 +321,7 @@ impl Selector {
         parts.join(&b' ')
     }
 
-    /// As `text`, but quotes words that would close the enclosing parentheses or be parsed as quoted.
+    /// Like `text`, but quotes words that would close the enclosing parentheses or be parsed as quoted.
     pub fn quoted_text(&self) -> Vec<u8> {
         let text = self.text();
         let words = text.split(|&byte| byte == b' ').map(|word| {

@@ -20,7 +20,7 @@ pub struct User {
     pub passwords: Vec<String>,
     /// What the rules outside parentheses allow.
     pub root: Selector,
-    /// One for each pair of parentheses.
+    /// One selector for each parenthesized group of rules.
     pub selectors: Vec<Selector>,
 }
 
@@ -50,7 +50,7 @@ impl User {
         user
     }
 
-    /// Makes it as it was when it was new.
+    /// Resets the user to the state of a newly created one.
     pub fn reset(&mut self, catalog: &Catalog, new: NewChannels) {
         (self.is_on, self.no_password, self.skips_sanitizing) = (false, false, false);
         self.passwords.clear();
@@ -61,7 +61,7 @@ impl User {
         }
     }
 
-    /// Makes this its one password; with an empty one it needs none.
+    /// Replaces all of the user's passwords with this one. An empty password means `nopass`.
     pub fn set_only_password(&mut self, password: &[u8]) {
         self.passwords.clear();
         self.no_password = password.is_empty();
@@ -88,7 +88,7 @@ impl User {
         self.all_selectors().any(Selector::is_unrestricted)
     }
 
-    /// May it read every key? (SORT BY and GET look at any.)
+    /// Whether the user may read every key, as the BY and GET options of SORT require.
     pub fn reads_every_key(&self) -> bool {
         let reading = KeyAccess { reads: true, writes: false };
         self.all_selectors().any(|selector| selector.allows_every_key(reading))
@@ -114,7 +114,7 @@ impl User {
         self.text_with(Selector::text)
     }
 
-    /// As `text`, but quoted for a file, so that any pattern in a selector round-trips.
+    /// Like `text`, but quoted for a file, so that any pattern in a selector round-trips.
     pub fn file_text(&self) -> Vec<u8> {
         self.text_with(Selector::quoted_text)
     }

@@ -247,7 +247,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
     if wrote && !command.info.flags.has(Flags::PUBSUB) { Reveals::Write } else { Reveals::Reads }
 }
 
-/// Remembers the keys of a client's command that expire: on a replica that clients may write to, nobody else deletes them.
+/// Records the expiring keys that a client writes to a writable replica, because the master will not delete them.
 #[cold]
 fn note_own_keys(replication: &mut Replication, keyspace: &Keyspace, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) {
     for (at, _) in info.find_keys(argv).unwrap_or_default() {

@@ -372,7 +372,7 @@ fn needs_authentication(client: &Client, info: &CommandInfo) -> Option<CommandEr
         .then(|| CommandError::coded("NOAUTH Authentication required."))
 }
 
-/// As `not_permitted`, for the request of a waiting client, which was permitted when it came.
+/// Like `not_permitted`, for the request of a waiting client, which was permitted when it came.
 #[inline]
 pub(super) fn still_permitted(
     server: &mut Server,
@@ -471,7 +471,7 @@ pub fn disk_refusal(server: &Server) -> Option<CommandError> {
     ))
 }
 
-/// As `disk_refusal`, for the append-only file alone.
+/// Like `disk_refusal`, for the append-only file alone.
 #[cold]
 pub(super) fn append_only_refusal(server: &Server) -> Option<CommandError> {
     let why = server.persistence.aof.refusal()?;

@@ -59,7 +59,7 @@ pub enum Dispatched {
 /// Executes one request of the client at `index`. Its reply is in the client's output afterwards.
 pub fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
     let dispatched = execute(server, index, argv, bigs);
-    // The remembered key lies in the arguments, whose memory is used again after the request.
+    // The remembered key points into the arguments, whose memory is used again after the request.
     server.keyspace.forget_key();
     dispatched
 }

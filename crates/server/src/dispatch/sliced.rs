@@ -15,7 +15,7 @@ use super::{backpressure, deliver, memory};
 const TURN_US: u64 = 250;
 /// A reply of up to this many bytes is completed within its command.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
-/// So is a reply of unknown length that ends within this many slices.
+/// A reply of unknown length is also written at once if it ends within this many slices.
 const INLINE_SLICES_MAX: usize = 3;
 /// With this many runnable tasks, or pieces in the client's output, a reply is completed within its command.
 const QUEUED_MAX: usize = 1024;

@@ -11,9 +11,9 @@ use crate::spec::{Categories, CommandInfo, Flags};
 
 use super::gates::{self, Verdict};
 
-/// Requests wait while so many bytes of the replication stream are uncommitted.
+/// Requests wait while this many bytes of the replication stream are uncommitted.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-/// A client's requests wait while so many bytes of its replies are held.
+/// A client's requests wait while this many bytes of its replies are held.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// Commands that read functions, or by which tools decide that a slot may change its owner. Their flags name no data.
@@ -36,7 +36,8 @@ pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv
     (is_blocked || is_moving) && is_affected(server, index, id, argv, is_blocked)
 }
 
-/// As `must_wait`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not deferred to EXEC.
+/// Like `must_wait`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not
+/// deferred to EXEC.
 #[cold]
 pub(super) fn redirect_must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let needs_lease =

@@ -99,7 +99,7 @@ fn end(
     (position, begun_us): (u64, u64),
 ) {
     server.propagation.free_unused();
-    // As a script's, the time of EXEC includes that of its commands.
+    // As with a script, the duration of EXEC includes that of its commands.
     let us = server.clock_us.saturating_sub(begun_us);
     if let Some(exec) = exec {
         server.commands.entry_mut(exec).stats.usec += us;

@@ -168,7 +168,7 @@ fn wait_on(
     }
 }
 
-/// Ends the wait of clients whose timeout has come, and runs the commands of those whose retry time has come.
+/// Unblocks the clients that have timed out, and retries the commands that are due.
 pub fn handle_deadlines(server: &mut Server, now: MonoTime) {
     while let Some((at, id)) = server.blocking.next_deadline()
         && at <= now

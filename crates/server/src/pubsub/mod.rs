@@ -9,7 +9,7 @@ use crate::storage::alloc::good_size;
 /// A listener: the number of a client.
 pub type Listener = u64;
 
-/// What one client listens to.
+/// The subscriptions of one client.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriptions {
     pub channels: BTreeSet<Vec<u8>>,
@@ -61,7 +61,7 @@ impl Subscriptions {
     }
 }
 
-/// What is listened to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A channel by its name.

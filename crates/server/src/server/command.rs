@@ -10,7 +10,7 @@ use super::scripting::ScriptRequest;
 use super::sliced::SlicedReply;
 use super::workers::LongWork;
 
-/// What a handler answers: what dispatch does next, or the refusal that the client reads.
+/// A handler's result: the next action for dispatch, or an error for the client.
 pub type CommandResult = Result<Outcome, CommandError>;
 
 /// What dispatch does after a handler. A handler never blocks, recurses or does IO itself.
@@ -45,11 +45,11 @@ pub enum Outcome {
 /// The event that a reply waits for. The reply is OK unless stated otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// All values discarded so far are freed. Never in MULTI.
+    /// Waits until all values discarded so far are freed. Not used in MULTI.
     LazyFree,
     /// The AOF's thread has executed this many orders. In MULTI the reply comes at once.
     AofOrders(u64),
-    /// nodes.conf holds the command's change. In MULTI the reply comes at once.
+    /// Waits until the command's change is saved in nodes.conf. In MULTI the reply is sent at once.
     NodesConf,
     /// The search task with this number has written the reply. Never where the command may not wait.
     Search(u64),

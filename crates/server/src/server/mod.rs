@@ -333,7 +333,7 @@ impl Server {
         }
     }
 
-    /// What this process is, as INFO's redis_mode and HELLO name it.
+    /// The server's mode, as INFO's redis_mode and HELLO report it.
     pub fn mode(&self) -> &'static str {
         match (&self.sentinel, &self.cluster) {
             (Some(_), _) => "sentinel",
@@ -451,7 +451,7 @@ impl Server {
 }
 
 impl Clients {
-    /// As `Server::close_client`.
+    /// See `Server::close_client`.
     pub(crate) fn close(&mut self, actions: &mut Vec<Action>, id: ClientId, flush: bool) {
         if let Some(client) = self.get_mut(id)
             && !(flush && client.flags.has(ClientFlags::CLOSING))
@@ -471,7 +471,7 @@ impl Clients {
         }
     }
 
-    /// As `Server::schedule_write`.
+    /// See `Server::schedule_write`.
     #[inline]
     pub(crate) fn schedule_write(&mut self, pending_writes: &mut Vec<ClientIndex>, index: ClientIndex) {
         if self.at(index).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
@@ -479,7 +479,7 @@ impl Clients {
         }
     }
 
-    /// As `Server::replica_ip`.
+    /// See `Server::replica_ip`.
     pub(crate) fn replica_ip<'a>(&'a self, replication: &'a Replication, client: ClientId) -> &'a str {
         let announced = replication.replicas.get(client.0).map_or("", |replica| replica.announced_ip.as_str());
         if !announced.is_empty() {

@@ -90,7 +90,7 @@ pub struct Running {
     pub is_out_of_memory: bool,
     /// Has it called a command that writes?
     pub has_written: bool,
-    /// Does the script take so long that other clients read BUSY?
+    /// Whether the script has run long enough that other clients get BUSY errors.
     pub is_slow: bool,
     /// Why the script must end, if it was killed.
     pub killed: Option<&'static str>,
@@ -128,7 +128,7 @@ pub struct Scripting {
     pub is_caller_read_only: bool,
     /// The state of `math.random`, which continues from script to script.
     pub random: Random,
-    /// Number of scripts that were removed from the cache to make room for others.
+    /// The number of scripts that were evicted from the cache.
     pub evicted_scripts: u64,
 }
 
@@ -147,7 +147,7 @@ pub struct ScriptMemory {
 const MEMORY_MAX: usize = 1 << 30;
 
 impl Scripting {
-    /// The place of the Lua state of this kind.
+    /// The field that holds the Lua state of this kind.
     pub fn engine(&mut self, kind: Kind) -> &mut Option<Box<Engine>> {
         match kind {
             Kind::Eval => &mut self.eval,
@@ -180,7 +180,7 @@ impl Scripting {
 /// When a flush frees the scripts. Another thread frees them in both cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freeing {
-    /// Before the reply, as far as the client can tell.
+    /// To the client, the flush appears complete before the reply.
     Sync,
     /// Later. The scripts count among the lazily freed keys meanwhile.
     Async,
@@ -211,7 +211,7 @@ impl Server {
         self.scripting.new_engine(kind, self.memory.process_limit)
     }
 
-    /// As `Scripting::lua_engine`.
+    /// See `Scripting::lua_engine`.
     pub fn lua_engine(&mut self, kind: Kind) -> Option<&mut Engine> {
         self.scripting.lua_engine(kind, self.memory.process_limit)
     }

@@ -111,7 +111,7 @@ pub struct Search {
     pub links: BTreeMap<u64, Link>,
     /// The task that last compared the catalogs of all masters in the background, and when it began.
     pub last_sync: (u64, MonoTime),
-    /// Are backfills paused, because eviction could not make room below `maxmemory`?
+    /// Are backfills paused, because eviction could not bring memory below `maxmemory`?
     pub lacks_memory: bool,
     /// By how many bytes the running step has grown the indexes.
     pub indexed_bytes: i64,

@@ -29,7 +29,7 @@ pub(crate) const WINDOW_BYTES: usize = 128 * 1024;
 pub enum Step {
     /// The header is written, and so are `done` of `total` elements.
     Streaming { done: usize, total: usize },
-    /// As `Streaming`, from copies that take `memory_bytes` instead of a snapshot.
+    /// Like `Streaming`, from copies that take `memory_bytes` instead of a snapshot.
     Draining { done: usize, total: usize, memory_bytes: usize },
     /// The header depends on the rest, so nothing can be sent yet. The producer holds `memory_bytes`.
     Counting { memory_bytes: usize },
@@ -74,7 +74,7 @@ pub struct Task {
     allocated_bytes: usize,
     /// Bytes of all slices so far.
     pub total_bytes: usize,
-    /// What the snapshot counts toward the client's limits.
+    /// The bytes of the snapshot that count toward the client's limits.
     snapshot_bytes: usize,
     /// The memory of the snapshot that the keyspace no longer shares.
     hold: Option<Hold>,

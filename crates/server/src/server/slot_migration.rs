@@ -18,19 +18,19 @@ use super::client::ClientId;
 /// The state of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveState {
-    // Of the source.
+    // The states of the source start here.
     Connecting,
     AwaitingAnswer,
     WaitingToSnapshot,
     Snapshotting,
     WaitingToPause,
     Paused,
-    // Of the target.
+    // The states of the target start here.
     AwaitingAck,
     ReceivingSnapshot,
     AwaitingPause,
     AskingForSlots,
-    /// Of a replica of the target.
+    /// The state on a replica of the target.
     OnMaster,
     /// The target may take the slots at any time.
     Granted,
@@ -40,7 +40,7 @@ pub enum MoveState {
 }
 
 impl MoveState {
-    /// As CLUSTER GETSLOTMIGRATIONS names it.
+    /// The name that CLUSTER GETSLOTMIGRATIONS reports.
     pub fn name(self) -> &'static str {
         match self {
             MoveState::Connecting => "connecting",
@@ -61,7 +61,7 @@ impl MoveState {
         }
     }
 
-    /// As CLUSTER MIGRATION STATUS names it.
+    /// The name that CLUSTER MIGRATION STATUS reports.
     pub fn task_name(self) -> &'static str {
         match self {
             MoveState::Connecting | MoveState::AwaitingAnswer | MoveState::AwaitingAck => "connecting",

@@ -71,7 +71,7 @@ pub struct Saving {
     pub(crate) is_needed: bool,
     /// The number of the text with the newest registers.
     pub(crate) registers_number: u64,
-    /// The number of each text that may be on disk, and what it says about this node's data.
+    /// For each version of the state file that may be on disk: its number, and its claim about this node's data.
     pub(crate) claims: VecDeque<(u64, DataClaim)>,
     /// Messages, each with the number of the text that it waits for.
     pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
@@ -242,12 +242,12 @@ impl SyncReplication {
         self.proposer.committed().or(self.stored.own().active())
     }
 
-    /// As `Server::has_in_sync_set`.
+    /// See `Server::has_in_sync_set`.
     pub(crate) fn has_in_sync_set(&self) -> bool {
         self.record().is_some()
     }
 
-    /// As `Server::is_fenced`.
+    /// See `Server::is_fenced`.
     pub(crate) fn is_fenced(&self) -> bool {
         self.admission.is_limited && !self.admission.is_open
     }

@@ -23,7 +23,7 @@ pub struct CommandStats {
     pub histogram: Option<Box<Histogram>>,
 }
 
-/// Where a command's keys are, as far as the declaration alone tells.
+/// The positions of a command's keys, if its declaration alone determines them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyPlace {
     /// The command has no keys.

@@ -17,7 +17,7 @@ use super::client::ClientId;
 /// The most threads.
 const WORKERS_MAX: usize = 8;
 
-/// The place where a thread leaves its result for the second run of a request (`Outcome::Prepare`).
+/// The cell in which a worker thread stores its result for the second run of a request (`Outcome::Prepare`).
 pub type Prepared = Arc<OnceLock<Site>>;
 
 /// Writes a reply, on any thread.

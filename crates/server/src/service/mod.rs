@@ -2,8 +2,8 @@
 //! shutdown. Deliberately absent: the protocols themselves (lower layers), request routing (`dispatch`) and sockets.
 //! Called by `commands` and `node`.
 //!
-//! The submodules form layers, listed in `tests/it/tidy.rs`. One calls only those below it, and reports to those above it
-//! by returning an `event::Event`, which `commit::route` delivers.
+//! The submodules form layers, listed in `tests/it/tidy.rs`. Each calls only those below it, and reports to those above
+//! it by returning an `event::Event`, which `commit::route` delivers.
 
 pub mod aof;
 pub mod cache_purge;

@@ -107,7 +107,7 @@ fn write_config(
     host.replace_file(path, &new).map_err(|error| reason(&error))
 }
 
-/// How many words of a `sentinel` line say what it is about: the option, and the master if there is one.
+/// How many leading words identify a `sentinel` line: the option, and the master's name if there is one.
 fn option_and_master(words: usize) -> usize {
     words.saturating_sub(1).min(2)
 }

@@ -13,7 +13,8 @@ use crate::storage::alloc;
 
 use super::PersistenceContext;
 
-/// Each worker needs at least this much to do. For a snapshot, that also keeps its buffers small beside the data.
+/// Each worker needs at least this many bytes to process. For a snapshot, that also keeps its buffers small relative to
+/// the data.
 const BYTES_PER_WORKER: u64 = 32 << 20;
 /// More workers would wait for the thread that scans or inserts the keys.
 const WORKERS_MAX: usize = 11;

@@ -21,7 +21,7 @@ const READERS_BYTES: usize = 112;
 #[derive(Debug, Default)]
 struct Prefix {
     readers: BTreeSet<Reader>,
-    /// Changed keys, and the one client that changed each (none: several, or nobody).
+    /// Changed keys, each with the client that changed it. None if several clients did, or the server itself.
     changed: BTreeMap<Vec<u8>, Option<Reader>>,
 }
 
@@ -192,7 +192,7 @@ impl Tracking {
         }
     }
 
-    /// What is to be broadcast.
+    /// Takes the pending broadcast invalidations.
     pub fn take_broadcasts(&mut self) -> Vec<Broadcast> {
         if self.changed.is_empty() {
             return Vec::new();

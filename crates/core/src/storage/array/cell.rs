@@ -1,4 +1,4 @@
-//! One element of an array in eight bytes. The two lowest bits say what the others are:
+//! One element of an array in eight bytes. The two lowest bits are a tag that determines the meaning of the rest:
 //!
 //! ```text
 //! 00  nothing (all bits zero), or a pointer to a long text, shared with copies of its slice
@@ -38,14 +38,14 @@ const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 /// The longest text of an element.
 pub const TEXT_BYTES_MAX: usize = u32::MAX as usize - 64;
 
-/// The head of a long text. Its bytes follow; of a text of `LONG` bytes or more, its length comes before them.
+/// The header of a heap-allocated string, which its bytes follow. From `LONG` bytes on, the length precedes them.
 #[repr(C)]
 struct Head {
     refs: AtomicU16,
     len: u16,
 }
 
-/// From so many bytes on, the length of a text takes four bytes more.
+/// A string of at least this many bytes stores its length in four extra bytes.
 const LONG: usize = u16::MAX as usize;
 /// The most cells that share one text. A further clone gets its own copy.
 const REFS_MAX: u16 = u16::MAX / 2;
@@ -65,7 +65,7 @@ pub enum Item<'a> {
     Int(i64),
     /// A number with a point.
     Float(f64),
-    /// A text of so many bytes.
+    /// An inline string and its length.
     Short([u8; 8], u8),
     /// A longer text.
     Long(&'a [u8]),
@@ -82,7 +82,7 @@ impl Item<'_> {
         }
     }
 
-    /// The same, with the digits of an integer in a buffer that serves for many elements.
+    /// Returns the element's text, formatting an integer into the reusable buffer `digits`.
     pub fn text_in<'s>(&'s self, digits: &'s mut itoa::Buffer) -> Cow<'s, [u8]> {
         match self {
             Item::Int(number) => Cow::Borrowed(digits.format(*number).as_bytes()),
@@ -91,12 +91,12 @@ impl Item<'_> {
     }
 }
 
-/// How a double is written: its shortest digits, and always a point.
+/// Formats a double with the fewest digits that round-trip, and always with a decimal point.
 fn float_text(number: f64) -> String {
     if number.fract() == 0.0 { format!("{number:.1}") } else { format!("{number}") }
 }
 
-/// The number that this text is, if it comes back as the same text.
+/// Parses the text as a float, if formatting that float reproduces the text exactly.
 fn float_of(text: &[u8]) -> Option<f64> {
     let is_plain = text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
     if text.len() > FLOAT_TEXT_MAX || !is_plain || !text.contains(&b'.') {
@@ -202,7 +202,7 @@ impl Cell {
         self.long_len().map(|len| layout(len).size())
     }
 
-    /// Moves a long text that nobody else holds, if that is worth it.
+    /// Defragments a heap-allocated string, unless it is shared.
     pub fn relocate(&mut self, mover: &mut Mover) {
         if self.head().is_none_or(|head| head.refs.load(Ordering::Acquire) != 1) {
             return;

@@ -2,8 +2,8 @@
 //! a fixed size. A slice with few elements stores them with their offsets; the others have a window of eight bytes for
 //! each index.
 //!
-//! Slices are shared nodes in an ordered map: cloning an array takes one reference, and a later writer copies the slice that it
-//! changes. Deliberately absent: what commands make of an array (`types::array`).
+//! Slices are shared nodes in an ordered map: cloning an array takes one reference, and a later writer copies the slice
+//! that it changes. Deliberately absent: command semantics (`types::array`).
 
 mod cell;
 mod slice;
@@ -23,10 +23,10 @@ use slice::Slice;
 
 /// The greatest index.
 pub const INDEX_MAX: u64 = u64::MAX - 1;
-/// Slices looked at to estimate the memory of an array.
+/// The number of slices sampled to estimate the memory of an array.
 const MEMORY_SAMPLES: usize = 64;
 
-/// Which way elements are visited.
+/// The direction of iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     Forward,
@@ -55,7 +55,7 @@ pub struct Form {
     /// Indexes that the windows of dense slices cover, and elements in them.
     pub dense_room: u64,
     pub dense_used: u64,
-    /// Elements that sparse slices have room for.
+    /// The total capacity of the sparse slices, in elements.
     pub sparse_room: u64,
 }
 
@@ -97,7 +97,7 @@ impl Array {
         self.slices.iter().map(|(number, _)| *number)
     }
 
-    /// Counts the dense and the sparse slices, and the room in them.
+    /// Counts the dense and the sparse slices, and their capacity.
     pub fn form(&self) -> Form {
         let mut form = Form::default();
         for (_, slice) in self.slices.iter() {
@@ -253,7 +253,7 @@ impl Array {
         });
     }
 
-    /// Makes the elements of these indexes, in their order, the elements from index 0 on, and forgets all others.
+    /// Keeps only the elements at these indexes, and renumbers them from 0 in the given order.
     pub fn keep_only(&mut self, indexes: impl Iterator<Item = u64>, limits: SliceLimits) {
         let mut kept = Array::new(self.slice_size);
         for index in indexes {
@@ -265,7 +265,7 @@ impl Array {
         *self = kept;
     }
 
-    /// Moves a slice that nobody shares with all that it holds, and returns the next cursor.
+    /// Defragments one unshared slice and its elements, and returns the next cursor.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = self.slices.move_nodes(place.path, 1, mover, |slice, mover| {
             let Some(slice) = slice.relocate(mover) else { return };
@@ -292,7 +292,7 @@ impl Array {
         size_of::<Array>() + self.slices.memory_bytes() + all as usize + self.long_bytes as usize
     }
 
-    /// Asserts that counts and slices are in order.
+    /// Asserts that the counts and the slices are consistent.
     pub fn check_invariants(&self) {
         self.slices.check_invariants();
         let (mut count, mut long, mut long_bytes) = (0, 0, 0);

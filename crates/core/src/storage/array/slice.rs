@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 
 use super::cell::Cell;
 
-/// When slices change their form, and how many indexes one covers.
+/// The thresholds for converting slices between the sparse and the dense encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SliceLimits {
-    /// Elements up to which a slice stays sparse.
+    /// The maximum number of elements in a sparse slice.
     pub sparse_max: usize,
-    /// Elements down to which a slice stays dense.
+    /// The minimum number of elements in a dense slice.
     pub dense_min: usize,
 }
 
@@ -21,9 +21,9 @@ const WINDOW_MIN: usize = 8;
 
 #[derive(Clone)]
 pub(super) enum Slice {
-    /// Elements in order of their places.
+    /// Elements with their offsets, sorted by offset.
     Sparse(Vec<(u16, Cell)>),
-    /// The cells from place `start` on, of which `used` hold elements.
+    /// Consecutive cells from offset `start`, of which `used` hold elements.
     Dense { start: usize, used: usize, cells: Vec<Cell> },
 }
 
@@ -39,7 +39,7 @@ impl Slice {
         }
     }
 
-    /// The greatest place of an element.
+    /// The offset of the last element.
     pub fn last(&self) -> Option<usize> {
         match self {
             Slice::Sparse(items) => items.last().map(|(place, _)| usize::from(*place)),
@@ -58,7 +58,7 @@ impl Slice {
         }
     }
 
-    /// Puts an element at a place of a slice of `size` places. Returns what was there.
+    /// Stores an element at an offset in a slice of `size` cells. Returns the previous element.
     pub fn set(&mut self, place: usize, cell: Cell, size: usize, limits: SliceLimits) -> Option<Cell> {
         if let Slice::Sparse(items) = self {
             match items.binary_search_by_key(&place, |item| usize::from(item.0)) {
@@ -84,7 +84,7 @@ impl Slice {
         Some(old)
     }
 
-    /// Takes the element of a place away.
+    /// Removes and returns the element at an offset.
     pub fn remove(&mut self, place: usize, limits: SliceLimits) -> Option<Cell> {
         let old = match self {
             Slice::Sparse(items) => {
@@ -128,7 +128,7 @@ impl Slice {
         }
     }
 
-    /// The cells of these places, empty ones of a window included.
+    /// The cells at these offsets, including the empty cells of a dense slice.
     pub fn range(&self, places: RangeInclusive<usize>) -> Run<'_> {
         match self {
             Slice::Sparse(items) => {
@@ -144,7 +144,7 @@ impl Slice {
         }
     }
 
-    /// All cells, to be moved.
+    /// Iterates mutably over all cells, for defragmentation.
     pub fn cells_mut(&mut self) -> impl Iterator<Item = &mut Cell> {
         let (sparse, dense) = match self {
             Slice::Sparse(items) => (&mut items[..], &mut [][..]),
@@ -165,7 +165,7 @@ impl Slice {
         matches!(self, Slice::Dense { .. })
     }
 
-    /// Bytes of the cells and their places.
+    /// The memory of the cells and their offsets.
     pub fn memory_bytes(&self) -> usize {
         match self {
             Slice::Sparse(items) => items.capacity() * size_of::<(u16, Cell)>(),
@@ -238,7 +238,7 @@ impl Slice {
 #[derive(Clone)]
 pub(super) enum Run<'a> {
     Sparse(&'a [(u16, Cell)]),
-    /// The place of the first cell, and the cells.
+    /// The offset of the first cell, and the cells.
     Dense(usize, &'a [Cell]),
 }
 

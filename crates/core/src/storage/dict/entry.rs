@@ -11,7 +11,7 @@
 
 use crate::storage::large::{self, LARGE_POINTER_BYTES, LargeEntry};
 
-/// The expiry of an entry out of line that does not expire.
+/// The expiry value that means "no expiry" in an out-of-line entry.
 pub(crate) const NEVER: i64 = i64::MIN;
 const LARGE_BYTES: usize = 1 + LARGE_POINTER_BYTES + 8;
 
@@ -36,7 +36,7 @@ pub(crate) struct Parts<'a> {
     pub field: &'a [u8],
     pub value: &'a [u8],
     pub expire_at: Option<i64>,
-    /// Does it lie out of line?
+    /// Whether the entry is stored out of line.
     pub is_large: bool,
 }
 
@@ -62,7 +62,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Fills `at`, which has just the bytes that this entry needs.
+    /// Encodes the entry into `at`, which must have exactly the entry's size.
     pub fn write(&self, at: &mut [u8]) {
         let kind = self.kind();
         if kind == KIND_LARGE {
@@ -106,7 +106,7 @@ pub(crate) unsafe fn unpack_field(entry: &[u8]) -> &[u8] {
     &entry[at..at + field_bytes]
 }
 
-/// What a packed entry holds.
+/// Decodes a packed entry.
 ///
 /// # Safety
 /// As for `unpack_field`.

@@ -17,7 +17,7 @@ use segment::{DEPTH_MAX, DictSegment, Upsert};
 
 pub use entry::FieldRef;
 
-/// Segments without a field to return that one call of `scan` passes at most, beyond the count asked for.
+/// The maximum number of empty segments that one call of `scan` skips, in addition to the requested count.
 const SCAN_EMPTY_MAX: usize = 16;
 /// The earliest expiry kept as given; earlier ones become this. Segments reserve the next lower number for "no expiry".
 const EXPIRY_MIN: i64 = i64::MIN + 1;
@@ -72,7 +72,7 @@ impl Dict {
         self.directory.segment(hash).find(hash, field).is_some()
     }
 
-    /// Gives the field this value and expiry (milliseconds since the epoch; `None`: it stays). True if it is new.
+    /// Sets a field's value and expiry (Unix time in milliseconds, or `None` for no expiry). True if the field is new.
     pub fn insert(&mut self, field: &[u8], value: &[u8], expire_at: Option<i64>) -> bool {
         let hash = self.seed.hash(field);
         let expire_at = expire_at.map(|at| at.max(EXPIRY_MIN));
@@ -168,8 +168,8 @@ impl Dict {
         self.directory.consume(&mut |segment| segment.iter().for_each(&mut visit));
     }
 
-    /// Visits about `count` fields from `cursor` on and returns the cursor to resume from; 0 begins and 0 ends. A field
-    /// that is there all through a scan is visited, whatever is added or removed meanwhile.
+    /// Visits about `count` fields from `cursor`, and returns the next cursor. A scan starts and ends with cursor 0. A
+    /// field that exists throughout a scan is visited, despite concurrent insertions and removals.
     ///
     /// The cursor is a position in the order of hashes: their 48 leading bits. All fields of smaller positions have
     /// been visited. Splits and merges move fields between segments but never change a position.
@@ -201,7 +201,7 @@ impl Dict {
         }
     }
 
-    /// The field number `index` in an arbitrary order, which no reading changes.
+    /// The field at `index`, in an arbitrary order that is stable until the next write.
     pub fn nth(&self, index: u64) -> Option<FieldRef<'_>> {
         let (segment, index) = self.directory.nth(index)?;
         Some(segment.entry(index))
@@ -216,7 +216,7 @@ impl Dict {
         Some(segment.entry(index))
     }
 
-    /// Removes a field, each equally likely, after showing it to `visit`.
+    /// Removes a uniformly random field, after passing it to `visit`.
     pub fn take_random<R>(&mut self, rng: &mut Rng, visit: impl FnOnce(FieldRef<'_>) -> R) -> Option<R> {
         if self.is_empty() {
             return None;
@@ -235,8 +235,8 @@ impl Dict {
         self.due.as_ref()?.first().map(|(at, _)| at as i64)
     }
 
-    /// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, showing each to `visit`. Returns how
-    /// many were removed: less than `limit` means that no more are due.
+    /// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, passing each to `visit`.
+    /// Returns how many were removed: less than `limit` means that no more are due.
     pub fn pop_due(&mut self, now: i64, limit: usize, mut visit: impl FnMut(FieldRef<'_>)) -> usize {
         let mut popped = 0;
         while popped < limit {

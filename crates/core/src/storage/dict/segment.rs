@@ -17,18 +17,18 @@ use crate::storage::large;
 use crate::storage::mover::Mover;
 use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_end, set_slots, u16_at};
 
-/// Bits of the hash that a segment may cover at most, and that a scan cursor has. With a keyed hash nobody can make more
-/// than a handful of fields agree in so many bits.
+/// The maximum length of a segment's hash prefix, and the width of a scan cursor, in bits. The hash is keyed, so a
+/// client cannot make more than a few fields collide in this many bits.
 pub const DEPTH_MAX: u32 = 48;
 
-/// Entries of a segment, unless it is as deep as can be.
+/// The maximum number of entries in a segment, unless it has the maximum depth.
 pub const ENTRIES_MAX: usize = 64;
 
-/// Field and value together, in bytes, of the longest entry that lies in its segment.
+/// The maximum combined length of a field and its value that are stored inline in a segment.
 pub const INLINE_MAX: usize = 512;
 
 const BYTES_MAX: usize = 4096 - 8;
-/// Tags are read sixteen at a time: with so many slots the last read ends within the offsets.
+/// Tags are read sixteen at a time: with this many slots the last read ends within the offsets.
 const SLOTS_MIN: usize = 6;
 /// The spare capacity of a new allocation, in quarters of its content.
 const SLACK: usize = 1;
@@ -40,9 +40,9 @@ const _: () = assert!(ENTRIES_MAX >= SLOTS_MIN && BYTES_MAX < u16::MAX as usize)
 pub enum Upsert {
     /// The field is new.
     Added,
-    /// The field was there and had this expiry.
+    /// The field already existed, with this expiry.
     Replaced(Option<i64>),
-    /// Nothing: the segment must be split first.
+    /// Nothing was stored: the segment must be split first.
     Full,
 }
 
@@ -111,7 +111,7 @@ impl DictSegment {
         self.block.view()
     }
 
-    /// The place of `field`, whose hash is `hash`.
+    /// The index of `field`, whose hash is `hash`.
     #[inline]
     pub fn find(&self, hash: u64, field: &[u8]) -> Option<usize> {
         self.block.prefetch(HEAD + 3 * ENTRIES_MAX);
@@ -142,7 +142,7 @@ impl DictSegment {
         self.view().entry(index)
     }
 
-    /// All entries, in no order that means anything.
+    /// All entries, in arbitrary order.
     pub fn iter(&self) -> impl Iterator<Item = FieldRef<'_>> {
         (0..self.count()).map(|index| self.entry(index))
     }
@@ -168,7 +168,7 @@ impl DictSegment {
         if !deepest && (count >= ENTRIES_MAX || (count > 0 && HEAD + 3 * (count + 1) + end + new_bytes > BYTES_MAX)) {
             return Upsert::Full;
         }
-        // Only a broken hash leads here: thousands of fields that agree in 48 keyed bits.
+        // This fails only with a broken hash function: thousands of fields would have to collide in 48 keyed bits.
         assert!(end + new_bytes <= usize::from(u16::MAX), "too many fields of one hash");
         self.reserve(1, new_bytes);
         let bytes = self.block.bytes_mut();
@@ -183,7 +183,8 @@ impl DictSegment {
         Upsert::Added
     }
 
-    /// Gives the entry at `index` another expiry. False, and nothing done, when the segment must be split first.
+    /// Gives the entry at `index` another expiry. Returns false, and changes nothing, if the segment must be split
+    /// first.
     pub fn set_expire(&mut self, index: usize, expire_at: Option<i64>, deepest: bool) -> bool {
         let view = self.view();
         let range = view.entry_range(index);
@@ -242,7 +243,7 @@ impl DictSegment {
     /// Splits by hash bit `bit`, counted from the most significant. Keeps the entries with that bit clear, and returns
     /// the others.
     pub fn part(&mut self, bit: u32, seed: HashSeed) -> DictSegment {
-        // Sole ownership first: the entries' references move from here to the two new segments.
+        // Unshare the block first, because the entries' references move from it to the two new segments.
         self.block.bytes_mut();
         let view = self.view();
         let (mut counts, mut sizes) = ([0; 2], [0; 2]);
@@ -278,7 +279,7 @@ impl DictSegment {
         self.count() <= ENTRIES_MAX / 4
     }
 
-    /// Would both together be a segment of at most half the entries and bytes that one may have?
+    /// Whether the merged segment would be at most half full, in both entries and bytes.
     pub fn fits_with(&self, other: &DictSegment) -> bool {
         let (a, b) = (self.view(), other.view());
         let count = a.count() + b.count();
@@ -349,7 +350,7 @@ impl DictSegment {
         }
     }
 
-    /// Moves everything to an allocation with just this much more room.
+    /// Reallocates the segment with the given additional capacity.
     fn rebuild(&mut self, more_entries: usize, more_bytes: usize, slack: usize) {
         self.block.bytes_mut();
         let view = self.view();
@@ -374,7 +375,7 @@ impl DictSegment {
         *self = new;
     }
 
-    /// Panics unless the packed bytes are sound and belong where hashes agree with `prefix` in `depth` bits.
+    /// Panics unless the packed bytes are valid, and every hash matches `prefix` in its first `depth` bits.
     pub fn check_invariants(&self, seed: HashSeed, prefix: u64, depth: u32) {
         let view = self.view();
         assert!(view.count() <= view.slots() && view.slots() >= SLOTS_MIN);
@@ -404,21 +405,20 @@ impl Default for DictSegment {
     }
 }
 
-/// Capacity and slots for so many entries of so many bytes, with some slack: a quarter, and what the allocator's size
-/// class adds. Against an eighth that costs 9 % more memory and saves a third of the time of an insert, most of
-/// which goes into moving segments to larger allocations.
+/// The byte capacity and slot count for the given entries, with 25 % slack, rounded up to a size class. Compared with
+/// 12.5 % slack, this takes 9 % more memory but makes inserts a third faster, since reallocation dominates them.
 fn shape_for(count: usize, entries_bytes: usize, slack: usize) -> (usize, usize) {
     let slots_min = count.max(SLOTS_MIN);
     let needed = HEAD + 3 * slots_min + entries_bytes;
     let capacity = capacity_for(needed + if count < ENTRIES_MAX { needed * slack / 4 } else { 0 });
-    // As many slots as entries of the present mean length will fill the slack, so that both run out together.
+    // Size the slots by the current mean entry length, so that slots and bytes run out together.
     let mean = if count == 0 { 16 } else { entries_bytes.div_ceil(count) };
     let spare = capacity - needed;
     let slots = (slots_min + spare.div_ceil(mean + 3)).min(slots_min + spare / 3).min(ENTRIES_MAX.max(slots_min));
     (capacity, slots)
 }
 
-/// Moves the entries after `index` so that it has `new` bytes in place of `old`; the room is reserved.
+/// Resizes the entry at `index` from `old` to `new` bytes by shifting later entries. The capacity must be reserved.
 fn resize_entry(bytes: &mut [u8], index: usize, old: usize, new: usize) {
     let view = View::of(bytes);
     let (count, end, offsets, entries) = (view.count(), view.end(), view.offsets_at(), view.entries_at());
@@ -447,7 +447,7 @@ impl<'a> View<'a> {
         HEAD + 3 * self.slots()
     }
 
-    /// From where to where the entry lies in the content.
+    /// The entry's byte range within the segment.
     #[inline]
     fn entry_range(self, index: usize) -> std::ops::Range<usize> {
         let (offsets, entries) = (self.offsets_at(), self.entries_at());

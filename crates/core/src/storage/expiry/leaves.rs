@@ -54,7 +54,7 @@ impl Leaves {
         Some(self.find_in(group, key))
     }
 
-    /// As `find` for up to `BATCH_MAX` keys, whose waits for memory overlap. `found` can prefetch a part of each leaf.
+    /// As `find` for up to `BATCH_MAX` keys, whose cache misses overlap. `found` can prefetch a part of each leaf.
     pub(super) fn find_all(&self, keys: &[Key], found: impl Fn(&[u64])) -> [Option<Position>; BATCH_MAX] {
         // Each step of a binary search waits for the one before, so the searches advance together.
         let (mut groups, mut width) = ([0; BATCH_MAX], self.firsts.len());

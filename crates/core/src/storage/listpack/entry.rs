@@ -16,7 +16,7 @@ pub fn entry_bytes(element: Element<'_>) -> usize {
     body + backlen_bytes(body)
 }
 
-/// The element at `at` and the offset behind its entry.
+/// The element at `at` and the offset after its entry.
 #[inline]
 pub(super) fn decode(lp: &[u8], at: usize) -> (Element<'_>, usize) {
     let int = |body, value| (Element::Int(value), at + body + 1);
@@ -46,7 +46,7 @@ pub(super) fn decode(lp: &[u8], at: usize) -> (Element<'_>, usize) {
     }
 }
 
-/// The offset behind the entry at `at`.
+/// The offset after the entry at `at`.
 #[inline]
 pub(super) fn skip(lp: &[u8], at: usize) -> usize {
     let b = lp[at];

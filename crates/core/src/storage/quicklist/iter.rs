@@ -13,7 +13,7 @@ pub struct Iter<'a> {
     list: &'a Quicklist,
     order: Order,
     run: Run<'a>,
-    /// Forward: the number of the first element behind the run. Backward: of the run's first element.
+    /// Forward: the index of the first element after the run. Backward: the index of the run's first element.
     border: usize,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-/// The elements of `lp` from number `offset` on, to the last or back to the first.
+/// The elements of `lp` from index `offset`, to the last or back to the first.
 pub(super) fn part(lp: &[u8], offset: usize, order: Order) -> listpack::Iter<'_> {
     let end = listpack::end(lp);
     let at = listpack::seek(lp, offset).unwrap_or(end);
@@ -90,7 +90,7 @@ pub(super) fn part(lp: &[u8], offset: usize, order: Order) -> listpack::Iter<'_>
 }
 
 impl Quicklist {
-    /// Where an iteration in `order` is at its end.
+    /// The value of `border` at which an iteration in `order` ends.
     fn border(&self, order: Order) -> usize {
         match order {
             Order::Forward => self.len(),

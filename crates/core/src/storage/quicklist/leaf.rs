@@ -91,7 +91,7 @@ pub(super) fn remove_matches(
     removed
 }
 
-/// Joins the node at `at` with the one before it and the one behind it, where the two fit into one.
+/// Merges the node at `at` with its predecessor and its successor, where the result fits into one node.
 fn merge_at(slots: &mut Vec<Slot>, at: usize, limits: NodeLimits) {
     for left in [at, at.wrapping_sub(1)] {
         let Some([a, b]) = slots.get(left..).and_then(|rest| rest.first_chunk::<2>()) else {

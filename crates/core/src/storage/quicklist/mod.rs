@@ -4,8 +4,8 @@
 //! head node | spine: counted B+tree of nodes | tail node
 //! ```
 //!
-//! The first and the last node stand outside the tree, so that pushing and popping touch no branch; a node that fills
-//! up moves into the spine, one that runs empty is replaced from it. Cloning copies three pointers, whatever the
+//! The first and the last node are kept outside the tree, so that pushing and popping touch no branch; a node that
+//! fills up moves into the spine, one that runs empty is replaced from it. Cloning copies three pointers, whatever the
 //! length; a later writer copies the node that it changes and the branches above it.
 //!
 //! Elements are named by their number, from 0. Deliberately absent: negative indexes, replies, the choice between
@@ -29,9 +29,9 @@ pub use iter::{Iter, Nodes};
 /// QUICKLIST-PACKED-THRESHOLD sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
-    /// From -1 to -5: at most 4, 8, 16, 32 or 64 KiB. Positive: so many elements, in at most 8 KiB. 0 counts as 1.
+    /// From -1 to -5: at most 4, 8, 16, 32 or 64 KiB. Positive: this many elements, in at most 8 KiB. 0 counts as 1.
     pub fill: i32,
-    /// If set, an element of at least so many bytes gets a plain node; else one that exceeds the node size does.
+    /// If set, an element of at least this many bytes gets a plain node; else one that exceeds the node size does.
     pub packed_threshold: Option<u32>,
 }
 
@@ -50,7 +50,7 @@ impl NodeLimits {
         }
     }
 
-    /// May a listpack be of so many bytes and elements?
+    /// Whether a listpack of this size and element count is within the limits.
     #[inline]
     pub fn allow(self, bytes: usize, elements: usize) -> bool {
         bytes <= self.bytes_max() && (self.fill < 0 || elements <= self.fill.max(1) as usize)
@@ -75,7 +75,7 @@ impl Default for NodeLimits {
     }
 }
 
-/// Whatever the threshold, an element of so many bytes is plain: no listpack may come near 4 GiB.
+/// An element of at least this size always gets a plain node, so that no listpack approaches 4 GiB.
 const LARGE_ALWAYS: usize = listpack::BYTES_MAX;
 
 /// One element of a list.
@@ -177,14 +177,14 @@ impl Quicklist {
         self.iter_from(0, Order::Forward)
     }
 
-    /// The elements from number `index` on, itself included, to the last or back to the first. None if there is no
-    /// such element.
+    /// The elements from index `index`, itself included, to the last or back to the first. None if there is no such
+    /// element.
     pub fn iter_from(&self, index: usize, order: Order) -> Iter<'_> {
         Iter::new(self, index, order)
     }
 
-    /// Hands up to `count` elements from number `start` on to `visit`: what LRANGE needs, and several times faster
-    /// than an iterator that must ask at each element which kind of node it is in.
+    /// Passes up to `count` elements from index `start` to `visit`, for LRANGE. This is several times faster than an
+    /// iterator, which must check the node's kind at each element.
     pub fn for_range(&self, start: usize, count: usize, mut visit: impl FnMut(Entry<'_>)) {
         let end = start.saturating_add(count).min(self.len);
         let mut index = start;
@@ -241,7 +241,7 @@ impl Quicklist {
         self.len += 1;
     }
 
-    /// Appends the nodes of a valid listpack as they are, an empty one not at all. For loading.
+    /// Appends a valid listpack unchanged, unless it is empty. Used for loading.
     pub fn push_listpack(&mut self, lp: Vec<u8>) {
         let count = listpack::count(&lp);
         if count > 0 {
@@ -256,7 +256,7 @@ impl Quicklist {
         self.len += 1;
     }
 
-    /// Removes the first element and returns what `read` makes of it; `None` if the list is empty.
+    /// Removes the first element and returns the result of `read` on it; `None` if the list is empty.
     pub fn pop_front<R>(&mut self, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
         if self.head.is_none() {
             self.refill_head();
@@ -267,7 +267,7 @@ impl Quicklist {
         Some(result)
     }
 
-    /// Removes the last element and returns what `read` makes of it; `None` if the list is empty.
+    /// Removes the last element and returns the result of `read` on it; `None` if the list is empty.
     pub fn pop_back<R>(&mut self, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
         if self.tail.is_none() {
             self.refill_tail();
@@ -299,7 +299,7 @@ impl Quicklist {
         true
     }
 
-    /// Removes up to `count` elements from number `start` on; returns how many there were.
+    /// Removes up to `count` elements from index `start`; returns how many there were.
     pub fn remove_range(&mut self, start: usize, count: usize, limits: NodeLimits) -> usize {
         let count = count.min(self.len.saturating_sub(start));
         let mut left = count;
@@ -314,7 +314,7 @@ impl Quicklist {
         count
     }
 
-    /// Keeps the `count` elements from number `start` on and removes all others.
+    /// Keeps the `count` elements from index `start` and removes all others.
     pub fn trim(&mut self, start: usize, count: usize, limits: NodeLimits) {
         let behind = start.saturating_add(count);
         self.remove_range(behind, usize::MAX, limits);
@@ -363,8 +363,7 @@ impl Quicklist {
         place.after(self.spine.move_nodes(place.path, mover), 1)
     }
 
-    /// An estimate of the bytes that the list takes beside itself: exact for up to `samples` nodes from the head, and
-    /// by their average for the others.
+    /// Estimates the list's heap memory: measures up to `samples` nodes from the head, and extrapolates to the rest.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         let nodes = self.node_count();
         let (mut seen, mut bytes) = (0, 0);
@@ -379,7 +378,7 @@ impl Quicklist {
         bytes + average * (nodes - seen) + self.spine.branch_bytes()
     }
 
-    /// Asserts what must hold between the parts, and within each.
+    /// Asserts the invariants of the head, the spine and the tail.
     pub fn check_invariants(&self) {
         let count = |end: &Option<Shared<Node>>| end.as_ref().map_or(0, |node| node.count());
         assert_eq!(self.len, count(&self.head) + self.spine.elements() + count(&self.tail));
@@ -405,8 +404,8 @@ impl Quicklist {
         (tail, rest - self.spine.elements())
     }
 
-    /// Hands element number `index`, which must exist, to `change`; see [`Spine::edit`]. An end node is handed over
-    /// as a leaf of its own; what becomes of it beyond one node goes into the spine.
+    /// Passes element `index`, which must exist, to `change`; see [`Spine::edit`]. The head or tail node is passed as a
+    /// separate leaf; if it splits, the extra nodes move into the spine.
     fn edit<R>(&mut self, index: usize, change: impl FnOnce(&mut Vec<Slot>, usize, usize) -> R) -> R {
         let in_head = self.head.as_ref().map_or(0, |head| head.count());
         if index < in_head {
@@ -447,7 +446,7 @@ impl Quicklist {
         self.tail = self.spine.pop_back();
     }
 
-    /// After removals, when only the end nodes are left: makes them one, if they fit.
+    /// Merges the head and tail nodes if removals have left no others, and they fit into one.
     fn join_ends(&mut self, limits: NodeLimits) {
         if self.spine.elements() == 0
             && let (Some(head), Some(tail)) = (&mut self.head, &self.tail)

@@ -130,7 +130,7 @@ impl Node {
         true
     }
 
-    /// Removes up to `n` elements from number `offset` on; returns how many. The node may end up empty.
+    /// Removes up to `n` elements from index `offset`; returns how many. The node may end up empty.
     pub(super) fn remove(&mut self, offset: usize, n: usize) -> usize {
         let Node::Packed { bytes, count } = self else { unreachable!("a plain node is removed whole") };
         let removed = if offset + n >= *count as usize {
@@ -178,7 +178,7 @@ impl Node {
         Node::from_listpack(rest, moved)
     }
 
-    /// Moves what this node holds besides itself.
+    /// Defragments the node's heap allocation.
     pub(super) fn relocate_heap(&mut self, mover: &mut Mover) {
         match self {
             Node::Packed { bytes, .. } => mover.relocate_vec(&mut bytes.buf),
@@ -190,7 +190,7 @@ impl Node {
         }
     }
 
-    /// Bytes of the heap that this node holds besides itself.
+    /// The size of the node's heap allocation.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Node::Packed { bytes, .. } => bytes.buf.capacity(),
@@ -208,7 +208,7 @@ impl Node {
     }
 }
 
-/// What an element is taken to need beside its text when a node decides whether it still fits, as in Redis.
+/// The assumed overhead per element, in bytes, when deciding whether an element fits into a node, as in Redis.
 const ENTRY_OVERHEAD: usize = 8;
 
 /// Buffers up to this size are never shrunk.
@@ -219,11 +219,11 @@ fn seek(lp: &[u8], index: usize) -> usize {
     listpack::seek(lp, index).unwrap_or_else(|| listpack::end(lp))
 }
 
-/// The bytes of a listpack with room at both ends: pushing and popping at the head of a list moves the six bytes of
-/// the header, not the whole node. Room is at most what the allocator rounds up to.
+/// The bytes of a listpack with spare capacity at both ends: pushing and popping at the head of a list moves the six
+/// bytes of the header, not the whole node. The spare capacity comes only from rounding up to a size class.
 #[derive(Debug)]
 pub(super) struct NodeBytes {
-    /// The listpack is `buf[start..]`; the room behind it is the vector's spare capacity.
+    /// The listpack is `buf[start..]`; the free space after it is the vector's spare capacity.
     buf: Vec<u8>,
     start: usize,
 }
@@ -238,8 +238,7 @@ impl NodeBytes {
         self.buf.len() - self.start
     }
 
-    /// Moves the bytes to an allocation made for `len` bytes, with all room at the front or all at the back, and
-    /// splices on the way.
+    /// Reallocates the bytes with all spare capacity at the front or at the back, and applies the splice while copying.
     #[cold]
     fn rebuild(&mut self, at: usize, remove: usize, insert: usize, room_in_front: bool) {
         let old = &self.buf[self.start..];

@@ -8,7 +8,7 @@ use crate::storage::shared::Shared;
 /// The most slots or children of a branch. At 64 a leaf is scanned in 1 KiB, and 16 M nodes make four levels. Tests
 /// make deep trees of few nodes.
 const FANOUT: usize = if cfg!(test) { 8 } else { 64 };
-/// A branch with fewer is merged with a neighbour when both fit into one.
+/// A branch with fewer children is merged with a neighbour when both fit into one.
 const FANOUT_MIN: usize = FANOUT / 4;
 /// The most slots that one edit may add to a leaf.
 const EDIT_GROWTH_MAX: usize = 3;
@@ -83,9 +83,9 @@ impl Spine {
         }
     }
 
-    /// Hands the leaf that holds element number `index` to `change`, with the slot's place in it and the element's
-    /// number within its node. `change` may alter and remove slots and add up to three; it leaves none that
-    /// is empty.
+    /// Passes the leaf that holds element number `index` to `change`, with the slot's index in it and the element's
+    /// number within its node. `change` may alter and remove slots and add up to three; it must not leave an empty
+    /// slot.
     pub(super) fn edit<R>(&mut self, index: usize, change: impl FnOnce(&mut Vec<Slot>, usize, usize) -> R) -> R {
         let root = self.root.as_mut().expect("an index within the spine");
         let (result, sibling) = root.branch.make_mut().edit(index, change);
@@ -104,8 +104,8 @@ impl Spine {
         result
     }
 
-    /// Moves the node at the end of this path, and branches that are met for the first time on the way. Returns the path to the
-    /// next node, if there is one.
+    /// Defragments the node at the end of this path, and the branches not visited before. Returns the path to the next
+    /// node, if any.
     pub(super) fn move_nodes(&mut self, path: TreePath, mover: &mut Mover) -> Option<TreePath> {
         self.root.as_mut()?.move_nodes(path, 0, mover)
     }
@@ -245,7 +245,7 @@ impl Branch {
         }
     }
 
-    /// Moves all of `next` behind this branch's own.
+    /// Appends all slots or children of `next` to this branch.
     fn absorb(&mut self, next: &Branch) {
         match (self, next) {
             (Branch::Leaf(slots), Branch::Leaf(more)) => slots.extend_from_slice(more),
@@ -255,7 +255,7 @@ impl Branch {
     }
 }
 
-/// Moves a node that nobody else holds.
+/// Defragments a node, unless it is shared.
 pub(super) fn relocate_node(node: &mut Shared<Node>, mover: &mut Mover) {
     if let Some(node) = node.relocate(mover) {
         node.relocate_heap(mover);
@@ -277,8 +277,8 @@ fn position<T>(items: &[T], index: usize, elements: impl Fn(&T) -> usize) -> (us
     panic!("an index within the spine");
 }
 
-/// If `items` are too many for one branch, cuts off the rest into another. A branch that grew at an end leaves a full
-/// one behind, so that pushing makes full branches; one that grew in the middle is halved.
+/// Splits `items` if they exceed one branch. A branch that grew at an end is split there, so that pushes produce full
+/// branches; one that grew in the middle is halved.
 fn overflow<T>(items: &mut Vec<T>, grown_at: usize, branch: fn(Vec<T>) -> Branch) -> Option<Child> {
     let len = items.len();
     assert!(len <= FANOUT + EDIT_GROWTH_MAX);
@@ -295,7 +295,7 @@ fn overflow<T>(items: &mut Vec<T>, grown_at: usize, branch: fn(Vec<T>) -> Branch
     Some(Child::new(branch(items.split_off(cut))))
 }
 
-/// Joins `children[at]` with the neighbour before or behind it, if both fit into one branch.
+/// Joins `children[at]` with the neighbour before or after it, if both fit into one branch.
 fn merge_neighbours(children: &mut Vec<Child>, at: usize) {
     for left in [at.wrapping_sub(1), at] {
         let Some([a, b]) = children.get(left..).and_then(|rest| rest.first_chunk::<2>()) else {

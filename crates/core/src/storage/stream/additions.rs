@@ -25,7 +25,7 @@ pub struct Additions {
 #[derive(Clone, Default)]
 struct Producer {
     by_id: OrderedMap<Name, (u64, StreamId)>,
-    /// The same in the order in which they came.
+    /// The same records, in insertion order.
     in_order: OrderedMap<u64, (Name, StreamId)>,
 }
 

@@ -147,7 +147,7 @@ impl ConsumerGroup {
         self.consumers.get_mut(name).map(Shared::make_mut)
     }
 
-    /// Adds a consumer; false if there is such a one.
+    /// Adds a consumer; false if it already exists.
     pub fn add_consumer(&mut self, name: &[u8], seen_time: i64) -> bool {
         if self.consumers.contains(name) {
             return false;

@@ -5,7 +5,7 @@ use std::fmt;
 /// An ID. Streams are in the order of their IDs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId {
-    /// Milliseconds since the epoch, as a rule.
+    /// Usually a Unix time in milliseconds.
     pub ms: u64,
     /// The number of the entry within that millisecond.
     pub seq: u64,

@@ -1,8 +1,9 @@
 //! Streams: entries with growing IDs, in nodes that are the listpacks of RDB files, and the groups that read them.
 //!
-//! Nodes, groups, consumers and pending entries stand in `OrderedMap`s, so that a clone is a few references whatever the
-//! length, and a later writer copies the node and the branches that it touches. No entry and no pending entry has an
-//! allocation of its own. Deliberately absent: which IDs are allowed, what a group's lag is, replies (`types`, `commands`).
+//! Nodes, groups, consumers and pending entries are stored in `OrderedMap`s, so that a clone is a few references
+//! whatever the length, and a later writer copies the node and the branches that it touches. No entry and no pending
+//! entry has an allocation of its own. Deliberately absent: which IDs are allowed, what a group's lag is, replies
+//! (`types`, `commands`).
 
 mod additions;
 mod group;
@@ -22,7 +23,7 @@ pub use node::{Entries, Entry, Node, NodeLimits};
 
 /// Nodes that move in one step: some tens of KiB.
 const NODES_MOVED: usize = 4;
-/// Nodes looked at to estimate the memory of a stream.
+/// The number of nodes sampled to estimate the memory of a stream.
 const MEMORY_SAMPLES: usize = 64;
 
 /// A stream.
@@ -47,18 +48,18 @@ pub struct Stream {
 /// How far a stream is trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threshold {
-    /// To so many entries.
+    /// Trims to this number of entries.
     MaxLen(u64),
     /// To the entries from this ID on.
     MinId(StreamId),
 }
 
-/// What becomes of pending entries whose entry is to be deleted.
+/// How deleting a stream entry affects the pending entries that refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum References {
-    /// They stay.
+    /// The pending entries are kept.
     Keep,
-    /// They are deleted too.
+    /// The pending entries are deleted too.
     Delete,
     /// The entry stays until every group has read and acknowledged it.
     Acknowledged,
@@ -70,15 +71,15 @@ pub enum Deletion {
     /// There is no such entry.
     Absent,
     Deleted,
-    /// If it is there it stays: a group has not read or not acknowledged it.
+    /// The entry, if it exists, is kept, because a group has not read or not acknowledged it.
     Referenced,
 }
 
-/// One trimming.
+/// The parameters of a trim operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Trim {
     pub threshold: Threshold,
-    /// Are only whole nodes removed, and how many entries at most (0: any number)?
+    /// If set, only whole nodes are removed, with at most this many entries (0 for no limit).
     pub approximate: Option<u64>,
     pub references: References,
 }
@@ -144,7 +145,7 @@ impl Stream {
         self.nodes.len()
     }
 
-    /// Adds an entry. Its ID is greater than the last. `pairs` are its fields and values in turns.
+    /// Adds an entry. Its ID is greater than the last. `pairs` are its alternating fields and values.
     pub fn push(&mut self, id: StreamId, pairs: &[&[u8]], limits: NodeLimits) {
         debug_assert!(id > self.last_id);
         let bytes: usize = pairs.iter().map(|text| text.len()).sum();
@@ -160,8 +161,8 @@ impl Stream {
         self.entries_added = self.entries_added.wrapping_add(1);
     }
 
-    /// Adds a node that was checked, of so many entries, behind all others. False, and nothing is added, if it does not
-    /// belong there. One whose entries are all deleted is left out.
+    /// Appends a validated node with `count` entries. Returns false, and adds nothing, if it is out of order. A node
+    /// whose entries are all deleted is skipped.
     pub fn push_node(&mut self, id: StreamId, node: Node, count: u64) -> bool {
         let before = self.nodes.last().and_then(|(first, node)| node.entries(*first).next_back());
         if before.is_some_and(|before| before.id >= id) {
@@ -203,7 +204,7 @@ impl Stream {
         self.groups.iter().any(|(_, group)| group.last_id < id || group.pending().contains(&id))
     }
 
-    /// Makes all groups forget a pending entry.
+    /// Removes an ID from the pending entries of all groups.
     fn forget_references(&mut self, id: StreamId) {
         let holding: Vec<Name> = self
             .groups
@@ -256,7 +257,7 @@ impl Stream {
         trimmed
     }
 
-    /// Deletes the entries of one node, one by one, as far as the threshold wants it.
+    /// Deletes entries of one node individually, until the trim threshold is reached.
     fn trim_node(&mut self, first: StreamId, trim: Trim) -> u64 {
         let Some(node) = self.nodes.get(&first) else { return 0 };
         let (mut places, mut doomed) = (Vec::new(), Vec::new());
@@ -306,7 +307,7 @@ impl Stream {
         self.groups.get(name).map(|group| &**group)
     }
 
-    /// A group, to change.
+    /// Mutable access to the group.
     pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut ConsumerGroup> {
         self.groups.get_mut(name).map(Shared::make_mut)
     }
@@ -335,7 +336,7 @@ impl Stream {
         self.nodes.len() + additions + self.groups().map(|(_, group)| group.free_effort()).sum::<usize>()
     }
 
-    /// Bytes of all allocations: exact up to some nodes, above that an estimate from as many.
+    /// Bytes of all allocations: exact up to some nodes, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
         // Sample both ends, because new entries may be longer than old ones.
         let all = self.nodes.len();

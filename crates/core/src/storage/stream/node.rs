@@ -24,7 +24,7 @@ const SAME_FIELDS: i64 = 2;
 /// When a node is full.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeLimits {
-    /// Bytes; the listpack's own bound if there is no other.
+    /// The maximum size in bytes; the listpack's own limit if none is configured.
     pub bytes: usize,
     /// Entries, deleted ones included; 0 for no limit.
     pub entries: usize,
@@ -58,7 +58,7 @@ struct Head {
 }
 
 impl Node {
-    /// A node of one entry, whose ID becomes the node's. `pairs` are its fields and values in turns.
+    /// A node of one entry, whose ID becomes the node's. `pairs` are its alternating fields and values.
     pub(super) fn new(pairs: &[&[u8]]) -> Node {
         let fields = pairs.len() / 2;
         let names = pairs.iter().step_by(2).map(|name| Element::from_text(name));
@@ -73,8 +73,8 @@ impl Node {
         Node { block: Block::of_parts(capacity_for(lp.len()), &[(lp, lp.len())]) }
     }
 
-    /// The node of a listpack that comes from outside, checked in depth. `id` is the node's. Returns the number of entries
-    /// with it.
+    /// Builds the node with this `id` from an untrusted listpack, which is fully validated. Also returns its entry
+    /// count.
     ///
     /// # Errors
     /// If the bytes are not a valid node.
@@ -91,7 +91,7 @@ impl Node {
         &bytes[..u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) as usize]
     }
 
-    /// Moves the node, if nobody else holds it.
+    /// Defragments the node, unless it is shared.
     pub(super) fn relocate(&mut self, mover: &mut Mover) {
         self.block.relocate(mover);
     }
@@ -111,7 +111,7 @@ impl Node {
         Cursor { lp: self.listpack(), at: listpack::HEADER }.int() as u64
     }
 
-    /// May an entry of so many bytes of fields and values be added?
+    /// May an entry of this many bytes of fields and values be added?
     pub(super) fn accepts(&self, bytes: usize, limits: NodeLimits) -> bool {
         let mut cursor = Cursor { lp: self.listpack(), at: listpack::HEADER };
         let all = (cursor.int() + cursor.int()) as usize;
@@ -213,7 +213,7 @@ pub struct Entry<'a> {
     pub field_count: usize,
     /// Where it begins in its node.
     pub(super) at: usize,
-    /// The first name, if they are those of the head.
+    /// A cursor at the first field name, if the entry shares the field names in the node's header.
     names: Option<Cursor<'a>>,
     content: Cursor<'a>,
 }
@@ -345,7 +345,7 @@ fn check(id: StreamId, lp: &[u8]) -> Result<u64, Malformed> {
     Ok(there as u64)
 }
 
-/// The listpack of a node, to change. The allocation grows and shrinks by the allocator's classes.
+/// Mutable access to the listpack of a node. The allocation grows and shrinks by the allocator's classes.
 struct Region<'a> {
     node: &'a mut Node,
     len: usize,

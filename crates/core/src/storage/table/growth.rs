@@ -13,7 +13,7 @@ const RESERVE_PER_SEGMENT: usize = 256;
 const RESERVE_DEPTH_MAX: u32 = 20;
 
 impl Table {
-    /// Makes room for so many entries, if there are none yet.
+    /// Reserves capacity for `count` entries, if the table is empty.
     pub fn reserve(&mut self, count: usize) {
         if self.len > 0 || self.snapshotting || count <= RESERVE_PER_SEGMENT {
             return;
@@ -144,7 +144,7 @@ impl Table {
         let (segment, depth) = self.places.find(hash);
         // SAFETY: live.
         let count = unsafe { segment.header().as_ref() }.count as usize;
-        // During a snapshot nothing shrinks: one of two neighbours may have been walked.
+        // Nothing shrinks during a snapshot, which may have scanned only one of two neighbouring segments.
         if !self.resizing || self.snapshotting || count * 4 > segment.capacity() || segment.buckets() == SIZES[0] {
             return;
         }

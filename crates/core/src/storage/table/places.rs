@@ -1,4 +1,4 @@
-//! Where a table's segments are: found by the leading bits of the hash.
+//! The directories that map the leading bits of a hash to a table's segment.
 //!
 //! A table has one directory, or one for each hash slot of a cluster, where the slot leads the hash. One directory for
 //! all slots would not do: it is as deep as its deepest segment, and a hash tag can bring a million keys into one slot.
@@ -11,7 +11,7 @@ use crate::base::hash::SLOT_BITS;
 use crate::base::rng::Rng;
 use crate::base::slot::{SLOTS, Slot};
 
-/// Slots whose keys are also counted together.
+/// The number of consecutive slots that share a subtotal of keys.
 const BLOCK: usize = 128;
 
 pub(super) enum Places {
@@ -23,14 +23,14 @@ pub(super) enum Places {
 /// where a directory is used.
 pub(super) struct Directory {
     segments: Vec<SegmentPtr>,
-    /// The depth of each place's segment, beside the segments so that a lookup never waits for a header.
+    /// The depth of each directory entry's segment, stored here so that a lookup need not load the segment's header.
     depths: Vec<u8>,
-    /// The directory has 2^(63 - shift) places.
+    /// The directory has 2^(63 - shift) entries.
     shift: u32,
 }
 
 pub(super) struct Slots {
-    /// By slot; nothing before the first key comes.
+    /// Indexed by slot. Empty until the first key is inserted.
     parts: Vec<Part>,
     /// Keys of each slot, and of each `BLOCK` slots.
     counts: Vec<usize>,
@@ -47,9 +47,9 @@ pub(super) struct Slots {
 pub(super) struct Area {
     first: u64,
     common: u32,
-    /// The depth of its deepest segment, or more.
+    /// An upper bound on the depth of the area's segments.
     pub(super) depth_max: u32,
-    /// The buckets of its largest segment, or more.
+    /// An upper bound on the bucket count of the area's segments.
     pub(super) buckets_max: u64,
 }
 
@@ -134,7 +134,7 @@ impl Places {
         (self.find(hash).0 == slots.vacant).then_some(slots.first_buckets)
     }
 
-    /// Takes the segments of a slot out, which has no keys any more.
+    /// Removes and returns the segments of a slot that has become empty.
     pub(super) fn vacate(&mut self, hash: u64) -> Vec<SegmentPtr> {
         let Places::BySlot(slots) = self else { return Vec::new() };
         let Some(part) = slots.parts.get_mut(slot_of(hash)) else { return Vec::new() };
@@ -147,7 +147,7 @@ impl Places {
         }
     }
 
-    /// The first hash from this one on that may have a key: of a slot without keys, the first of the next that has some.
+    /// Returns `hash` if its slot has keys, or else the first hash of the next slot that has keys.
     pub(super) fn skip_vacant(&self, hash: u64) -> Option<u64> {
         let Places::BySlot(slots) = self else { return Some(hash) };
         let mut slot = slot_of(hash);
@@ -164,7 +164,7 @@ impl Places {
         None
     }
 
-    /// Moves what a slot holds to `other`, which must have nothing in it. Returns its keys and segments.
+    /// Moves a slot's segments to `other`, where the slot must be empty. Returns the key count and the segments.
     pub(super) fn hand_over(&mut self, slot: Slot, other: &mut Places) -> (usize, Vec<SegmentPtr>) {
         let (Places::BySlot(from), Places::BySlot(to)) = (self, other) else { return (0, Vec::new()) };
         let slot = slot.index();
@@ -207,7 +207,7 @@ impl Places {
         }
     }
 
-    /// Keys in a slot; none if slots are not kept apart.
+    /// The number of keys in a slot; none unless the table is ordered by slot.
     pub(super) fn count_in_slot(&self, slot: Slot) -> Option<usize> {
         match self {
             Places::Whole(_) => None,
@@ -240,7 +240,7 @@ impl Places {
         }
     }
 
-    /// Panics unless the directories are whole and the slots' counts agree. `count` tells the keys of a segment.
+    /// Panics unless the directories are valid and the slots' counts agree. `count` returns a segment's key count.
     pub(super) fn check_invariants(&self, depth: impl Fn(SegmentPtr) -> u32, count: impl Fn(SegmentPtr) -> usize) {
         match self {
             Places::Whole(directory) => directory.check_invariants::<0>(depth),
@@ -306,7 +306,7 @@ impl Slots {
         }
     }
 
-    /// Makes the lists by slot, before the first key comes.
+    /// Allocates the per-slot vectors, before the first key is inserted.
     fn make_parts(&mut self) {
         if self.parts.is_empty() {
             self.parts = (0..SLOTS).map(|_| Part::One(self.vacant)).collect();
@@ -345,7 +345,7 @@ impl Slots {
         }
     }
 
-    /// A slot with keys, each key equally likely to be in it.
+    /// Picks a random slot, weighted by its number of keys.
     fn random(&self, rng: &mut Rng) -> usize {
         let mut nth = rng.below(self.block_counts.iter().sum::<usize>() as u64) as usize;
         let mut choose = |counts: &[usize]| {
@@ -368,13 +368,13 @@ impl Slots {
 }
 
 impl Directory {
-    /// A directory with 2^bits places, for segments that `make` makes.
+    /// A directory with 2^bits entries, whose segments `make` creates.
     pub(super) fn new(bits: u32, depth: u32, make: impl FnMut() -> SegmentPtr) -> Directory {
         let segments: Vec<SegmentPtr> = std::iter::repeat_with(make).take(1 << bits).collect();
         Directory { depths: vec![depth as u8; segments.len()], segments, shift: 63 - bits }
     }
 
-    /// The directory has 2^bits places.
+    /// The directory has 2^bits entries.
     fn bits(&self) -> u32 {
         63 - self.shift
     }

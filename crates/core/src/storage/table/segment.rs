@@ -1,5 +1,6 @@
-//! A segment of a table: a line of header, up to 63 buckets of 64 bytes, and how entries stand in them (see the head of
-//! `table`). Deliberately absent: which segment a hash belongs to (`places`), and when segments change their size (`growth`).
+//! A segment of a table: a line of header, up to 63 buckets of 64 bytes, and the placement of entries in them (see
+//! `table`). Deliberately absent: which segment a hash belongs to (`places`), and when segments change their size
+//! (`growth`).
 
 use std::alloc::Layout;
 use std::ptr::NonNull;
@@ -9,11 +10,12 @@ use super::super::entry::RawEntry;
 use crate::base::hash::SLOT_BITS;
 
 pub(super) const SLOTS: usize = 7;
-/// Bucket counts of a segment, as it grows; beyond the last it splits. With its header each is a size class of the allocator.
+/// The bucket counts through which a segment grows; after the last, it splits. Including the header, each size is a
+/// size class of the allocator.
 pub(super) const SIZES: [u8; 11] = [1, 2, 4, 6, 9, 13, 19, 27, 39, 47, 63];
 pub(super) const PARITY: u8 = 0x80;
 pub(super) const OVERFLOW: u8 = 0x7f;
-/// The bit of a tag whose entry belongs into an earlier bucket.
+/// The tag bit that marks an entry which has overflowed from an earlier bucket.
 pub(super) const AWAY: u8 = 0x80;
 
 #[repr(C, align(64))]
@@ -67,7 +69,7 @@ impl SegmentPtr {
         unsafe { Layout::from_size_align_unchecked((usize::from(buckets) + 1) * 64, 64) }
     }
 
-    /// Frees the segment; its entries must have moved or died.
+    /// Frees the segment. Its entries must have been moved or freed.
     pub(super) fn free(self) {
         // SAFETY: allocated with this layout, and the caller drops every copy of the pointer.
         unsafe { std::alloc::dealloc(self.header().as_ptr().cast(), Self::layout(self.buckets())) };
@@ -116,7 +118,7 @@ fn tags_of(bucket: &Bucket) -> u64 {
     u64::from_le(unsafe { *tags_and_meta.add(SLOTS) }) & !(0xff << 56)
 }
 
-/// Bit i*8+7 is set where the entry in slot i belongs into an earlier bucket.
+/// Bit i*8+7 is set where the entry in slot i belongs in an earlier bucket.
 #[inline]
 pub(super) fn match_away(bucket: &Bucket) -> u64 {
     tags_of(bucket) & (u64::from(AWAY) * 0x0101_0101_0101_0101)
@@ -132,7 +134,7 @@ pub(super) fn match_tags(bucket: &Bucket, tag: u8) -> u64 {
     !(((x & 0x7f7f_7f7f_7f7f_7f7f).wrapping_add(0x7f7f_7f7f_7f7f_7f7f)) | x | 0x7f7f_7f7f_7f7f_7f7f)
 }
 
-/// Where an entry stands: valid until the table changes.
+/// The position of an entry, valid until the table changes.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
     pub(super) segment: SegmentPtr,
@@ -140,9 +142,9 @@ pub(super) struct Position {
     pub(super) slot: usize,
 }
 
-/// The number of buckets of a new segment that begins with so many entries.
+/// The number of buckets of a new segment that begins with this many entries.
 pub(super) fn size_for(count: usize) -> u8 {
-    // An even half of a full segment gets the size before the last: it grows once before it splits.
+    // Half of a full segment gets the second-largest size, so it grows once before it splits again.
     let roomy = |size: &u8| usize::from(*size) * SLOTS * 2 >= count * 3;
     SIZES.iter().copied().find(roomy).unwrap_or(SIZES[SIZES.len() - 1])
 }

@@ -1,4 +1,4 @@
-//! Single slots of a cluster's table: their keys are walked apart from all others, and pass to another table as a whole.
+//! Operations on one slot of a cluster's table: iterating over its keys, and moving all of them to another table.
 
 use super::segment::{PARITY, SegmentPtr};
 use super::walk::hash_after;
@@ -47,8 +47,8 @@ impl Table {
         }
     }
 
-    /// Visits the entries of the segment of this hash, each with its own hash, until `visit` says false. Returns the
-    /// first hash of the slot's next segment, or none after the last; this hash again if `visit` said false.
+    /// Visits the entries of the segment of this hash, each with its own hash, until `visit` returns false. Returns the
+    /// first hash of the slot's next segment, or none after the last; this hash again if `visit` returned false.
     pub fn visit_segment(&self, hash: u64, mut visit: impl FnMut(u64, EntryRef<'_>) -> bool) -> Option<u64> {
         let (segment, depth) = self.places.find(hash);
         let buckets = usize::from(segment.buckets());

@@ -227,7 +227,7 @@ mod tests {
                 let expected = model.clone();
                 let mut seen = Vec::new();
                 let mut cursor = 0;
-                // By slot there are many small segments, and much to check.
+                // A table ordered by slot has many small segments, which makes each check expensive.
                 let (changes, checks) = if order == KeyOrder::ByHash { (60, 1) } else { (4, 100) };
                 loop {
                     for _ in 0..rng.below(changes) {

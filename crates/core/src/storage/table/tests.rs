@@ -81,7 +81,7 @@ fn compare_with_map(order: KeyOrder) {
     let (slots, bytes) = table.capacity();
     match order {
         KeyOrder::ByHash => assert!(slots == SLOTS && bytes <= 16 * 9 + 128, "{slots} slots, {bytes} bytes"),
-        // Slots without keys cost nothing but their place.
+        // An empty slot costs only its directory entry.
         KeyOrder::BySlot => assert!(slots == 0 && bytes < HASH_SLOTS * 25, "{slots} slots, {bytes} bytes"),
     }
 }
@@ -154,7 +154,7 @@ fn a_reserved_table_takes_its_keys_without_growing() {
     table.check_invariants();
     let grown = table.capacity().1 - bytes;
     assert!(grown < bytes / 6, "grew by {grown} of {bytes} bytes");
-    // With keys it stays as it is.
+    // Reserving has no effect on a table that has keys.
     let before = table.capacity();
     table.reserve(count * 10);
     assert_eq!(table.capacity(), before);
@@ -197,7 +197,7 @@ fn check_samples(order: KeyOrder) {
         table.sample(table.random_place(&mut rng), 5, |entry| hits[number_of(entry) as usize] += 1);
         assert!((5..5 + SLOTS as u64).contains(&(hits.iter().sum::<u64>() - before)));
     }
-    // Keys that stand together are sampled together, so this is no exact measure; but none may be out of reach.
+    // Adjacent keys are sampled together, so the distribution is not exactly uniform, but every key must be reachable.
     let mean = hits.iter().sum::<u64>() / keys as u64;
     let rare = hits.iter().filter(|&&hits| hits < mean / 4).count();
     assert!(cfg!(miri) || rare < keys as usize / 100, "{rare} of {keys} keys are hardly ever met");

@@ -1,5 +1,5 @@
-//! Table traversal: scans, samples, random entries, slots, and emptying it in slices. Buckets stand in the order of
-//! hashes, and a cursor is a position in that order.
+//! Table traversal: scans, samples, random entries, slots, and emptying it in slices. Buckets are in hash order, and a
+//! cursor is a position in that order.
 
 use std::ops::RangeInclusive;
 
@@ -254,7 +254,7 @@ impl Table {
         })
     }
 
-    /// Up to `max` keys in a slot. Where slots are not kept apart, all keys are looked through.
+    /// Up to `max` keys in a slot. Unless the table is ordered by slot, this scans all keys.
     pub fn keys_in_slot(&self, slot: Slot, max: usize) -> Vec<Vec<u8>> {
         let (mut keys, mut cursor) = (Vec::new(), 0);
         let wanted = self.count_in_slot(slot).min(max);

@@ -1,5 +1,5 @@
-//! How alike two stored vectors are. Each function has a plain form and one of AVX2 instructions, chosen when the server runs.
-//! The compiler turns the plain forms into the vector instructions that every processor of a kind has: SSE2, NEON.
+//! Distance functions for stored vectors. Each has a portable version and an AVX2 version, selected at run time. The
+//! compiler vectorizes the portable versions with the architecture's baseline instructions: SSE2 or NEON.
 
 use super::halves::{self, Half, Halves};
 
@@ -11,7 +11,7 @@ pub enum Quantization {
     F32 = 0,
     /// Each component is one byte, in units of 1/127 of the vector's largest magnitude.
     Int8 = 1,
-    /// One bit each: the sign.
+    /// One bit per component: its sign.
     Binary = 2,
 }
 
@@ -22,7 +22,7 @@ pub(super) type FloatProduct = fn(&[u8], Halves<'_>) -> f32;
 
 /// The rough products of a vector with the upper halves of several others.
 pub(super) type GroupProduct = fn(&[u8], &[&[Half]; GROUP]) -> [f32; GROUP];
-/// A `GroupProduct` shares its overhead, and the decoding of the first vector, among so many others.
+/// A `GroupProduct` shares its overhead, and the decoding of the first vector, among this many others.
 pub(super) const GROUP: usize = 4;
 
 /// Whether a product of floats reads the lower halves of the second vector.
@@ -33,7 +33,7 @@ const SQUARES: bool = true;
 const PRODUCTS: bool = false;
 
 impl Quantization {
-    /// Bytes of a vector of so many components.
+    /// Bytes of a vector of this many components.
     pub fn bytes(self, dim: usize) -> usize {
         match self {
             Quantization::F32 => dim * 4,

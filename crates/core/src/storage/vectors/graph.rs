@@ -14,13 +14,13 @@ use crate::storage::prefetch::prefetch;
 
 /// Marks the end of a list of links.
 pub(super) const NONE: u32 = u32::MAX;
-/// No element stands on a higher level.
+/// The highest level of the graph.
 const LEVEL_MAX: usize = 15;
-/// An element chooses its neighbours among at most so many.
+/// The maximum number of candidates for an element's neighbours.
 const CHOICES: usize = 512;
-/// Distances from its candidates to their neighbours that are computed for a new element on each level, at most.
+/// The maximum number of candidate-to-neighbour distances that an insertion computes on each level.
 const DISTANCES_MAX: usize = 20_000;
-/// Of the neighbours of a removed element, each is offered so many others to link to.
+/// When an element is removed, each of its neighbours considers this many candidates for a new link.
 const REPAIR_CHOICES: usize = 64;
 /// The bytes of a vector to prefetch. The hardware prefetcher handles the rest.
 const FETCHED_BYTES: usize = 256;
@@ -55,7 +55,7 @@ impl Near {
 #[derive(Debug)]
 pub struct Site {
     pub(super) vector: Stored,
-    /// The highest level that the element is to stand on.
+    /// The highest level on which the element is inserted.
     pub(super) level: usize,
     /// The candidates for its neighbours on each level that has elements, the lowest first.
     near: Vec<Vec<Near>>,
@@ -92,12 +92,12 @@ impl Visited {
 pub struct Filter<'a> {
     /// Is this element wanted?
     pub accepts: &'a mut dyn FnMut(u32) -> bool,
-    /// How many elements are looked at, at most.
+    /// The maximum number of elements to examine.
     pub effort: usize,
 }
 
 impl VectorSet {
-    /// The links of an element on a level: neighbours, then `NONE` where there is room.
+    /// An element's neighbours on a level, padded with `NONE`.
     pub(super) fn links(&self, id: u32, level: usize) -> &[u32] {
         let Some(above) = level.checked_sub(1) else { return self.links.get(id) };
         let Some(upper) = &self.items.get(id)[0].upper else { return &[] };
@@ -117,7 +117,7 @@ impl VectorSet {
         &links[..links.iter().position(|&link| link == NONE).unwrap_or(links.len())]
     }
 
-    /// The highest level that an element stands on.
+    /// The highest level that contains an element.
     pub fn level(&self, id: u32) -> usize {
         self.items.get(id)[0].upper.as_ref().map_or(0, |upper| upper.len() / self.m)
     }
@@ -210,7 +210,7 @@ impl VectorSet {
 
     /// Chooses the level of a new element, and finds about `ef` elements near to it on each level up to that.
     pub fn find_site(&self, vector: Stored, ef: usize, rng: &mut Rng) -> Site {
-        // The share of elements that stand on a level is 1/m of those one below.
+        // Each level contains 1/m of the elements of the level below.
         let level = ((-(1.0 - rng.unit()).ln() / (self.m as f64).ln()) as usize).min(LEVEL_MAX);
         let (first, mut near) = (self.descend(&vector.bytes, level), Vec::<Vec<Near>>::new());
         for level in (0..self.levels_up_to(level)).rev() {
@@ -303,8 +303,8 @@ impl VectorSet {
         links
     }
 
-    /// Links a new element to another one. False if that has nearer neighbours that it cannot do without, or if no more distances may be
-    /// computed to find out.
+    /// Links a new element to an existing one. False if the existing element needs all its current links, or if the
+    /// budget of distance computations is exhausted.
     fn make_link(&mut self, id: u32, to: Near, level: usize, left: &mut usize) -> bool {
         if self.neighbours(id, level).contains(&to.id()) {
             return true;
@@ -339,7 +339,7 @@ impl VectorSet {
         self.links(id, level).last() == Some(&NONE)
     }
 
-    /// Both must have room, and no link between them.
+    /// Links two elements. Both must have a free link, and must not be linked already.
     pub(super) fn link(&mut self, a: u32, b: u32, level: usize) {
         for (from, to) in [(a, b), (b, a)] {
             let end = self.neighbours(from, level).len();
@@ -382,7 +382,7 @@ impl VectorSet {
         }
     }
 
-    /// Gives an element another number, which no other has.
+    /// Changes an element's ID to an unused one.
     pub(super) fn renumber(&mut self, old: u32, new: u32) {
         for level in 0..=self.level(old) {
             for neighbour in self.neighbours(old, level).to_vec() {

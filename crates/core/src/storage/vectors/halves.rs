@@ -13,9 +13,9 @@ pub(super) type Half = [u8; 2];
 /// The upper and the lower halves of a vector.
 pub(super) type Halves<'a> = (&'a [Half], &'a [Half]);
 
-/// The lower half that is nearest to all others.
+/// The midpoint of all possible lower halves, which minimizes the worst error.
 pub(super) const MIDDLE: u16 = 0x8000;
-/// By how much a product from upper halves alone is off at most, with room for rounding.
+/// The maximum error of a dot product that uses only the upper halves of the floats, with a margin for rounding.
 pub(super) const ROUGH_ERROR: f32 = 1.08 / 256.0;
 
 /// The bytes that keep these components.

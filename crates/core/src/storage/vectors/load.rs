@@ -3,7 +3,7 @@
 use super::graph::NONE;
 use super::{Quantization, Shape, Stored, VectorSet, halves};
 
-/// No element of a file stands on a higher level.
+/// The highest level that is accepted from a file.
 pub const LOADED_LEVEL_MAX: usize = 16;
 
 /// A set that grows element by element. Its links hold numbers of the file until `finish`.
@@ -12,7 +12,7 @@ pub struct Loader {
     /// The number of the first element.
     first: Option<u64>,
     greatest: u64,
-    /// The numbers of the elements, with their places.
+    /// Each element's ID in the file, with its index in the set.
     numbers: Vec<(u32, u32)>,
 }
 
@@ -22,8 +22,8 @@ impl Loader {
         Loader { set: VectorSet::new(shape), first: None, greatest: 0, numbers: Vec::new() }
     }
 
-    /// Adds an element with its neighbours on each level, the lowest first. False if it is there already, or no such element
-    /// can be.
+    /// Adds an element with its neighbours on each level, the lowest first. False if the element is a duplicate or
+    /// invalid.
     pub fn push(
         &mut self,
         number: u64,
@@ -33,7 +33,7 @@ impl Loader {
         neighbours: &[Vec<u64>],
     ) -> bool {
         let first = *self.first.get_or_insert(number);
-        // A link has 32 bits: the number counts from 2^31 below the first.
+        // Links have 32 bits, so IDs are stored relative to the first ID minus 2^31.
         let short = |number: u64| {
             let short = number.wrapping_sub(first).wrapping_add(1 << 31);
             u32::try_from(short).ok().filter(|&short| short != NONE)
@@ -112,7 +112,7 @@ fn mix(salt: u64, low: u32, high: u32, level: usize) -> u128 {
 }
 
 impl VectorSet {
-    /// Removes links without a counterpart. Those of each element are in order.
+    /// Removes links that have no reverse link. Each element's links must be sorted.
     fn drop_lone_links(&mut self) {
         for id in 0..self.len() as u32 {
             for level in 0..=self.level(id) {
@@ -129,7 +129,7 @@ impl VectorSet {
 }
 
 impl Shape {
-    /// A stored vector of bytes that came from elsewhere. None if they are not as many as they should be.
+    /// Builds a stored vector from serialized bytes. None if their length is wrong.
     pub fn stored_of(&self, raw: &[u8], length: f32, greatest: f32) -> Option<Stored> {
         if raw.len() != self.quantization.bytes(self.dim) {
             return None;

@@ -22,7 +22,7 @@ pub(super) struct Measure {
     pub exact: FloatProduct,
     pub rough: FloatProduct,
     pub rough_group: GroupProduct,
-    /// No stored vector is longer. Only `Metric::InnerProduct` needs this bound.
+    /// An upper bound on the norm of the stored vectors. Only `Metric::InnerProduct` needs it.
     pub length_max: f32,
 }
 
@@ -54,7 +54,7 @@ impl Measure {
         self.proves_farther(vector, (self.rough)(&vector.bytes, (uppers, uppers)), distance)
     }
 
-    /// As `is_farther`, with one bit for each vector of a group.
+    /// Like `is_farther`, with one bit for each vector of a group.
     #[inline]
     pub fn are_farther(&self, vector: &Stored, group: &[&[Half]; GROUP], distance: f32) -> u64 {
         let products = (self.rough_group)(&vector.bytes, group);

@@ -1,7 +1,7 @@
 //! Vector sets: elements with a vector each, and a graph that leads to those nearest to another vector.
 //!
-//! Elements are numbered from 0 without gaps: the last one takes the number of one that is removed. Vectors, links and the rest
-//! stand in arrays of their own (`records`), so that a writer beside a snapshot copies links, but no vectors.
+//! Elements are numbered from 0 without gaps: the last one takes the number of one that is removed. Vectors, links and
+//! the rest are in separate arrays (`records`), so that a write during a snapshot copies links, but no vectors.
 //!
 //! Search indexes use the same graph through `UnnamedSet`, which adds other metrics.
 
@@ -39,7 +39,7 @@ pub use unnamed::UnnamedSet;
 
 /// With at most this many elements per `ef`, a search scans all elements instead of following the graph.
 const SCANNED_PER_EF: usize = 16;
-/// Elements looked at to estimate the memory of names and attributes.
+/// The number of elements sampled to estimate the memory of names and attributes.
 const MEMORY_SAMPLES: usize = 64;
 
 /// The properties that a vector set gets with its first element and keeps.
@@ -59,7 +59,7 @@ pub struct Shape {
 /// as given instead of the direction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stored {
-    /// Components as `Quantization` has them; behind those of `Int8` the greatest as a float.
+    /// The quantized components. For `Int8`, the largest magnitude follows as a float.
     bytes: Vec<u8>,
     length: f32,
 }
@@ -191,7 +191,8 @@ impl VectorSet {
         self.names.iter_from(from).map(|(name, _)| name.bytes())
     }
 
-    /// A vector as this set stores it. It has as many components as the set, or as its projection takes.
+    /// Converts a vector to the stored form. It must have the set's dimension, or the input dimension of its
+    /// projection.
     pub fn store(&self, vector: &[f32]) -> Stored {
         match &self.shape.projection {
             Some(projection) if projection.input_dim() == vector.len() => {
@@ -386,12 +387,12 @@ impl VectorSet {
     }
 }
 
-/// The estimated time to compare vectors of so many bytes, in nanoseconds.
+/// The estimated time to compare vectors of this many bytes, in nanoseconds.
 fn compare_ns(bytes: usize) -> usize {
     20 + bytes / 16
 }
 
-/// The components of a vector of bytes, and the greatest of them.
+/// Splits an `Int8` vector into its components and its largest magnitude.
 #[inline]
 fn split_greatest(vector: &[u8]) -> (&[u8], f32) {
     match vector.split_last_chunk() {
@@ -401,7 +402,7 @@ fn split_greatest(vector: &[u8]) -> (&[u8], f32) {
 }
 
 impl Shape {
-    /// A vector of `dim` components as it is stored. One whose length is not a number becomes zero.
+    /// Converts a vector of `dim` components to the stored form. A vector whose norm is not a number becomes zero.
     fn store(&self, vector: &[f32]) -> Stored {
         let length = vector.iter().map(|component| component * component).sum::<f32>().sqrt();
         let is_sound = length.is_finite() && length > 0.0;
@@ -426,7 +427,7 @@ impl Shape {
         Stored { bytes, length: if is_sound { length } else { 1.0 } }
     }
 
-    /// The components of a stored vector, as far as they are still known.
+    /// Reconstructs the components of a stored vector, with the precision that quantization has left.
     pub fn components(&self, stored: &Stored) -> Vec<f32> {
         let length = stored.length;
         match self.quantization {
@@ -444,7 +445,7 @@ impl Shape {
 }
 
 impl Stored {
-    /// The components by themselves, and the greatest if they are bytes.
+    /// The quantized components, and for `Int8` the largest magnitude.
     pub fn raw(&self, quantization: Quantization) -> (Cow<'_, [u8]>, Option<f32>) {
         match quantization {
             Quantization::Int8 => {
@@ -456,7 +457,7 @@ impl Stored {
         }
     }
 
-    /// The length of the vector that was given.
+    /// The norm of the original vector.
     pub fn length(&self) -> f32 {
         self.length
     }

@@ -1,4 +1,4 @@
-//! Random projection: vectors of many components become ones of fewer, whose angles are about the same.
+//! Random projection: reduces the dimension of vectors, and approximately preserves their angles.
 //!
 //! The matrix is that of Redis, so that the same vectors come out on both: its rows are the first of a Walsh-Hadamard
 //! matrix, divided by the root of the number of components. A fast transform multiplies by it without storing the
@@ -6,21 +6,21 @@
 
 use crate::storage::shared::Shared;
 
-/// A matrix of as many rows as there are components left, and one column for each component of a given vector.
+/// A matrix with one row per output component and one column per input component.
 #[derive(Clone, Debug)]
 pub struct Projection {
     input_dim: usize,
-    /// The numbers, row by row, if a file had others than Redis's.
+    /// The matrix in row-major order, if a file had one that differs from Redis's.
     other: Option<Shared<Vec<f32>>>,
 }
 
 impl Projection {
-    /// The projection of vectors of so many components.
+    /// The projection for vectors of dimension `input_dim`.
     pub fn new(input_dim: usize) -> Projection {
         Projection { input_dim, other: None }
     }
 
-    /// The projection by these numbers, row by row. None if they make no whole rows.
+    /// The projection with this row-major matrix. None if the last row is incomplete.
     pub fn of_matrix(input_dim: usize, matrix: Vec<f32>) -> Option<Projection> {
         if input_dim == 0 || matrix.is_empty() || !matrix.len().is_multiple_of(input_dim) {
             return None;
@@ -30,7 +30,7 @@ impl Projection {
         Some(if is_own { own } else { Projection { input_dim, other: Some(Shared::new(matrix)) } })
     }
 
-    /// How many components a given vector has.
+    /// The dimension of the input vectors.
     pub fn input_dim(&self) -> usize {
         self.input_dim
     }
@@ -48,7 +48,7 @@ impl Projection {
         })
     }
 
-    /// The shorter vector that stands for a given one.
+    /// Projects a vector to the lower dimension.
     pub fn apply(&self, vector: &[f32], output_dim: usize) -> Vec<f32> {
         if let Some(matrix) = &self.other {
             let rows = matrix.chunks_exact(self.input_dim).take(output_dim);

@@ -8,7 +8,7 @@ use crate::storage::shared::Shared;
 const BLOCK_BYTES: usize = 1 << 13;
 const CHUNK_SHIFT: u32 = 7;
 const CHUNK_BLOCKS: usize = 1 << CHUNK_SHIFT;
-/// No array holds more records. Up to here `Records::place` divides exactly, since a block has fewer than 2^15.
+/// The maximum number of records. Up to this limit `Records::place` divides exactly, since a block has fewer than 2^15.
 pub(super) const RECORDS_MAX: usize = 1 << 31;
 const RECIPROCAL_SHIFT: u32 = 48;
 
@@ -53,7 +53,7 @@ pub(super) struct Records<T> {
 }
 
 impl<T: Clone> Records<T> {
-    /// An empty array of records of so many items.
+    /// An empty array of records of this many items.
     pub fn new(stride: usize) -> Records<T> {
         let per_block = (BLOCK_BYTES / (stride * size_of::<T>())).max(1);
         let reciprocal = (1u64 << RECIPROCAL_SHIFT).div_ceil(per_block as u64);
@@ -84,7 +84,7 @@ impl<T: Clone> Records<T> {
         unsafe { std::slice::from_raw_parts(block.start.add(at), self.stride) }
     }
 
-    /// A record, to change. Its block is copied first if somebody else holds it too.
+    /// Mutable access to a record. A shared block is copied first.
     pub fn get_mut(&mut self, index: u32) -> &mut [T] {
         let (block, at) = self.place(index);
         let block = &mut self.chunks[block >> CHUNK_SHIFT].make_mut()[block % CHUNK_BLOCKS];

@@ -13,9 +13,9 @@ use crate::base::hash::HashSeed;
 use score_index::ScoreIndex;
 use score_tree::ScoreTree;
 
-/// Segments of the index without a member to return that one call of `scan` passes at most, beyond the count asked for.
+/// The maximum number of empty index segments that one call of `scan` skips, in addition to the requested count.
 const SCAN_EMPTY_MAX: usize = 16;
-/// Members that `scan` looks at for each that it visits, at most on average.
+/// The maximum average number of members that `scan` examines per member that it returns.
 const SCAN_EFFORT: u64 = 64;
 
 /// What `Zset::insert` did.
@@ -23,9 +23,9 @@ const SCAN_EFFORT: u64 = 64;
 pub enum Change {
     /// The member is new.
     Added,
-    /// The member was there with this other score.
+    /// The member already existed, with this different score.
     Updated(f64),
-    /// The member was there with an equal score.
+    /// The member already existed with the same score.
     Unchanged,
 }
 
@@ -118,8 +118,8 @@ impl Zset {
         })
     }
 
-    /// Visits about `count` members from `cursor` on and returns the cursor to resume from; 0 begins and 0 ends. A
-    /// member that is there all through a scan is visited, whatever is added, removed or changed meanwhile.
+    /// Visits about `count` members from `cursor`, and returns the next cursor. A scan starts and ends with cursor 0. A
+    /// member that exists throughout a scan is visited, despite concurrent changes.
     ///
     /// The cursor is a position in the order of the members' fingerprints, which no change moves. The index tells the
     /// scores of those that come next; a member is then found by its hash among those of its score. That takes time

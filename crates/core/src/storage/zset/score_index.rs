@@ -168,7 +168,7 @@ impl Segment for IndexSegment {
 }
 
 impl IndexSegment {
-    /// A segment of these entries with room for some more.
+    /// Builds a segment from these entries, with capacity for `more`.
     fn of(entries: &[(u32, f64)], more: usize) -> IndexSegment {
         let width = if entries.iter().all(|entry| is_narrow(entry.1)) { 4 } else { 8 };
         let capacity = capacity_for(HEAD + (4 + width) * (entries.len() + more));
@@ -231,13 +231,14 @@ impl IndexSegment {
         None
     }
 
-    /// False, and nothing done, when the segment must be split first.
+    /// Returns false, and changes nothing, if the segment must be split first.
     fn insert(&mut self, hash: u64, score: f64, deepest: bool) -> bool {
         let count = self.count();
         if count >= ENTRIES_MAX && !deepest {
             return false;
         }
-        // Only a broken hash leads here: tens of thousands of members that agree in 32 keyed bits.
+        // This fails only with a broken hash function: tens of thousands of members would have to collide in 32 keyed
+        // bits.
         assert!(count < usize::from(u16::MAX), "too many members of one hash");
         let bytes = self.block.bytes_mut();
         if count >= slots(bytes) || (width(bytes) == 4 && !is_narrow(score)) {

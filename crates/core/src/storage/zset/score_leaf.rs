@@ -18,7 +18,7 @@ use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_e
 /// Members of a full leaf.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Bytes of the longest member that lies in its leaf.
+/// The maximum length of a member that is stored inline in its leaf.
 const INLINE_MAX: usize = 512;
 const BYTES_MAX: usize = 4096 - 8;
 const IS_LARGE: u16 = 1 << 15;
@@ -88,7 +88,7 @@ impl ScoreLeaf {
         let slots_min = count.max(1);
         let per_slot = width + 2;
         let capacity = capacity_for(HEAD + per_slot * slots_min + members_bytes);
-        // As many slots as members of the present mean length will fill the slack, so that both run out together.
+        // Size the slots by the current mean member length, so that slots and bytes run out together.
         let mean = if count == 0 { 16 } else { members_bytes.div_ceil(count) };
         let spare = capacity - HEAD - per_slot * slots_min - members_bytes;
         let slots = slots_min + spare.div_ceil(mean + per_slot).min(spare / per_slot);
@@ -128,7 +128,7 @@ impl ScoreLeaf {
         self.block.prefetch(HEAD + 6 * MEMBERS_MAX);
     }
 
-    /// Moves the leaf, if nobody else holds it.
+    /// Defragments the leaf, unless it is shared.
     pub(crate) fn relocate(&mut self, mover: &mut Mover) {
         segment_view::relocate(&mut self.block, mover);
     }
@@ -179,7 +179,7 @@ impl ScoreLeaf {
         Err(low)
     }
 
-    /// Puts the member at `index`, where `search` says it belongs. False, and nothing done, when the leaf is full.
+    /// Inserts the member at `index`, as returned by `search`. Returns false, and changes nothing, if the leaf is full.
     pub fn insert(&mut self, index: usize, score: f64, member: &[u8]) -> bool {
         let is_large = member.len() > INLINE_MAX;
         let member_bytes = if is_large { LARGE_POINTER_BYTES } else { member.len() };
@@ -216,7 +216,7 @@ impl ScoreLeaf {
         true
     }
 
-    /// Removes the members at these places.
+    /// Removes the members at these indexes.
     pub fn remove(&mut self, range: Range<usize>) {
         let mut released = 0;
         let bytes = self.block.bytes_mut();
@@ -260,7 +260,7 @@ impl ScoreLeaf {
 
     /// Leaves the first `index` members here and returns the others.
     pub fn split_off(&mut self, index: usize) -> ScoreLeaf {
-        // Sole ownership first: the members' references move from here to the two new leaves.
+        // Unshare the block first, because the members' references move from it to the two new leaves.
         self.block.bytes_mut();
         let view = self.view();
         let low = gather(&[(view, 0..index)], 0, 0, 4);
@@ -279,13 +279,13 @@ impl ScoreLeaf {
         self.become_moved(new);
     }
 
-    /// Is the leaf so empty that it should look for a neighbour to merge with?
+    /// Whether the leaf is empty enough to be merged with a neighbour.
     pub fn is_sparse(&self) -> bool {
         let view = self.view();
         view.count() < MEMBERS_MAX / 4 && view.end() < BYTES_MAX / 4
     }
 
-    /// Would both together be a leaf of at most three quarters of what one may hold?
+    /// Whether the merged leaf would be at most three quarters full.
     pub fn fits_with(&self, other: &ScoreLeaf) -> bool {
         let (a, b) = (self.view(), other.view());
         let count = a.count() + b.count();
@@ -322,14 +322,14 @@ impl Default for ScoreLeaf {
     }
 }
 
-/// Must a leaf of `count` members refuse another, with which the members would take `bytes`?
+/// Whether a leaf with `count` members is too full for another, which would bring its size to `bytes`.
 #[inline]
 fn is_full(count: usize, bytes: usize) -> bool {
     count == MEMBERS_MAX || (count > 0 && HEAD + 10 * (count + 1) + bytes > BYTES_MAX)
 }
 
-/// A new leaf of these pieces, with room for so much more; `width` is the least width wanted. The references of
-/// the members out of line move to it.
+/// Builds a leaf from these pieces, with the given spare capacity and a score width of at least `width`. It takes over
+/// the references to out-of-line members.
 fn gather(pieces: &[(View<'_>, Range<usize>)], more_members: usize, more_bytes: usize, width: usize) -> ScoreLeaf {
     let (mut count, mut size, mut width) = (0, 0, width);
     for (view, range) in pieces {
@@ -371,13 +371,13 @@ fn move_offsets(offsets: &mut [u8], by: u16) {
     }
 }
 
-/// Is the score a whole number that an i32 holds, sign of zero and all?
+/// Whether the score converts to an i32 and back without loss, including the sign of zero.
 #[inline]
 pub(crate) fn is_narrow(score: f64) -> bool {
     f64::from(score as i32).to_bits() == score.to_bits()
 }
 
-/// Writes a score in the width of its place.
+/// Encodes a score in `at.len()` bytes.
 pub(crate) fn put_score(at: &mut [u8], score: f64) {
     if at.len() == 4 {
         at.copy_from_slice(&(score as i32).to_le_bytes());
@@ -436,13 +436,13 @@ impl<'a> View<'a> {
         u16_at(self.bytes, self.offsets_at() + 2 * index) & usize::from(IS_LARGE) != 0
     }
 
-    /// Where the packed members of these places lie in the content.
+    /// The byte range of the packed members with these indexes.
     fn span(self, range: &Range<usize>) -> Range<usize> {
         let place = |index| if index < self.count() { self.offset(index) } else { self.end() };
         self.members_at() + place(range.start)..self.members_at() + place(range.end)
     }
 
-    /// The bytes of the member as they lie here: the member, or the pointer to it.
+    /// The stored bytes of a member: the member itself if it is inline, or else its pointer.
     #[inline]
     fn packed(self, index: usize) -> &'a [u8] {
         &self.bytes[self.span(&(index..index + 1))]

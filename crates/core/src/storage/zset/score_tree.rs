@@ -1,8 +1,8 @@
 //! `ScoreTree`: the members of a sorted set in order of (score, member), as a counted B+tree of shared nodes.
 //!
 //! Leaves are packed (see `score_leaf`). An inner node holds up to 128 children, the number of members below each, and
-//! a separator between each two: all members to its left are less, all others are not. A separator is cut down to
-//! what tells its neighbours apart, which is the score alone when the scores differ.
+//! a separator between each two: all members to its left are less, all others are not. A separator is truncated to the
+//! shortest key that distinguishes its neighbours, which is the score alone when the scores differ.
 //!
 //! The counts make rank, selection by rank and counting a range O(log n). Cloning takes one reference to the root; a
 //! later writer copies one node per level and the leaf that it changes.
@@ -15,7 +15,7 @@ use crate::storage::shared::Shared;
 
 const CHILDREN_MAX: usize = 128;
 const CHILDREN_SPARSE: usize = CHILDREN_MAX / 4;
-/// Leaves looked at to estimate the memory of a tree.
+/// The number of leaves sampled to estimate the memory of a tree.
 const MEMORY_SAMPLES: u64 = 256;
 
 /// An ordered set of members with scores. Scores must not be NaN; 0 and -0 are equal. A member may occur with several
@@ -141,7 +141,7 @@ impl ScoreTree {
         total
     }
 
-    /// Is the member there with just this score?
+    /// Whether the member exists with exactly this score.
     #[inline]
     pub fn contains(&self, score: f64, member: &[u8]) -> bool {
         let mut node = &self.root;
@@ -153,7 +153,7 @@ impl ScoreTree {
         }
     }
 
-    /// How many members come before this one; none if it is not there with this score.
+    /// The member's rank. None if it does not exist with this score.
     pub fn rank(&self, score: f64, member: &[u8]) -> Option<u64> {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
@@ -249,13 +249,13 @@ impl ScoreTree {
         self.root.consume_backward(&mut visit);
     }
 
-    /// Moves the leaf at the end of this path, and inner nodes that are met for the first time on the way. Returns the path to the
-    /// next leaf, if there is one.
+    /// Defragments the leaf at the end of this path, and the inner nodes not visited before. Returns the path to the
+    /// next leaf, if any.
     pub(crate) fn move_nodes(&mut self, path: TreePath, mover: &mut Mover) -> Option<TreePath> {
         self.root.move_nodes(path, 0, mover)
     }
 
-    /// Bytes of all allocations: exact up to a few hundred leaves, above that an estimate from as many.
+    /// Bytes of all allocations: exact up to a few hundred leaves, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
         let per_leaf = size_of::<Node>() + 2 * size_of::<u64>() + size_of::<Box<[u8]>>();
         let (mut bytes, mut seen, mut rank, mut leaves) = (0, 0, 0, 0);
@@ -438,7 +438,7 @@ impl Node {
         }
     }
 
-    /// Members below and height; panics unless all members lie between the separators.
+    /// Returns the subtree's member count and height. Panics unless all members are between the separators.
     fn check(&self, low: Option<(f64, &[u8])>, high: Option<(f64, &[u8])>) -> (u64, u32) {
         let inner = match self {
             Node::Leaf(leaf) => {
@@ -476,7 +476,8 @@ fn insert_in_leaf(leaf: &mut ScoreLeaf, score: f64, member: &[u8]) -> Inserted {
     if leaf.insert(index, score, member) {
         return Inserted::Added;
     }
-    // Members that come in order leave full leaves behind. Otherwise both halves have room: see `middle`.
+    // Splitting at the end keeps leaves full under ascending inserts. Otherwise both halves get free space: see
+    // `middle`.
     let at = if index == leaf.count() { index } else { leaf.middle() };
     let mut right = leaf.split_off(at);
     let to_left = index < at || (index == at && right.count() > 0);
@@ -629,7 +630,7 @@ impl Inner {
 #[derive(Clone)]
 pub struct Members<'a> {
     tree: &'a ScoreTree,
-    /// The leaf of the next member from this end and its place in there.
+    /// The leaf and the index of the next member from this end.
     front: Option<(&'a ScoreLeaf, usize)>,
     back: Option<(&'a ScoreLeaf, usize)>,
     ranks: Range<u64>,

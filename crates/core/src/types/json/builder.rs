@@ -33,7 +33,7 @@ pub(super) struct Open {
 }
 
 impl Builder {
-    /// A builder for about so many bytes of input.
+    /// A builder for about this many bytes of input.
     pub(super) fn for_input(bytes: usize) -> Builder {
         Builder { bytes: Vec::with_capacity(bytes.min(packed::BYTES_MAX) + 32), large: None }
     }

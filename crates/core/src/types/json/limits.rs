@@ -61,7 +61,7 @@ impl Budget {
     pub const UNLIMITED: Budget =
         Budget { steps: usize::MAX, copied_bytes: 0, is_limited: false, is_legacy: false, is_ambiguous: false };
 
-    /// The budget for documents and arguments of so many bytes.
+    /// The budget for documents and arguments of this many bytes.
     pub fn for_input(bytes: usize) -> Budget {
         let mut budget = Budget { steps: STEPS_MIN, is_limited: true, ..Budget::UNLIMITED };
         budget.add_input(bytes);
@@ -85,7 +85,7 @@ impl Budget {
         self.steps = self.steps.saturating_add(bytes.saturating_mul(STEPS_PER_INPUT_BYTE));
     }
 
-    /// Deducts the cost of writing or copying so many bytes.
+    /// Deducts the cost of writing or copying this many bytes.
     pub fn spend_bytes(&mut self, bytes: usize) -> Result<(), Error> {
         self.spend(bytes / BYTES_PER_STEP)
     }

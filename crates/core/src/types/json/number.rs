@@ -86,7 +86,7 @@ impl Number {
         Number::float(result).ok_or(Error::NotFinite)
     }
 
-    /// As `apply`, for an element of an array, where Redis 8.10 also keeps integers above `i64::MAX` exact.
+    /// Like `apply`, for an element of an array, where Redis 8.10 also keeps integers above `i64::MAX` exact.
     ///
     /// # Errors
     /// As `apply`.

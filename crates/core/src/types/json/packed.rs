@@ -149,7 +149,7 @@ pub(super) fn header(kind: Kind, len: usize, items_bytes: usize) -> [u8; HEADER_
     [if kind == Kind::Array { ARRAY } else { OBJECT }, size[0], size[1], len[0], len[1]]
 }
 
-/// Can so many items of this total size form a packed container or a run?
+/// Can this many items of this total size form a packed container or a run?
 pub(super) fn fits(len: usize, items_bytes: usize) -> bool {
     len <= ITEMS_MAX && items_bytes <= BYTES_MAX - HEADER_BYTES
 }

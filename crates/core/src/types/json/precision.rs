@@ -18,7 +18,7 @@ impl Precision {
         self.round_arrays_with(value, &mut Budget::for_input(0))
     }
 
-    /// As `round_arrays`, under the rules of a command.
+    /// Like `round_arrays`, under the rules of a command.
     pub fn round_arrays_with(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
         let mut builder = Builder::for_input(value.size());
         self.copy_rounded(&mut builder, value, budget)?;

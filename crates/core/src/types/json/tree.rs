@@ -220,7 +220,7 @@ impl Branch {
         }
     }
 
-    /// As `update`, and adjusts the height of the tree.
+    /// Like `update`, and adjusts the height of the tree.
     fn update_root(&mut self, position: usize, replace: &mut dyn FnMut(Child, usize) -> Vec<Child>) {
         if self.children.is_empty() {
             self.children.push(Child::Run { len: 0, items: Arc::default() });

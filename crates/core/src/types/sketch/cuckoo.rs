@@ -143,7 +143,7 @@ impl Cuckoo {
         self.layers.iter().map(count_in).sum()
     }
 
-    /// Inserts an item, even if it is there. `budget` is called only if a layer is needed.
+    /// Inserts an item, even if it is already present. `budget` is called only if a layer is needed.
     ///
     /// # Errors
     /// If there is no free slot and the filter cannot grow, or has `layers_max` layers. It is unchanged then.
@@ -326,7 +326,7 @@ impl Layer {
 }
 
 impl Vacancies {
-    /// As `place_in_oldest`, in amortized constant time. The slot is the same, so all replicas compact alike.
+    /// Like `place_in_oldest`, in amortized constant time. The slot is the same, so all replicas compact alike.
     fn place(&mut self, layers: &mut [Layer], size: usize, probe: Probe) -> bool {
         let index = self.oldest(layers, size, probe).min(self.oldest(layers, size, probe.alternate()));
         layers.get_mut(index).is_some_and(|layer| layer.place(size, probe))

@@ -18,9 +18,9 @@ pub(super) const MODULE_TYPE: ModuleType = ModuleType {
 
 /// The most components that a vector has.
 pub const DIM_MAX: usize = 65_536;
-/// The fewest links that elements have on the higher levels.
+/// The minimum of M, the number of links per element on the upper levels.
 pub const M_MIN: usize = 4;
-/// The most links that elements have there.
+/// The maximum of M.
 pub const M_MAX: usize = 4096;
 /// The largest `EF`.
 pub const EF_MAX: usize = 1_000_000;
@@ -30,7 +30,7 @@ pub fn read(entry: EntryRef<'_>) -> Option<&VectorSet> {
     module::read(entry)
 }
 
-/// The vector set that an entry holds, to change.
+/// Mutable access to the vector set that an entry holds.
 pub fn write<'e>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut VectorSet> {
     module::write(entry)
 }

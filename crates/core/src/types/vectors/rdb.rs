@@ -109,7 +109,7 @@ pub(super) fn read(reader: &mut dyn FieldReader, salt: u64) -> Result<VectorSet,
     loader.finish(salt).ok_or("duplicate node ID in a vector set")
 }
 
-/// The parts of an element in a file beside its name and vector.
+/// The serialized fields of an element, other than its name and vector.
 struct Parameters {
     number: u64,
     neighbours: Vec<Vec<u64>>,
@@ -131,7 +131,7 @@ fn read_parameters(reader: &mut dyn FieldReader, m: usize) -> Result<Parameters,
     let mut neighbours = Vec::with_capacity(highest + 1);
     for at in 0..=highest {
         let (count, most) = (next(reader)?, next(reader)?);
-        // For a while, Redis lets an element have m links more than usual.
+        // Redis temporarily allows an element m more links than usual.
         let allowed = if at == 0 { m * 3 } else { m * 2 } as u64;
         if count > most || most > allowed {
             return Err("an element with more links than possible");

@@ -18,11 +18,11 @@ use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
 /// A manifest that replaces the current one.
 #[derive(Clone, Debug)]
 pub struct NewManifest {
-    /// Its name while it is written.
+    /// The temporary path to which the manifest is written.
     pub temp: PathBuf,
-    /// Its name.
+    /// The manifest's final path.
     pub path: PathBuf,
-    /// Its text.
+    /// The manifest's content.
     pub text: Vec<u8>,
 }
 

@@ -41,7 +41,7 @@ impl FileToLoad {
         Ok((FileToLoad { name: name.into(), path: path.to_owned(), is_base }, bytes))
     }
 
-    /// Its name and that of its directory.
+    /// The file's name, with the name of its directory.
     fn in_directory(&self) -> String {
         let dir = self.path.parent().and_then(Path::file_name).unwrap_or_default();
         format!("{}/{}", dir.display(), self.name)

@@ -120,7 +120,7 @@ impl FileInfo {
 /// A manifest parse error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadManifest {
-    /// What is wrong.
+    /// A description of the problem.
     pub what: &'static str,
     /// Where: the number of the line and its text.
     pub line: Option<(usize, String)>,

@@ -30,7 +30,7 @@ pub enum AofState {
     Off,
     /// Yes.
     On,
-    /// Not until the running or scheduled rewrite completes.
+    /// The AOF is enabled, but not valid until the running or scheduled rewrite completes.
     WaitRewrite,
 }
 
@@ -120,9 +120,9 @@ impl Limit {
 pub struct Aof {
     /// Is the AOF enabled?
     pub state: AofState,
-    /// Its file names.
+    /// The names of the AOF's files.
     pub names: Names,
-    /// Its files.
+    /// The list of the AOF's files.
     pub manifest: Manifest,
     /// The file that is being written.
     pub writer: Option<Writer>,

@@ -28,7 +28,7 @@ pub const ARGUMENT_MAX: u64 = 512 << 20;
 
 /// Commands in replay order. MULTI and EXEC are omitted, since no client can see intermediate states.
 pub struct CommandBatch {
-    /// The file they come from.
+    /// The name of the file that the commands were read from.
     pub file: Arc<str>,
     bytes: Vec<u8>,
     /// Start and length of each argument.

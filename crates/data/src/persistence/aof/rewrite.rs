@@ -77,7 +77,7 @@ impl CommandSink {
         self.buffer.extend_from_slice(b"\r\n");
     }
 
-    /// As `arg`, without buffering the whole argument.
+    /// Like `arg`, without buffering the whole argument.
     fn long_arg(&mut self, arg: &[u8]) -> io::Result<()> {
         self.buffer.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
         for chunk in arg.chunks(SPILL_BYTES) {

@@ -39,7 +39,7 @@ impl Writer {
         Writer::with_checksum(file, len, Checksum::default())
     }
 
-    /// As `new`, given the checksum of the AOF up to the end of this file.
+    /// Like `new`, given the checksum of the AOF up to the end of this file.
     pub fn with_checksum(file: Arc<dyn DiskFile>, len: u64, checksum: Checksum) -> Writer {
         Writer {
             file,

@@ -80,7 +80,7 @@ pub struct Head<'a> {
     pub key: &'a [u8],
     /// Its expiry.
     pub expire: Option<i64>,
-    /// Its access bits.
+    /// The key's LRU or LFU bits.
     pub lru: u32,
 }
 

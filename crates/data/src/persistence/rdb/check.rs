@@ -6,7 +6,7 @@ use crate::base::time::UnixMillis;
 use super::TOO_EARLY;
 use super::load::{Item, LoadError, RdbLoader};
 
-/// What was counted.
+/// The statistics of a checked file.
 #[derive(Default)]
 struct Counts {
     keys: u64,

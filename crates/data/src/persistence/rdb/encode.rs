@@ -84,7 +84,7 @@ pub fn dump(entry: EntryRef<'_>) -> Vec<u8> {
     dump_as(entry, Form::Redis)
 }
 
-/// As `dump`, in the form that most servers read among those that keep all of the value.
+/// Like `dump`, in the most widely readable format that preserves the whole value.
 pub fn dump_widely(entry: EntryRef<'_>) -> Vec<u8> {
     let has_extras = entry.type_() == Type::Stream && stream::read(entry).is_some_and(stream::has_extras);
     dump_as(
@@ -164,7 +164,7 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
     }
 }
 
-/// As `value`, but consumes the entry: a large value is freed incrementally as it is written, so that writes to the
+/// Like `value`, but consumes the entry: a large value is freed incrementally as it is written, so that writes to the
 /// original do not copy parts that are already saved.
 pub fn value_of_copy(
     out: &mut impl Out,

@@ -200,7 +200,7 @@ pub enum Item {
     Selected(DbIndex),
 }
 
-/// What is being read.
+/// The part of the RDB file that is being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doing {
     Start,
@@ -316,7 +316,7 @@ impl<'a> RdbLoader<'a> {
         self.tells_all = true;
     }
 
-    /// What is being read, or was when it failed.
+    /// The part of the file that is being read, or in which loading failed.
     pub fn doing(&self) -> Doing {
         self.doing
     }
@@ -354,7 +354,8 @@ impl<'a> RdbLoader<'a> {
         }
     }
 
-    /// Moves the next keys to a loader of their own, if enough of them are buffered. Its counts return by `add_counts`.
+    /// Moves the next keys to a loader of their own, if enough of them are buffered. `add_counts` merges its statistics
+    /// back.
     pub(crate) fn split_off(&mut self, keys_max: usize, bytes_max: usize) -> Option<RdbLoader<'static>> {
         let Notes { expire: None, access: AccessNotes { idle_seconds: None, frequency: None } } = self.notes else {
             return None;

@@ -117,7 +117,7 @@ pub(crate) const TOO_EARLY: &str = "unexpected end of data";
 pub struct BadFormat {
     /// The offset of the error.
     pub offset: usize,
-    /// What is wrong there.
+    /// A description of the problem.
     pub what: &'static str,
 }
 

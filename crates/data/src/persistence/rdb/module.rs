@@ -29,7 +29,7 @@ pub(super) fn write(out: &mut impl Out, entry: EntryRef<'_>, compression: Compre
     length(out, END);
 }
 
-/// As `write`, for a snapshot's copy of a value of this type.
+/// Like `write`, for a snapshot's copy of a value of this type.
 pub(super) fn write_snapshot(
     out: &mut impl Out,
     type_: Type,

@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
         self.start + self.at as u64
     }
 
-    /// As `offset`, but counts compressed bytes within a frame.
+    /// Like `offset`, but counts compressed bytes within a frame.
     pub(super) fn file_offset(&self) -> u64 {
         self.frame.as_ref().map_or(self.offset(), |frame| frame.get_ref().offset)
     }

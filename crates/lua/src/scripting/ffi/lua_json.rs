@@ -34,7 +34,7 @@ pub fn encoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Functi
     closure(lua, options, at_length, encode)
 }
 
-/// As `encoder`, for decoding.
+/// Like `encoder`, for decoding.
 ///
 /// # Errors
 /// If memory is exhausted.

@@ -23,7 +23,7 @@ pub struct List<'a> {
 
 /// A step of a walk through a list and the lists within it.
 pub enum Item<'a> {
-    /// A list of so many values, which follow.
+    /// A list of this many values, which follow.
     List(usize),
     /// A value that is no table.
     Value(Returned<'a>),

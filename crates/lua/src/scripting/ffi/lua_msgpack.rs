@@ -61,7 +61,7 @@ unsafe fn read_all(state: *mut ffi::lua_State, mut rest: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// The unsigned number in so many bytes, and what follows it.
+/// The unsigned number in this many bytes, and what follows it.
 fn number(rest: &[u8], bytes: usize) -> Option<(u64, &[u8])> {
     let (taken, rest) = rest.split_at_checked(bytes)?;
     Some((taken.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)), rest))

@@ -9,7 +9,7 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use crate::base::texts::Texts;
 
-/// See the module documentation. What goes in and what comes out may cross threads; all else stays on its stack.
+/// See the module documentation. Inputs and outputs may cross threads; all other values stay on the coroutine's stack.
 pub struct Machine<In: Send, Out: Send> {
     coroutine: Coroutine<In, Out, ()>,
     /// The machine's `REST` pointer, saved while it is suspended.
@@ -119,7 +119,7 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
         Ok(Machine { coroutine: Coroutine::with_stack(stack, body), rest: None })
     }
 
-    /// Has it come to its end?
+    /// Whether the coroutine has finished.
     pub fn is_done(&self) -> bool {
         self.coroutine.done()
     }

@@ -268,7 +268,7 @@ fn arseek(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Removes elements, and the array with its last one. `remove` says how many there were.
+/// Removes elements, and deletes the key if the array becomes empty. `remove` returns the number removed.
 fn delete(
     cx: &mut DataContext<'_>,
     event: &'static str,

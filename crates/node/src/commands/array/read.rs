@@ -227,7 +227,7 @@ fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
             return Ok(argetrange_sliced(cx, start, end));
         }
         array.visit(indexes, order, |index, item| {
-            // Missing elements come between the last one shown and this one.
+            // The indexes between the previous element of the reply and this one are empty.
             let behind = index.abs_diff(end);
             (behind + 1..left).for_each(|_| reply.null());
             reply_item(reply, item);

@@ -1,4 +1,4 @@
-//! CLIENT: what clients are connected, and what one may set, ask and do about them.
+//! CLIENT: the subcommands that list, inspect, configure and close connections.
 
 use crate::base::commit::CommitEpoch;
 use crate::base::shown::shown;

@@ -150,7 +150,7 @@ fn flush(
     }
     let removed = keyspace.flush(which, lazy || may_wait);
     if keyspace.total_keys() == 0 {
-        // They hold fragments of the deleted values.
+        // The compression dictionaries hold fragments of the deleted values.
         keyspace.compression.retire_dictionaries();
     }
     // Propagate the flush even if it removed nothing here.

@@ -104,7 +104,7 @@ const OBJECT_REFCOUNT: Command = Command {
     handler: Handler::Data(object_refcount),
 };
 
-/// What OBJECT ENCODING calls the way a value is kept.
+/// The name of a value's encoding, as OBJECT ENCODING reports it.
 pub(in crate::commands) fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.type_() {
         Type::String => types::string::encoding_name(entry),

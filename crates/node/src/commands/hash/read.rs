@@ -357,7 +357,7 @@ fn reply_sliced(cx: &mut DataContext<'_>, parts: Parts) -> Outcome {
     let (mut cursor, mut visited, mut count) = (DictCursor::default(), 0, 0);
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         let hash @ HashRef::Dict(dict) = HashRef::of(entry)? else { return None };
-        // With expired fields, the number of the others is known only at the end.
+        // If some fields have expired, the number of live fields is known only after iterating.
         let is_counting = has_due(hash, clock);
         if visited == 0 && !is_counting {
             if parts == Parts::Both { reply.map(dict.len()) } else { reply.array(dict.len()) }

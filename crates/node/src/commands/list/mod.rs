@@ -276,7 +276,7 @@ fn read<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ListRef<'a>>, Comma
     db.lookup_read(key).map(|entry| ListRef::of(entry).ok_or(CommandError::WrongType)).transpose()
 }
 
-/// The list of a key, to change.
+/// Mutable access to the list of a key.
 #[inline]
 fn write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryMut<'a>>, CommandError> {
     match db.lookup_write(key) {

@@ -245,7 +245,7 @@ fn announce(cx: &mut DataContext<'_>, route: Route<'_>) {
     delete_if_empty(&mut cx.db, route.source);
 }
 
-/// Moves one element and writes it.
+/// Moves one element, and writes it to the reply.
 fn move_one(cx: &mut DataContext<'_>, route: Route<'_>) -> Result<(), CommandError> {
     for element in transfer(cx, route, 1, Arrival::OneByOne)? {
         cx.reply.bulk(&element);
@@ -299,9 +299,9 @@ fn move_or_wait(cx: &mut DataContext<'_>, route: Route<'_>, timeout: u64, argv: 
 /// How many elements LMOVEM moves.
 #[derive(Clone, Copy)]
 enum Quantity {
-    /// At most so many.
+    /// Moves at most this many elements.
     UpTo(usize),
-    /// So many or none.
+    /// Moves exactly this many elements, or none.
     Exactly(usize),
 }
 

@@ -86,7 +86,7 @@ pub(super) const FUNCTION: Command = Command {
     ]),
 };
 
-/// What the subcommands share.
+/// The metadata that the subcommands have in common.
 const PART: CommandInfo =
     CommandInfo { since: "7.0.0", group: Group::Scripting, categories: Categories::SCRIPTING, ..INFO };
 const EVERYWHERE: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];

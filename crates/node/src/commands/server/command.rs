@@ -322,7 +322,7 @@ fn write_info(reply: &mut Reply<'_>, table: &CommandTable, id: CommandId) {
     reply.set(info.keys.len());
     info.keys.iter().for_each(|spec| write_key_spec(reply, spec));
     let subcommands: Vec<CommandId> = table.children(id);
-    // Redis says "none" by an empty set and lists them in an array.
+    // Redis replies with an empty set if there are no subcommands, and otherwise with an array.
     if subcommands.is_empty() {
         reply.set(0);
     } else {

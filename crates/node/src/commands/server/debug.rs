@@ -1,4 +1,4 @@
-//! DEBUG: looking inside and forcing things, for tests. Nothing here is meant for clients.
+//! DEBUG: inspects internals and forces events. It is meant for tests, not for applications.
 
 use crate::base::log;
 use crate::base::number::parse_memory;
@@ -272,7 +272,7 @@ fn write_help(cx: &mut ServerContext<'_>) {
 fn sleep(cx: &mut ServerContext<'_>, seconds: &[u8]) {
     let us = (float(seconds).unwrap_or(0.0) * 1e6).clamp(0.0, u32::MAX as f64 * 1e6) as u64;
     cx.server.host.sleep_us(us);
-    // What follows this command in the same turn happens after the sleep.
+    // Later commands of this turn must see the time after the sleep.
     cx.server.now = cx.server.now.plus_us(us);
     cx.reply.ok();
 }
@@ -360,7 +360,7 @@ fn serialized_bytes(entry: EntryRef<'_>) -> usize {
     crate::persistence::rdb::encode::dump(entry).len() - AROUND
 }
 
-/// Bytes of a value as it lies in memory.
+/// The size of a value's in-memory encoding, in bytes.
 fn content_bytes(entry: EntryRef<'_>) -> usize {
     match entry.value() {
         Value::Int(_) => size_of::<i64>(),

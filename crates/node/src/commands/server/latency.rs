@@ -110,7 +110,7 @@ fn latency_graph(cx: &mut ServerContext<'_>) -> CommandResult {
 const GRAPH_COLUMNS: usize = 80;
 const GRAPH_ROWS: u64 = 4;
 
-/// One column for each spike, its age below it, read from top to bottom.
+/// Draws one column per latency spike, with the spike's age written vertically below it.
 fn graph(name: &str, series: &EventSeries, now: i64) -> String {
     let spikes = &series.spikes[series.spikes.len().saturating_sub(GRAPH_COLUMNS)..];
     let high = spikes.iter().map(|spike| spike.ms).max().unwrap_or(0);

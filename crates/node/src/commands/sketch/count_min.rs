@@ -165,7 +165,7 @@ fn cms_merge(cx: &mut DataContext<'_>) -> CommandResult {
         let (_, sum) = sources.entry(source).or_insert_with(|| (sketch.clone(), 0i64));
         *sum = sum.checked_add(weight).ok_or(error(MERGE_OVERFLOW))?;
     }
-    // Without its clone, the destination is changed in place.
+    // Dropping the destination's clone lets it be modified in place, without a copy.
     let own_weight = sources.remove(key).map_or(0, |(_, weight)| weight);
     let others: Vec<_> = sources.into_values().collect();
     let merged =

@@ -52,7 +52,7 @@ pub(super) struct MemoryLimit {
     working_memory: usize,
     /// Zero if there is no limit.
     maxmemory: usize,
-    /// Does eviction make room afterwards?
+    /// Whether eviction can free memory after the allocation.
     evicts: bool,
 }
 

@@ -225,7 +225,7 @@ pub(super) fn remembered_since(stream: &Stream, now: i64) -> u64 {
     (now.max(0) as u64).saturating_sub(u64::from(stream.idmp_duration) * 1000)
 }
 
-/// As `remembered_since`, for a command that may change the records. None expire during replay, because the replayed
+/// Like `remembered_since`, for a command that may change the records. None expire during replay, because the replayed
 /// commands determine which records exist.
 fn forgotten_before(stream: &Stream, now: i64, is_repeated: bool) -> u64 {
     if is_repeated { 0 } else { remembered_since(stream, now) }

@@ -70,7 +70,7 @@ fn look_at_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Strea
     }
 }
 
-/// The entry of a stream, to change.
+/// Mutable access to the entry of a stream.
 fn write_entry<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryMut<'a>>, CommandError> {
     match db.lookup_write(key) {
         Some(entry) if entry.type_() != Type::Stream => Err(CommandError::WrongType),

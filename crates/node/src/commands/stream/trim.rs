@@ -122,7 +122,7 @@ impl TrimOptions {
     }
 }
 
-/// What KEEPREF, DELREF and ACKED stand for.
+/// Parses the option KEEPREF, DELREF or ACKED.
 pub(super) fn references(word: &[u8]) -> Option<References> {
     match word.to_ascii_uppercase().as_slice() {
         b"KEEPREF" => Some(References::Keep),

@@ -7,13 +7,13 @@ use crate::types::string;
 /// A condition on the current string value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Condition<'a> {
-    /// It equals this.
+    /// The value equals this string.
     Equals(&'a [u8]),
-    /// It differs from this, or is not there.
+    /// The value differs from this string, or the key does not exist.
     Differs(&'a [u8]),
-    /// Its digest is this.
+    /// The value has this digest.
     DigestEquals(&'a [u8]),
-    /// Its digest differs from this, or it is not there.
+    /// The value has another digest, or the key does not exist.
     DigestDiffers(&'a [u8]),
 }
 

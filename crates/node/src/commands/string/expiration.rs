@@ -52,7 +52,7 @@ impl<'a> Expiration<'a> {
         (self.unit, self.base) == (other.unit, other.base)
     }
 
-    /// The time, in milliseconds since the epoch. It must lie after the epoch, but may have passed.
+    /// The expiry as a Unix time in milliseconds. It must be positive, but may be in the past.
     ///
     /// # Errors
     /// If the time is not a positive number, or overflows. The error names `command`.

@@ -33,7 +33,7 @@ pub(super) const LCS: Command = Command {
     handler: Handler::Data(lcs),
 };
 
-/// What is asked about the subsequence.
+/// The options of LCS.
 #[derive(Default)]
 struct Options {
     len: bool,
@@ -145,7 +145,7 @@ impl Lengths {
         self.cells[in_a * self.width + in_b]
     }
 
-    /// The runs of bytes that make up the subsequence, the last first: where they lie in either string.
+    /// The ranges of the common subsequence in both strings, last match first.
     fn matches(&self, a: &[u8], b: &[u8]) -> Vec<(RangeInclusive<usize>, RangeInclusive<usize>)> {
         let mut matches: Vec<(RangeInclusive<usize>, RangeInclusive<usize>)> = Vec::new();
         let (mut i, mut j) = (a.len(), b.len());

@@ -199,7 +199,7 @@ pub(super) fn reply_string(reply: &mut Reply<'_>, entry: EntryRef<'_>) {
     }
 }
 
-/// An entry that must be a string, if it is there at all.
+/// Fails with WRONGTYPE if the entry exists and is not a string.
 #[inline]
 fn string_of(entry: Option<EntryRef<'_>>) -> Result<Option<EntryRef<'_>>, CommandError> {
     match entry {
@@ -208,7 +208,7 @@ fn string_of(entry: Option<EntryRef<'_>>) -> Result<Option<EntryRef<'_>>, Comman
     }
 }
 
-/// As `string_of`, to change.
+/// The mutable version of `string_of`.
 #[inline]
 fn string_mut(entry: Option<EntryMut<'_>>) -> Result<Option<EntryMut<'_>>, CommandError> {
     match entry {

@@ -190,7 +190,7 @@ fn add_integer(cx: &mut DataContext<'_>, by: i64) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Makes a string this integer, in place if it is one already.
+/// Sets a string to this integer, in place if it is already encoded as an integer.
 #[inline]
 fn put_integer(entry: &mut EntryMut<'_>, number: i64) {
     if entry.encoding() == Encoding::Int {
@@ -288,7 +288,7 @@ impl<'a> Increx<'a> {
 enum Sum<N> {
     /// The new number, and by how much it differs.
     New(N, N),
-    /// It would lie out of bounds.
+    /// The result would be out of bounds.
     Outside,
 }
 

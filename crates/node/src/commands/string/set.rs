@@ -303,7 +303,7 @@ enum When<'a> {
     If(Condition<'a>),
 }
 
-/// What becomes of the expiry.
+/// How the command changes the key's expiry.
 #[derive(Clone, Copy, Debug)]
 enum Ttl<'a> {
     Clear,

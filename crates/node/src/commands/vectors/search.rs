@@ -20,7 +20,7 @@ const COUNT_DEFAULT: usize = 10;
 const SHORT_US: usize = 200;
 /// The threshold if the client or the operator disables threads: one turn's time budget for requests.
 const STAYING_US: usize = 500;
-/// Nanoseconds for a step of a filter, beside one for each byte of the attributes.
+/// The estimated nanoseconds per filter step. Each byte of the attributes adds one more.
 const ASK_NS: usize = 100;
 /// A search that may evaluate its filter on more elements than this runs on a background thread.
 const ASKED_MAX: usize = 1000;

@@ -217,7 +217,7 @@ enum Operation {
     Diff,
 }
 
-/// What becomes of a command's result.
+/// How the command uses the result of the set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
     Reply,

@@ -263,7 +263,7 @@ pub(super) const ZREMRANGEBYLEX: Command = Command {
     handler: Handler::Data(zremrangebylex),
 };
 
-/// What a range is measured by.
+/// Whether a range is given by rank, by score or lexicographically.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,

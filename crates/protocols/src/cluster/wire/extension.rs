@@ -1,4 +1,4 @@
-//! Extensions of pings and pongs: what did not fit the header. A kind that is not known here is kept as it came.
+//! Extensions of pings and pongs: fields beyond the fixed header. Unknown types are preserved unchanged.
 
 use super::Malformed;
 use super::bytes::{Reader, put_u16, put_u32, put_u64, text_of};
@@ -13,7 +13,7 @@ pub enum Extension {
     Hostname(String),
     /// The sender's human-readable name.
     HumanName(String),
-    /// A node that is to be forgotten, and for how many more seconds it must not come back.
+    /// A node to forget, and the remaining seconds of its ban.
     Forgotten(NodeId, u64),
     /// The shard that the sender belongs to.
     ShardId(NodeId),

@@ -16,7 +16,7 @@ pub struct GossipEntry {
     pub pong_received: u32,
     /// Its address.
     pub ip: String,
-    /// Its port for clients: the TLS port where the bus speaks TLS.
+    /// The node's client port, or its TLS port if the bus uses TLS.
     pub port: u16,
     /// The other port for clients, or 0.
     pub other_port: u16,

@@ -50,27 +50,27 @@ pub(super) struct Counts {
 /// The sender's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its id.
+    /// The sender's node ID.
     pub sender: NodeId,
-    /// Its master; `None` for a master.
+    /// The sender's master; `None` if the sender is a master.
     pub master: Option<NodeId>,
     /// The highest epoch that it knows.
     pub current_epoch: u64,
     /// The version of the claim to `slots`: a master's own, or that of a replica's master.
     pub config_epoch: u64,
-    /// Its replication offset.
+    /// The sender's replication offset.
     pub repl_offset: u64,
     /// The slots of this master, or of this replica's master.
     pub slots: SlotSet,
-    /// Its address, if it announces one.
+    /// The sender's IP address, if it announces one.
     pub ip: String,
-    /// Its port for clients: the TLS port where the bus speaks TLS.
+    /// The sender's client port, or its TLS port if the bus uses TLS.
     pub port: u16,
     /// The other port for clients, or 0.
     pub other_port: u16,
-    /// Its port on the bus.
+    /// The sender's bus port.
     pub bus_port: u16,
-    /// Its own flags.
+    /// The sender's node flags.
     pub flags: NodeFlags,
     /// Does it see the cluster as failed?
     pub is_cluster_down: bool,

@@ -23,7 +23,7 @@ use super::node::NodeId;
 use super::slots::SlotSet;
 use bytes::{Reader, put_u16, put_u32, put_u64};
 
-/// What every packet begins with.
+/// The magic bytes at the start of every packet.
 const SIGNATURE: &[u8; 4] = b"RCmb";
 const VERSION: u16 = 1;
 /// Bytes of the header of a light packet.
@@ -84,7 +84,7 @@ pub struct Packet {
     pub body: Body,
 }
 
-/// What a message says beside its header.
+/// The payload that follows a message's header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     /// A ping, pong or meet.

@@ -45,11 +45,11 @@ pub struct Greeting {
 pub struct Offers {
     /// It wants `-EMPTYMASTER` instead of a full sync from a master that has restarted without data.
     pub keeps_data: bool,
-    /// It can be elected in place of such a master.
+    /// This replica can be elected to replace a master that has restarted empty.
     pub replaces_empty: bool,
-    /// It can be elected in place of a master that has crashed and loaded older data.
+    /// This replica can be elected to replace a master that has crashed and loaded older data.
     pub replaces_stale: bool,
-    /// It has restarted too, or saw the master shut down.
+    /// This replica has restarted too, or saw the master shut down.
     pub follows_planned_stop: bool,
     /// It is itself such a master, and asks a member of its in-sync set for the data.
     pub is_recovering: bool,

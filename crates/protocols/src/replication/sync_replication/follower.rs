@@ -14,7 +14,7 @@ pub struct Follower {
     latest: Option<Latest>,
     /// The offset and stamp of the last acknowledgement.
     sent: Option<(ReplOffset, u64)>,
-    /// By master: the term in which it got a lease, and until when that binds this node.
+    /// For each master: the term in which this node granted it a lease, and when the lease expires.
     leases: BTreeMap<CopyId, (Term, MonoTime)>,
 }
 

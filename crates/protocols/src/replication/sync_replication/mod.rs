@@ -23,7 +23,7 @@ pub const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
 pub enum Rule {
     /// A write is answered only after every member has acknowledged it.
     HoldWrites,
-    /// So is a read of an uncommitted key.
+    /// The reply to a read of an uncommitted key is held too.
     HoldReads,
     /// The master waits for a member until a quorum has stored a record without it.
     StoreBeforeDrop,

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies a state file. A node that loses the file becomes another voter, so that nobody relies on what it has forgotten.
+/// Identifies a state file. A node that loses the file becomes another voter, so that no quorum relies on its lost
+/// promises.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoreId(pub u64);
 
@@ -34,7 +35,7 @@ pub struct Voter {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Member {
     pub copy: CopyId,
-    /// For operators only.
+    /// Only for display to operators.
     pub address: String,
 }
 

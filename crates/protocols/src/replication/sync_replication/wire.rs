@@ -14,7 +14,8 @@ pub const LINK_REQUEST: &[u8] = b"sync-replication";
 pub(super) const COUNTER_MAX: u64 = 1 << 62;
 const WORD_BYTES_MAX: usize = 300;
 
-/// A register of one shard, sent by a proposer to the voters or by a voter in reply. It leaves only once it is on disk.
+/// A register of one shard, sent by a proposer to the voters or by a voter in reply. It is sent only once it is on
+/// disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     pub from: Voter,

@@ -183,7 +183,7 @@ impl TextIndex {
         self.records.get(doc).as_deref().map_or(0, <[u8]>::len)
     }
 
-    /// As `values`, with the position of each value's first word in the whole document.
+    /// Like `values`, with the position of each value's first word in the whole document.
     pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
         let (mut previous, mut end) = (None, 0);
         self.values(doc).map(move |(field, words)| {

@@ -174,7 +174,7 @@ fn tokens<'a>(language: Language, field: FieldId, text: &[u8], words: &[Word<'a>
         later.iter().take_while(|word| word.field == field).filter(|word| !word.bytes.is_empty()).peekable();
     let tokens = text::tokens(language, text).map(|(bytes, token)| {
         let word = words.next_if(|word| *word.bytes == *token);
-        // Line ends next to a word are dropped from it, but lie within its bytes.
+        // Line breaks next to a word are not part of it, but are included in its byte range.
         let start = bytes.end - text[bytes.clone()].trim_ascii_start().len();
         let end = start + text[start..bytes.end].trim_ascii_end().len();
         Token { bytes: start..end, matched: word.filter(|word| word.is_match).map(|word| word.bytes) }

@@ -133,7 +133,7 @@ pub fn all_fields(entry: EntryRef<'_>, now_ms: i64, dialect: u8) -> Vec<(Vec<u8>
     fields
 }
 
-/// As `all_fields`, without copies. Stops at the first error.
+/// Like `all_fields`, without copies. Stops at the first error.
 pub fn visit_fields<E>(
     entry: EntryRef<'_>,
     now_ms: i64,

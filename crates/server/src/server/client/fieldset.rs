@@ -8,7 +8,7 @@ use crate::storage::template::compare_names;
 /// The fieldsets of a connection by their names.
 pub type Fieldsets = BTreeMap<Vec<u8>, Shared<Fieldset>>;
 
-/// Names of fields in the order of templates, each with the place of its value in requests.
+/// Field names in template order, each with the index of its value in a request.
 #[derive(Debug)]
 pub struct Fieldset {
     fields: Vec<(Box<[u8]>, u32)>,

@@ -209,7 +209,7 @@ pub fn note_output(server: &mut Server, id: ClientId) {
     note_output_at(server, index);
 }
 
-/// As `note_output`, for the client at `index`.
+/// Like `note_output`, for the client at `index`.
 #[inline]
 pub fn note_output_at(server: &mut Server, index: ClientIndex) {
     output::schedule(&mut OutputContext::of(server), index);

@@ -336,7 +336,7 @@ impl Client {
         self.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == blocking::TimeoutReply::ShuttingDown)
     }
 
-    /// Does it come from this machine?
+    /// Whether the client has connected from this machine.
     pub fn is_local(&self) -> bool {
         let is_loopback = self.addr.starts_with("127.") || self.addr.starts_with("[::1]");
         self.flags.has(ClientFlags::UNIX_SOCKET) || is_loopback
@@ -473,7 +473,7 @@ impl Clients {
         self.by_index[self.by_id.get(&id)?.as_usize()].as_deref()
     }
 
-    /// One client, to change.
+    /// Mutable access to a client.
     pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Client> {
         self.by_index[self.by_id.get(&id)?.as_usize()].as_deref_mut()
     }

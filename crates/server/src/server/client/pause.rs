@@ -25,7 +25,7 @@ const CAUSES: [(PauseCause, &str); 4] = [
     (PauseCause::Promotion, "failover_in_progress"),
 ];
 
-/// What is held back, and how long.
+/// Which commands are paused, and until when.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pause {
     /// When the pause must next be re-evaluated; `None` if nothing is paused.

@@ -15,7 +15,7 @@ const EXAMINED_BYTES_MAX: usize = 128 * 1024;
 pub struct Queued {
     pub reads: VecDeque<QueuedRead>,
     pub ticket: Option<Ticket>,
-    /// The arrival of the read whose execution has begun.
+    /// When the read that is being executed arrived.
     pub executing: Option<Arrival>,
     bytes: usize,
 }

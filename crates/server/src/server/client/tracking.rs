@@ -84,7 +84,7 @@ pub fn leave(server: &mut Server, id: ClientId) {
     }
     server.tracking.readers -= 1;
     if server.tracking.readers == 0 {
-        // No client is left that could be told, so the table is emptied. Redis keeps the keys until they change.
+        // No tracking client is left to notify, so the table is emptied. Redis keeps the keys until they change.
         forget_keys(&mut server.keyspace, &mut server.tracking);
         follow(server);
     }

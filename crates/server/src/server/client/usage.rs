@@ -30,7 +30,7 @@ pub struct ClientUsage {
     pub pushes: usize,
     /// The output of a replica or another node.
     pub peer: usize,
-    /// The length of unsent replies: the memory that they could come to retain.
+    /// The length of the unsent replies, which bounds the memory that they may retain.
     pub unread: usize,
 }
 
@@ -81,7 +81,7 @@ impl Client {
         (bytes as u128 * self.unread_pushes as u128 / self.out.len().max(1) as u128) as usize
     }
 
-    /// All figures, measured again.
+    /// Recomputes the client's usage.
     pub(super) fn measure(&mut self) -> ClientUsage {
         let tls = if self.flags.has(ClientFlags::TLS) { TLS_SESSION_BYTES } else { 0 };
         let prefixes = self.tracking.as_ref().map_or(0, |options| options.prefix_bytes);

@@ -36,7 +36,7 @@ pub type WatchedKey = (DbIndex, Vec<u8>);
 #[derive(Clone, Copy, Debug)]
 struct Watcher {
     client: ClientId,
-    /// What the key was when this client watched it.
+    /// The key's state when this client watched it.
     state: Watched,
 }
 

@@ -44,7 +44,7 @@ pub struct HotKey {
 /// The heaviest keys of a stream of requests.
 #[derive(Debug, Default)]
 pub struct Sketch {
-    /// By their hashes.
+    /// The tracked keys, indexed by hash.
     keys: BTreeMap<u64, HotKey>,
     totals: [u64; 2],
 }
@@ -99,7 +99,7 @@ impl Sketch {
 
     /// The top keys by one measure, in descending order.
     pub fn top(&self, measure: usize, count: usize) -> Vec<&HotKey> {
-        // Most commands take less than the microsecond that the clock counts: the other measure tells such keys apart.
+        // Most commands take less than the clock's resolution of a microsecond, so the other metric breaks ties.
         let weights = |key: &HotKey| Reverse((key.weights[measure], key.weights[1 - measure]));
         let mut keys: Vec<&HotKey> = self.keys.values().collect();
         keys.sort_unstable_by(|a, b| (weights(a), a.db, &a.key).cmp(&(weights(b), b.db, &b.key)));
@@ -194,7 +194,7 @@ pub struct HotKeys {
 }
 
 impl HotKeys {
-    /// Nothing is known yet.
+    /// Creates an empty tracker.
     pub fn new(seed: u64) -> HotKeys {
         HotKeys {
             left: 1,
@@ -312,7 +312,7 @@ pub fn start(metrics: &mut Metrics, host: &mut dyn Host, rng: &mut Rng, now: Now
     metrics.hotkeys.look_again();
 }
 
-/// The processor time of this process so far: user and system, in milliseconds.
+/// The CPU time of this process so far: user and system, in milliseconds.
 pub fn cpu_ms(host: &mut dyn Host) -> [u64; 2] {
     let [sys, user, ..] = host.process_facts().cpu;
     [user, sys].map(|seconds| (seconds * 1000.0) as u64)

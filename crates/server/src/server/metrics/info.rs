@@ -271,7 +271,7 @@ fn write_clients(server: &Server, out: &mut String) {
     }
 }
 
-/// What memory is used for, as far as INFO memory and MEMORY STATS tell.
+/// The breakdown of memory that INFO memory and MEMORY STATS report.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryUse {
     pub used: usize,

@@ -58,7 +58,7 @@ pub struct Stall {
 }
 
 impl Stalls {
-    /// Notes that a turn took `us` microseconds because of `cause`, `cpu_us` of them processor time if that is known.
+    /// Notes that a turn took `us` microseconds because of `cause`, `cpu_us` of them CPU time if that is known.
     pub fn record(&mut self, cause: &'static str, us: u64, cpu_us: Option<u64>) {
         self.count += 1;
         if us > self.worst_us {

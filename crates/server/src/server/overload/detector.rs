@@ -8,7 +8,7 @@ use crate::time_share::Overrun;
 
 /// An episode begins when the delay has stayed above the target for this long.
 const INTERVAL_US: u64 = 100_000;
-/// It ends when the delay has stayed below the target for this long.
+/// Overload ends when the delay has stayed below the target for this long.
 const CALM_US: u64 = 500_000;
 /// The longest delay is remembered for this long.
 const PEAK_US: u64 = 1_000_000;

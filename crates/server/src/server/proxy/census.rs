@@ -10,7 +10,7 @@ use super::{View, frame};
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeKey};
 
-/// Microseconds between polls: at least a second, and so many for each master.
+/// Microseconds between polls: at least a second, and this many for each master.
 const PERIOD_US_MIN: u64 = 1_000_000;
 const PERIOD_US_PER_MASTER: u64 = 100_000;
 
@@ -19,7 +19,8 @@ type Figures = BTreeMap<u16, [u64; 4]>;
 
 #[derive(Default)]
 pub(super) struct Census {
-    /// One report per shard, by its sender, because a shard ID is provisional until the bus has carried it.
+    /// One report per shard, keyed by the sending node, because a shard ID is provisional until it has been announced
+    /// on the bus.
     reports: BTreeMap<NodeKey, Figures>,
     next_at: MonoTime,
 }

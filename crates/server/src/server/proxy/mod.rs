@@ -60,7 +60,7 @@ use session::{Disposal, Origin};
 
 /// The version of `_PROXY`.
 pub const PROTOCOL_VERSION: &[u8] = b"1";
-/// Each batch costs both nodes several system calls, so a busy node gathers requests for up to so many microseconds.
+/// Each batch costs both nodes several system calls, so a busy node gathers requests for up to this many microseconds.
 const GATHER_US_MAX: u64 = 250;
 
 pub struct Proxy {

@@ -7,7 +7,7 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeKey;
 
-/// Requests that were queued behind a timeout follow it within so many microseconds.
+/// Requests that were queued behind a timeout follow it within this many microseconds.
 const QUEUED_US_MAX: u64 = 1_000_000;
 
 #[derive(Default)]

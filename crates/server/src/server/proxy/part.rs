@@ -110,7 +110,7 @@ impl Part {
         self.command_count += 1;
     }
 
-    /// As `new`, for a command that is never rewritten.
+    /// Like `new`, for a command that is never rewritten.
     #[inline]
     pub fn chunked(slot: Slot, argv: &[&[u8]], bigs: &[BigArg], writes: bool) -> Part {
         let mut part = Part { slot, writes, ..Part::default() };
@@ -118,7 +118,7 @@ impl Part {
         part
     }
 
-    /// As `push`, but shares the arguments that are among `bigs`, and moves a long request into chunks.
+    /// Like `push`, but shares the arguments that are among `bigs`, and moves a long request into chunks.
     #[inline]
     pub fn push_chunked(&mut self, argv: &[&[u8]], bigs: &[BigArg]) {
         if bigs.iter().all(|(_, big)| big.len() < CHUNK_BYTES) {

@@ -33,9 +33,10 @@ pub(super) const UNCOUNTED: &str =
 
 /// A part with more commands or keys gets a link of its own, so that its reply harms no other client.
 const SHARED_ELEMENTS_MAX: usize = 1024;
-/// So does a longer request, which would delay the other clients while it is sent.
+/// A longer request needs its own link too, because it would delay the other clients while it is sent.
 const SHARED_BYTES_MAX: usize = 4 << 20;
-/// And a request for more random elements with repetitions. Only closing the link ends its reply early.
+/// A separate link also serves a request for more random elements with repetitions. Only closing the link ends its
+/// reply early.
 const SHARED_REPETITIONS_MAX: i64 = 100_000;
 
 pub(super) struct Plan {

@@ -13,7 +13,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
 use crate::server::{Action, peer};
 
-/// An unused link frees its buffers, and is closed, after so many microseconds.
+/// An unused link frees its buffers, and is closed, after this many microseconds.
 const SHRINK_US: u64 = 1_000_000;
 const IDLE_US: u64 = 60_000_000;
 /// The time in which a replaced or failing master may still answer, and so save its writers from a disconnection.
@@ -63,7 +63,7 @@ impl Pool {
         self.links.iter().map(|(&number, link)| (number, &**link))
     }
 
-    /// As `get`, and lists the link for the next flush.
+    /// Like `get`, and lists the link for the next flush.
     pub fn writable(&mut self, number: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&number)?;
         if !std::mem::replace(&mut link.is_dirty, true) {

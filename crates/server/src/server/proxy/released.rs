@@ -13,7 +13,7 @@ impl Proxy {
         self.fail_link(view, number, Failure::Lost);
     }
 
-    /// As `largest_backlog`, but a single request counts too.
+    /// Like `largest_backlog`, but a single request counts too.
     pub fn abort_largest_request(&mut self, view: View<'_>) -> Option<(usize, ClientIndex, ClientId)> {
         self.abort_largest(view, true)
     }

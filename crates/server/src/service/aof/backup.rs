@@ -266,7 +266,7 @@ pub fn fail(server: &mut Server, why: &str) {
     interrupt(server, Failure::new(why));
 }
 
-/// As `fail`, with a different error for the client that waits for BACKUP SEAL.
+/// Like `fail`, with a different error for the client that waits for BACKUP SEAL.
 pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>) {
     if !server.persistence.backup.state.is_in_progress() {
         return;

@@ -467,7 +467,7 @@ pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String>
 /// Enables or disables the AOF to match `appendonly`, after a period in which the setting could not be applied.
 pub(super) fn follow_directive(server: &mut Server) {
     if set_enabled(server, server.config.appendonly).is_err() {
-        // No client can be told, so the first rewrite is retried.
+        // There is no client to report the failure to, so the first rewrite is retried.
         let aof = &mut server.persistence.aof;
         (aof.state, aof.rewrite_scheduled) = (AofState::WaitRewrite, true);
     }

@@ -202,7 +202,7 @@ fn send_keys(
         && way.sent.len() < WINDOW_KEYS
         && let Some(key) = transfer.keys.pop_front()
     {
-        // The key may have gone since the request came.
+        // The key may have been deleted since the request arrived.
         let mut db = keyspace.db(transfer.db);
         let Some(entry) = db.peek(&key) else { continue };
         if !transfer.copies && !migrations.in_flight.lock(transfer.db, &key, transfer.number) {

@@ -9,7 +9,7 @@ use crate::base::host::Host;
 use crate::base::link::LinkId;
 use crate::persistence::state_file::StateFile;
 
-/// Packets are dropped while so many bytes wait for the disk.
+/// Packets are dropped while this many bytes wait for the disk.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// This node's nodes.conf.

@@ -11,7 +11,7 @@ use crate::resp::CommandError;
 use crate::server::{ClientId, Server};
 use crate::service::replication::ReplicationContext;
 
-/// A link that is behind for so many microseconds is reported on the bus.
+/// A link that is behind for this many microseconds is reported on the bus.
 const BEHIND_US: u64 = 100_000;
 
 /// `REPLCONF cluster-master ID`: a replica names the node that it means to replicate. Its address may belong to another by now.

@@ -98,7 +98,7 @@ pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
     }
 }
 
-/// The master replied that it started without data so long ago. The link is closed already.
+/// Handles a master's reply that it started without data the given time ago. The link is already closed.
 pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u64, has_keys: bool) {
     let now = cx.now.mono;
     let Some(master) = &mut cx.replication.master else { return };

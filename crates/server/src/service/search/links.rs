@@ -14,7 +14,7 @@ use crate::service::search::SearchContext;
 
 /// The most links to one node. A long query delays the requests behind it, so each has its own link up to this number.
 const LINKS_PER_NODE_MAX: usize = 16;
-/// An unused link is closed after so many microseconds.
+/// An unused link is closed after this many microseconds.
 const IDLE_US: u64 = 30_000_000;
 /// The largest response.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;

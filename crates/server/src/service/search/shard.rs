@@ -23,7 +23,7 @@ use super::purge::Purge;
 use super::{access, definitions, writes};
 use crate::service::sweep::{Sweep, slot_set};
 
-/// After so many restarts, a query postpones further migration commands.
+/// After this many restarts, a query postpones further migration commands.
 const RESTARTS_BEFORE_HOLD: u32 = 2;
 
 /// A request that is being executed.
@@ -73,7 +73,7 @@ impl Execution {
             }
     }
 
-    /// As `advance`, for a step that has passed no gates and belongs to no running command.
+    /// Like `advance`, for a step that has passed no gates and belongs to no running command.
     pub(super) fn step_locally(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
         // A sweep applies the gates itself.
         if !self.request.writes() || server.is_replica() || matches!(self.request, Request::Sweep(_)) {

@@ -288,7 +288,7 @@ pub(crate) fn expects_successor(server: &Server) -> bool {
 }
 
 fn eligible_replicas(replication: &Replication) -> impl Iterator<Item = &Replica> {
-    // A replica that knew of no set when it connected has not said whether it may be promoted.
+    // A replica that connected before it knew of the in-sync set has not reported whether it may be promoted.
     let is_eligible = |introduction: &Introduction| introduction.is_eligible || introduction.shard.is_empty();
     let replicas = replication.replicas.attached().map(|(_, replica)| replica);
     replicas.filter(move |replica| replica.introduction.as_ref().is_some_and(is_eligible))

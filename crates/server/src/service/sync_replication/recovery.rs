@@ -59,7 +59,7 @@ pub fn handle_psync(
     let sync = cx.sync_replication.as_deref_mut()?;
     // The sponsor may have granted a lease until just now.
     (sync.sponsor, sync.follower) = (Some((sponsor, now)), Follower::after_restart(now));
-    // One sponsor is enough, and another member's history may have another name.
+    // One sponsor is enough, and another member's history may have another replication ID.
     sync.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
     None
 }

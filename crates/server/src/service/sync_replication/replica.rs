@@ -17,7 +17,8 @@ use super::{proof, recovery, state_file, status, voting};
 const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
 /// A replica relies on the voters' answers for this long.
 const SURVEY_TRUST_US: u64 = 2_000_000;
-/// A restarted replica that has heard its master for so long no longer depends on the files that it loaded.
+/// A restarted replica that has been in contact with its master for this long no longer depends on the files that it
+/// loaded.
 const CAUGHT_UP_US: u64 = 10_000_000;
 
 pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {

@@ -22,7 +22,7 @@ impl Saving {
         self.claims.get(1).is_some_and(|(number, _)| self.file.written() >= *number)
     }
 
-    /// The number of the text that holds all registers as they are now.
+    /// Records which version of the state file must be written to persist the current registers.
     pub(super) fn note_register_change(&mut self) {
         (self.is_needed, self.registers_number) = (true, self.file.ordered() + 1);
     }

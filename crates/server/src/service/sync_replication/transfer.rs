@@ -22,7 +22,8 @@ use crate::service::slot_migration::{MigrationContext, export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
 
-/// Notes another shard's committed record. True if that shard waits to hear that this one has finished a transfer.
+/// Notes another shard's committed record. True if that shard awaits confirmation that this one has finished a
+/// transfer.
 pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, record: Record) -> bool {
     let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
     let names_this = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);

@@ -29,15 +29,15 @@ use super::{master, open_slots, replica, state_file, transfer};
 const SENTINEL_TRUST_US: u64 = 3_000_000;
 /// After `JOINT_STOP_US`, a master that shuts down waits this long for the sentinels to replace it.
 const LEAVING_US: u64 = 3_000_000;
-/// A sentinel that does not answer stays a voter unless so many others do.
+/// A sentinel that does not answer stays a voter unless this many others do.
 const VOTERS_MIN: usize = 3;
-/// A running sentinel that has not answered for so long may be unable to.
+/// A running sentinel that has not answered for this long may be unable to answer.
 const SILENCE_US: u64 = 10_000_000;
 /// The register of a shard of which no node is known is dropped after this time.
 const ORPHAN_US: u64 = 600_000_000;
 /// Requests about further shards are ignored.
 const SHARDS_MAX: usize = 32_768;
-/// Messages are dropped while so many wait for the disk. Proposers repeat their requests.
+/// Messages are dropped while this many wait for the disk. Proposers repeat their requests.
 const OUTBOX_MAX: usize = 4096;
 
 /// Keeps the name of a cluster node's shard up to date.
@@ -345,7 +345,7 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
     for (name, is_up) in sentinel_views(sync, now).filter(|view| view.is_master).flat_map(|view| &view.sentinels) {
         *reachable.entry(name).or_default() |= is_up;
     }
-    // A sentinel that the others hear, but that has never answered, does not know the protocol.
+    // A sentinel that its peers can reach, but that has never answered this server, does not support the protocol.
     let has_had_time = now.since(sync.began_at) >= SENTINEL_TRUST_US;
     let is_named = |name: &str| sync.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
     let elector = |(name, is_up): (&str, bool)| Elector {
@@ -371,7 +371,8 @@ pub fn reaches_voters(server: &Server, group: &str) -> bool {
     record.is_none_or(|record| record.has_quorum(is_up))
 }
 
-/// A sentinel that the others hear, but that has stopped answering this server. Another program may have taken its file.
+/// A sentinel that its peers can reach, but that has stopped answering this server. Another program may have taken its
+/// file.
 pub(super) fn silent_sentinel(sync: &SyncReplication, now: MonoTime) -> Option<&str> {
     let heard_at = |name: &str| sync.proposer.answers().get(name).map_or(sync.began_at, |answer| answer.at);
     let mut sentinels = sentinel_views(sync, now).flat_map(|view| &view.sentinels);

@@ -17,7 +17,7 @@ pub(crate) fn must_postpone(server: &Server) -> bool {
     server.keyspace.policy.on_due != OnDue::Delete || server.lacks_lease()
 }
 
-/// As `must_postpone`, for the deletion of keys, which MIGRATE may be sending or a backlog would retain.
+/// Like `must_postpone`, for the deletion of keys, which MIGRATE may be sending or a backlog would retain.
 pub(crate) fn must_postpone_deletions(server: &Server) -> bool {
     must_postpone(server) || server.migrations.in_flight.has_any() || server.memory.delays_writers()
 }

@@ -362,7 +362,7 @@ impl TermScan {
         }
     }
 
-    /// As `Operator::spans`.
+    /// See `Operator::spans`.
     pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
         if matches!(self.source, Source::Tags(_)) {
             return Some(Vec::new());
@@ -524,7 +524,7 @@ impl Phrase {
         })
     }
 
-    /// As `Operator::spans`.
+    /// See `Operator::spans`.
     pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
         self.resolve(visit);
         let Some((_, Some(phrase))) = &self.resolved else { return None };

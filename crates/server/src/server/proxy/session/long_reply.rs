@@ -23,8 +23,8 @@ pub(super) struct Progress {
 }
 
 impl Session {
-    /// Writes what has arrived of the oldest request's reply, if that has begun, or is long and `may_begin`. Returns
-    /// whether it has written anything.
+    /// Forwards the received part of the oldest request's reply, if forwarding has started, or if the reply is long and
+    /// `may_begin` is set. Returns whether anything was written.
     #[cold]
     pub(crate) fn poll_long_reply(
         &mut self,

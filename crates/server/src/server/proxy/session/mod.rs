@@ -35,7 +35,7 @@ use long_reply::Progress;
 /// The window of a pipeline: its requests, and the bytes of these and of their expected replies.
 const WINDOW_REQUESTS_MAX: usize = 1024;
 pub(super) const WINDOW_BYTES_MAX: usize = 1 << 20;
-/// An idle session keeps the memory for so many requests.
+/// An idle session keeps the memory for this many requests.
 const IDLE_CAPACITY: usize = 128;
 /// The window while the account is near its budget.
 const NARROW_WINDOW_BYTES: usize = WINDOW_BYTES_MAX / 8;
@@ -44,13 +44,13 @@ const NARROW_WINDOW_BYTES: usize = WINDOW_BYTES_MAX / 8;
 const START_ESTIMATE_MIN: usize = WINDOW_BYTES_MAX / 32;
 /// A longer reply is shared with the client's output, as a value of this node would be, so that it displaces no data.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
-/// The reads of a paced request run ahead of its reply by so many parts.
+/// The reads of a paced request run ahead of its reply by this many parts.
 const PACED_PARTS_MAX: usize = 512;
 /// Retries back off from a millisecond to this.
 const RETRY_US_MAX: u64 = 50_000;
-/// After so many fruitless attempts, a stalled session admits requests, which may need only other slots.
+/// After this many fruitless attempts, a stalled session admits requests, which may need only other slots.
 const PERSISTENT_ATTEMPTS: u32 = 2;
-/// After so many, which take about 100 ms, the requests of a departed client are dropped.
+/// After this many attempts, which take about 100 ms, the requests of a departed client are dropped.
 const DEPARTED_ATTEMPTS_MAX: u32 = 7;
 /// A blocking command that a master has kept for this long was served, so a later refusal restarts `proxy-timeout`.
 const SERVED_US: u64 = 1_000_000;
