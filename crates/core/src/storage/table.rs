@@ -5,7 +5,7 @@
 //! found this bucket full and overflowed into a later one. A segment is a line of header and up to 63 buckets: one
 //! page. A directory, indexed by the top bits of the hash, points to the segments; the pointer's low six bits hold the
 //! segment's number of buckets, so that a lookup touches the directory, one bucket (rarely a second) and the entry, and
-//! never the header. In a cluster the hash begins with the slot, and each slot has a directory of its own (`places`):
+//! never the header. In a cluster the hash begins with the slot, and each slot has a directory of its own (`directories`):
 //! its keys are counted, and are contiguous in the table's order.
 //!
 //! Within a segment a bucket is chosen by the hash bits below the segment's prefix, in order. **So the buckets of the
@@ -20,8 +20,8 @@
 //! Deliberately absent: expiry (the keyspace looks at it) and the bookkeeping of a snapshot beyond the bits of buckets (`snapshot`).
 
 pub mod defrag;
+mod directories;
 mod growth;
-mod places;
 mod segment;
 pub mod slots;
 mod snapshot;
@@ -34,7 +34,7 @@ use super::{Object, Value};
 use crate::base::hash::{KeyHasher, KeyOrder};
 use crate::base::slot::Slot;
 
-use places::{Directory, Places, Slots};
+use directories::{Directories, Directory, Slots};
 use segment::{AWAY, Bucket, OVERFLOW, PARITY, Position, SIZES, SLOTS, SegmentPtr};
 use segment::{lower_overflow, match_away, match_tags, put, tag_of};
 use walk::hash_after;
@@ -53,7 +53,7 @@ pub enum Lookup<'t> {
 
 /// A table of entries. See the head of this file.
 pub struct Table {
-    places: Places,
+    directories: Directories,
     len: usize,
     /// Segments, and buckets of all of them.
     segment_count: usize,
@@ -79,12 +79,12 @@ impl Table {
     /// An empty table that orders its keys by `hasher`.
     pub fn new(hasher: impl Into<KeyHasher>) -> Table {
         let hasher = hasher.into();
-        let (places, segment_count) = match hasher.order() {
-            KeyOrder::ByHash => (Places::Whole(Directory::new(0, 0, || SegmentPtr::allocate(SIZES[0], 0))), 1),
-            KeyOrder::BySlot => (Places::BySlot(Slots::new(SegmentPtr::vacant())), 0),
+        let (directories, segment_count) = match hasher.order() {
+            KeyOrder::ByHash => (Directories::Whole(Directory::new(0, 0, || SegmentPtr::allocate(SIZES[0], 0))), 1),
+            KeyOrder::BySlot => (Directories::BySlot(Slots::new(SegmentPtr::vacant())), 0),
         };
         Table {
-            places,
+            directories,
             len: 0,
             segment_count,
             bucket_count: segment_count * usize::from(SIZES[0]),
@@ -116,7 +116,7 @@ impl Table {
     /// The segment of this hash, and the bucket in it where an entry of this hash belongs.
     #[inline]
     fn home_of(&self, hash: u64) -> (SegmentPtr, usize) {
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         (segment, segment.home(hash, depth))
     }
 
@@ -137,8 +137,8 @@ impl Table {
             prefetch(entry.as_ptr().wrapping_add(128));
             prefetch(entry.as_ptr().wrapping_add(192));
         } else {
-            prefetch(self.places.find(hash).0.header().as_ptr().cast());
-            self.places.prefetch_count(hash);
+            prefetch(self.directories.find(hash).0.header().as_ptr().cast());
+            self.directories.prefetch_count(hash);
         }
     }
 
@@ -270,7 +270,7 @@ impl Table {
         let most = hash_of_prefix(prefix) | 0xffff_ff00;
         let mut hash = hash_of_prefix(prefix);
         loop {
-            let (segment, depth) = self.places.find(hash);
+            let (segment, depth) = self.directories.find(hash);
             let end = hash_after(hash, depth).filter(|&end| end <= most);
             let last = if end.is_some() { usize::from(segment.buckets()) - 1 } else { segment.home(most, depth) };
             for home in segment.home(hash, depth)..=last {
@@ -302,14 +302,14 @@ impl Table {
     /// Puts an entry into its segment, which grows or splits before it is too full.
     fn place(&mut self, hash: u64, entry: RawEntry) -> Position {
         loop {
-            let (segment, _) = self.places.find(hash);
+            let (segment, _) = self.directories.find(hash);
             // SAFETY: live, and exclusive by &mut self.
             let header = unsafe { segment.header().as_mut() };
             let count = header.count as usize;
             if count < segment.capacity() - segment.capacity() / 10 {
                 header.count += 1;
                 self.len += 1;
-                self.places.count_in(hash);
+                self.directories.count_in(hash);
                 let position = put(segment, header.depth, hash, entry);
                 if self.snapshotting {
                     self.mark_born(position);
@@ -403,7 +403,7 @@ impl Table {
     pub fn remove(&mut self, hash: u64, key: &[u8]) -> Option<OwnedEntry> {
         // SAFETY: a detached entry is live, and nobody else has it any more.
         let entry = unsafe { OwnedEntry::from_raw(self.detach(hash, key)?) };
-        if self.places.count_out(hash, 1) {
+        if self.directories.count_out(hash, 1) {
             self.end_slot(hash);
         } else {
             self.shrink(hash);
@@ -428,7 +428,7 @@ impl Table {
     pub fn capacity(&self) -> (usize, usize) {
         (
             self.bucket_count * SLOTS,
-            self.places.bytes() + (self.bucket_count + self.segment_count) * size_of::<Bucket>(),
+            self.directories.bytes() + (self.bucket_count + self.segment_count) * size_of::<Bucket>(),
         )
     }
 
@@ -436,8 +436,8 @@ impl Table {
     pub fn check_invariants(&self) {
         // SAFETY: all segments of the directories are live.
         let header = |segment: SegmentPtr| unsafe { segment.header().as_ref() };
-        self.places.check_invariants(|segment| header(segment).depth, |segment| header(segment).count as usize);
-        let segments = self.places.segments();
+        self.directories.check_invariants(|segment| header(segment).depth, |segment| header(segment).count as usize);
+        let segments = self.directories.segments();
         let buckets = segments.iter().map(|segment| usize::from(segment.buckets())).sum();
         assert_eq!((self.segment_count, self.bucket_count), (segments.len(), buckets));
         let mut total = 0;
@@ -457,7 +457,7 @@ impl Table {
                     // SAFETY: entries in slots are live.
                     let entry = unsafe { EntryRef::from_raw(raw) };
                     let hash = self.hash(entry.key());
-                    assert!(self.places.find(hash).0 == segment && bucket.tags[slot] & !AWAY == tag_of(hash));
+                    assert!(self.directories.find(hash).0 == segment && bucket.tags[slot] & !AWAY == tag_of(hash));
                     assert!(!entry.is_taken() || (self.snapshotting && bucket.meta & PARITY != self.parity));
                     assert!(self.get(hash, entry.key()).is_some());
                     let mut home = segment.home(hash, header.depth);
@@ -493,8 +493,8 @@ impl Drop for Table {
                 break;
             }
         }
-        self.places.segments().into_iter().for_each(SegmentPtr::free);
-        if let Places::BySlot(slots) = &self.places {
+        self.directories.segments().into_iter().for_each(SegmentPtr::free);
+        if let Directories::BySlot(slots) = &self.directories {
             slots.vacant().free();
         }
     }

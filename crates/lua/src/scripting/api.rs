@@ -15,7 +15,7 @@ use super::engine::{Call, Registration, Repeated, Versions, mode_of};
 use super::raise::{self, Raised, error_table, fail_table, integer_arg, number_arg, string_arg};
 use super::random::Random;
 use super::words::Words;
-use super::{bit, bounds, cjson, cmsgpack, convert, functions, patterns, structs, tables, tame};
+use super::{bit, bounds, cjson, cmsgpack, convert, functions, global_use, patterns, structs, tables};
 
 const REPL_AOF: i64 = 1;
 const REPL_REPLICA: i64 = 2;
@@ -47,7 +47,7 @@ pub(super) fn natives(lua: &Lua, versions: Versions, random: Random) -> Result<T
     native.raw_set("inserting", lua.create_function(inserting)?)?;
     native.raw_set("removing", lua.create_function(lua_tables::removing)?)?;
     // The number of the environment that suits the script: see the prelude.
-    let use_of = |_: &Lua, dump: mlua::LuaString| Ok(tame::use_of(&dump.as_bytes()) as u8 + 1);
+    let use_of = |_: &Lua, dump: mlua::LuaString| Ok(global_use::use_of(&dump.as_bytes()) as u8 + 1);
     native.raw_set("use_of", lua.create_function(use_of)?)?;
     native.raw_set("bit", bit::library(lua)?)?;
     native.raw_set("struct", structs::library(lua)?)?;

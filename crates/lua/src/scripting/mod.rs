@@ -12,13 +12,13 @@ mod convert;
 pub mod engine;
 pub mod ffi;
 pub mod functions;
+mod global_use;
 mod patterns;
 mod raise;
 mod random;
 pub mod shebang;
 pub mod structs;
 mod tables;
-mod tame;
 pub mod words;
 
 pub use cache::{ScriptCache, Sha, Stay};

@@ -18,7 +18,7 @@ impl Table {
     /// that need more steps are added to `unfinished`, for `move_nodes`.
     pub fn move_entries(&mut self, cursor: u64, mover: &mut Mover, unfinished: &mut Vec<Unfinished>) -> u64 {
         let hash = cursor << 16;
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         let index = segment.home(hash, depth);
         // SAFETY: the segment is live and exclusively held by `&mut self`.
         let bucket = unsafe { &mut *segment.bucket(index) };

@@ -3,7 +3,7 @@
 use super::super::entry::EntryRef;
 use super::super::prefetch::prefetch;
 use super::segment::{SIZES, SLOTS, SegmentPtr, mark_parity, put, size_for};
-use super::{Directory, PARITY, Places, Table};
+use super::{Directories, Directory, PARITY, Table};
 use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::slot::SLOTS as HASH_SLOTS;
 
@@ -23,15 +23,15 @@ impl Table {
             let is_enough = |size: &u8| usize::from(*size) * SLOTS * 9 / 10 > mean + mean.isqrt();
             SIZES.iter().copied().find(is_enough).unwrap_or(SIZES[SIZES.len() - 1])
         };
-        if let Places::BySlot(slots) = &mut self.places {
+        if let Directories::BySlot(slots) = &mut self.directories {
             // The slots that will have keys are unknown, so each is allocated with its first key.
             return slots.set_first_buckets(size_for_mean(count / HASH_SLOTS));
         }
         let depth = count.div_ceil(RESERVE_PER_SEGMENT).next_power_of_two().ilog2().min(RESERVE_DEPTH_MAX);
         let size = size_for_mean(count >> depth);
-        let old = self.places.segments();
+        let old = self.directories.segments();
         let parity = self.parity;
-        self.places = Places::Whole(Directory::new(depth, depth, || {
+        self.directories = Directories::Whole(Directory::new(depth, depth, || {
             let segment = SegmentPtr::allocate(size, depth);
             mark_parity(segment, parity);
             segment
@@ -42,10 +42,10 @@ impl Table {
     }
 
     pub(super) fn grow(&mut self, hash: u64) {
-        if let Some(buckets) = self.places.first_buckets(hash) {
+        if let Some(buckets) = self.directories.first_buckets(hash) {
             return self.begin_slot(hash, buckets);
         }
-        let (segment, _) = self.places.find(hash);
+        let (segment, _) = self.directories.find(hash);
         let size = SIZES.iter().position(|&size| size == segment.buckets());
         match size.and_then(|index| SIZES.get(index + 1)) {
             Some(&bigger) => self.resize(hash, bigger),
@@ -59,7 +59,7 @@ impl Table {
         // A running snapshot needs nothing here: the slot was empty when it began, or its keys were copied before their
         // deletion.
         mark_parity(new, self.parity);
-        self.places.replace(hash, SLOT_BITS, new);
+        self.directories.replace(hash, SLOT_BITS, new);
         self.segment_count += 1;
         self.bucket_count += usize::from(buckets);
     }
@@ -67,7 +67,7 @@ impl Table {
     /// Frees the segments of a slot whose last key was removed.
     #[cold]
     pub(super) fn end_slot(&mut self, hash: u64) {
-        for segment in self.places.vacate(hash) {
+        for segment in self.directories.vacate(hash) {
             self.segment_count -= 1;
             self.bucket_count -= usize::from(segment.buckets());
             segment.free();
@@ -76,11 +76,11 @@ impl Table {
 
     /// Rebuilds one segment with another number of buckets.
     fn resize(&mut self, hash: u64, buckets: u8) {
-        let (old, depth) = self.places.find(hash);
+        let (old, depth) = self.directories.find(hash);
         let new = SegmentPtr::allocate(buckets, depth);
         let parity = self.rehash_into(hash, old, |_| new);
         mark_parity(new, parity);
-        self.places.replace(hash, depth, new);
+        self.directories.replace(hash, depth, new);
         self.bucket_count = self.bucket_count + usize::from(buckets) - usize::from(old.buckets());
         old.free();
     }
@@ -113,9 +113,9 @@ impl Table {
     }
 
     fn split(&mut self, hash: u64) {
-        let (old, depth) = self.places.find(hash);
+        let (old, depth) = self.directories.find(hash);
         assert!(depth < DEPTH_MAX, "the hash spreads keys over segments");
-        self.places.part(hash);
+        self.directories.part(hash);
         let bit = 63 - depth;
         // Keys that come in the order of their hashes (loaded from a file, copied along a scan) all fall to one side.
         let mut counts = [0; 2];
@@ -131,7 +131,7 @@ impl Table {
         let parity = self.rehash_into(hash, old, |hash| halves[(hash >> bit) as usize & 1]);
         halves.into_iter().for_each(|half| mark_parity(half, parity));
         for (half, value) in [(0, 0), (1, 1u64 << bit)] {
-            self.places.replace(hash & !(1 << bit) | value, depth + 1, halves[half]);
+            self.directories.replace(hash & !(1 << bit) | value, depth + 1, halves[half]);
         }
         self.segment_count += 1;
         let new_buckets: usize = halves.iter().map(|half| usize::from(half.buckets())).sum();
@@ -141,7 +141,7 @@ impl Table {
 
     /// Lets a sparse segment shrink or merge with its neighbour. Bounded by one segment's entries.
     pub(super) fn shrink(&mut self, hash: u64) {
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         // SAFETY: live.
         let count = unsafe { segment.header().as_ref() }.count as usize;
         // Nothing shrinks during a snapshot, which may have scanned only one of two neighbouring segments.
@@ -151,7 +151,7 @@ impl Table {
         let least_depth = if self.hasher.order() == KeyOrder::BySlot { SLOT_BITS } else { 0 };
         if depth > least_depth {
             let bit = 64 - depth;
-            let (buddy, other_depth) = self.places.find(hash ^ (1 << bit));
+            let (buddy, other_depth) = self.directories.find(hash ^ (1 << bit));
             // SAFETY: live.
             let other = unsafe { buddy.header().as_ref() }.count as usize;
             if other_depth == depth && count + other <= segment.capacity().max(buddy.capacity()) / 2 {
@@ -179,11 +179,11 @@ impl Table {
         let other_parity = self.rehash_into(hash, b, |_| new);
         debug_assert_eq!(parity, other_parity, "no segments merge during a snapshot, and after it all bits are alike");
         mark_parity(new, parity);
-        self.places.replace(hash, depth - 1, new);
+        self.directories.replace(hash, depth - 1, new);
         self.segment_count -= 1;
         self.bucket_count = self.bucket_count + usize::from(new.buckets()) - usize::from(a.buckets() + b.buckets());
         a.free();
         b.free();
-        self.places.halve(hash, self.len);
+        self.directories.halve(hash, self.len);
     }
 }

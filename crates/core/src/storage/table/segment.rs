@@ -1,5 +1,5 @@
 //! A segment of a table: a line of header, up to 63 buckets of 64 bytes, and the placement of entries in them (see
-//! `table`). Deliberately absent: which segment a hash belongs to (`places`), and when segments change their size
+//! `table`). Deliberately absent: which segment a hash belongs to (`directories`), and when segments change their size
 //! (`growth`).
 
 use std::alloc::Layout;

@@ -34,7 +34,7 @@ impl Table {
     /// beginning.
     pub fn adopt_slot(&mut self, other: &mut Table, slot: Slot) {
         assert!(!other.snapshotting, "a snapshot shows all keys of its table");
-        let (keys, segments) = other.places.hand_over(slot, &mut self.places);
+        let (keys, segments) = other.directories.move_slot(slot, &mut self.directories);
         let buckets: usize = segments.iter().map(|segment| usize::from(segment.buckets())).sum();
         self.len += keys;
         other.len -= keys;
@@ -50,7 +50,7 @@ impl Table {
     /// Visits the entries of the segment of this hash, each with its own hash, until `visit` returns false. Returns the
     /// first hash of the slot's next segment, or none after the last; this hash again if `visit` returned false.
     pub fn visit_segment(&self, hash: u64, mut visit: impl FnMut(u64, EntryRef<'_>) -> bool) -> Option<u64> {
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         let buckets = usize::from(segment.buckets());
         for index in 0..buckets + AHEAD {
             if index < buckets {

@@ -134,7 +134,7 @@ impl Table {
         let (mut shown, mut walked, mut has_long_entries) = (0, 0, false);
         loop {
             let hash = cursor << 16;
-            let (segment, depth) = self.places.find(hash);
+            let (segment, depth) = self.directories.find(hash);
             let buckets = usize::from(segment.buckets());
             // SAFETY: as in walk_bucket. A segment has a bucket at least, and all have the same parity bit.
             if unsafe { (*segment.bucket(0)).meta } & PARITY != self.parity {

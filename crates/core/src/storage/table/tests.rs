@@ -231,7 +231,7 @@ fn buckets_passed(table: &Table) -> u32 {
         let overflow = |index: u8| u32::from(unsafe { (*segment.bucket(usize::from(index))).meta } & OVERFLOW);
         (0..segment.buckets()).map(overflow).sum::<u32>()
     };
-    table.places.segments().iter().map(passed).sum()
+    table.directories.segments().iter().map(passed).sum()
 }
 
 #[test]

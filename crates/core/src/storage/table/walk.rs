@@ -28,7 +28,7 @@ impl Table {
 
     /// The hashes that share a segment with `hash`.
     pub fn segment_hashes(&self, hash: u64) -> RangeInclusive<u64> {
-        let low_bits = u64::MAX >> self.places.find(hash).1;
+        let low_bits = u64::MAX >> self.directories.find(hash).1;
         hash & !low_bits..=hash | low_bits
     }
 
@@ -36,7 +36,7 @@ impl Table {
     pub fn for_each_in_segment(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) -> Option<u64> {
         /// How many entries ahead are prefetched.
         const AHEAD: usize = 24;
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         // Compacting without branches avoids a misprediction at each empty slot.
         let (mut entries, mut count) = ([None; 64 * SLOTS], 0);
         for index in 0..usize::from(segment.buckets()) {
@@ -57,7 +57,7 @@ impl Table {
             // SAFETY: entries in slots are live.
             visit(unsafe { EntryRef::from_raw(*raw) });
         }
-        self.places.skip_vacant(hash_after(hash, depth)?)
+        self.directories.skip_vacant(hash_after(hash, depth)?)
     }
 
     /// Visits the entries of one bucket, the one that holds the cursor, and returns the cursor of the next (0 at the
@@ -65,7 +65,7 @@ impl Table {
     /// A cursor is the top 48 bits of a hash.
     pub fn scan(&self, cursor: u64, mut visit: impl FnMut(EntryRef<'_>)) -> u64 {
         let hash = cursor << 16;
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         let buckets = usize::from(segment.buckets());
         let home = segment.home(hash, depth);
         let mut index = home;
@@ -111,7 +111,7 @@ impl Table {
     /// The cursor of the first bucket from this hash on whose slot has keys, if slots are kept apart; 0 if there is none.
     #[inline]
     pub(super) fn cursor_from(&self, hash: u64) -> u64 {
-        self.places.skip_vacant(hash).map_or(0, |hash| hash >> 16)
+        self.directories.skip_vacant(hash).map_or(0, |hash| hash >> 16)
     }
 
     /// An entry, each equally likely.
@@ -119,9 +119,9 @@ impl Table {
         if self.len == 0 {
             return None;
         }
-        let area = self.places.random_area(rng);
+        let area = self.directories.random_area(rng);
         loop {
-            let (segment, depth) = self.places.find(area.random_hash(rng));
+            let (segment, depth) = self.directories.find(area.random_hash(rng));
             // A segment is picked with probability 2^-depth, and one of its slots in proportion to 1/buckets. Rejection
             // sampling corrects both.
             let buckets = u64::from(segment.buckets());
@@ -140,7 +140,7 @@ impl Table {
 
     /// Picks a random position for `sample` and prefetches its bucket. The table must not be empty.
     pub fn random_place(&self, rng: &mut Rng) -> u64 {
-        let place = self.places.random_area(rng).random_hash(rng);
+        let place = self.directories.random_area(rng).random_hash(rng);
         self.prefetch_bucket(place);
         place
     }
@@ -163,7 +163,7 @@ impl Table {
         // At most a segment's worth of empty buckets are looked at.
         let mut buckets_left = 64 + count;
         loop {
-            let (segment, depth) = self.places.find(hash);
+            let (segment, depth) = self.directories.find(hash);
             for index in segment.home(hash, depth)..usize::from(segment.buckets()) {
                 // SAFETY: live.
                 let bucket = unsafe { &*segment.bucket(index) };
@@ -188,7 +188,7 @@ impl Table {
         let wanted = (count * self.bucket_count).div_ceil(self.len.max(1)).min(self.bucket_count).min(BUCKETS_MAX);
         let mut buckets = SmallVec::<[_; BUCKETS_MAX]>::new();
         while buckets.len() < wanted {
-            let (segment, depth) = self.places.find(hash);
+            let (segment, depth) = self.directories.find(hash);
             // Removing an entry changes the header.
             prefetch(segment.header().as_ptr().cast());
             for index in (segment.home(hash, depth)..usize::from(segment.buckets())).take(wanted - buckets.len()) {
@@ -212,15 +212,15 @@ impl Table {
     /// The first hash of the segment after the one of `hash`. The first segment follows the last.
     #[inline]
     fn next_segment_wrapping(&self, hash: u64, depth: u32) -> u64 {
-        let next = hash_after(hash, depth).and_then(|next| self.places.skip_vacant(next));
-        next.or_else(|| self.places.skip_vacant(0)).unwrap_or(0)
+        let next = hash_after(hash, depth).and_then(|next| self.directories.skip_vacant(next));
+        next.or_else(|| self.directories.skip_vacant(0)).unwrap_or(0)
     }
 
     /// Takes all entries out of one segment, the one that holds the cursor, and returns the next cursor (0 at the
     /// end). For emptying a table in slices; the table stays usable.
     pub fn drain_segment(&mut self, cursor: u64, mut take: impl FnMut(OwnedEntry)) -> u64 {
         let hash = cursor << 16;
-        let (segment, depth) = self.places.find(hash);
+        let (segment, depth) = self.directories.find(hash);
         let before = self.len;
         for index in 0..usize::from(segment.buckets()) {
             // SAFETY: live and exclusively held.
@@ -238,7 +238,7 @@ impl Table {
         if before > self.len {
             // SAFETY: as above.
             unsafe { segment.header().as_mut().count = 0 };
-            if self.places.count_out(hash, before - self.len) {
+            if self.directories.count_out(hash, before - self.len) {
                 self.end_slot(hash);
             }
         }
@@ -247,7 +247,7 @@ impl Table {
 
     /// Number of keys in a slot.
     pub fn count_in_slot(&self, slot: Slot) -> usize {
-        self.places.count_in_slot(slot).unwrap_or_else(|| {
+        self.directories.count_in_slot(slot).unwrap_or_else(|| {
             let mut count = 0;
             self.for_each(|entry| count += usize::from(Slot::of_key(entry.key()) == slot));
             count

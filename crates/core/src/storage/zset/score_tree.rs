@@ -359,7 +359,7 @@ impl Node {
                     return false;
                 }
                 inner.counts[index] -= 1;
-                inner.mend(index);
+                inner.rebalance_child(index);
                 true
             }
         }
@@ -383,7 +383,7 @@ impl Node {
                 let inner = inner.make_mut();
                 let run = inner.children[index].remove_run(rank, limit, removed);
                 inner.counts[index] -= run;
-                inner.mend(index);
+                inner.rebalance_child(index);
                 run
             }
         }
@@ -572,7 +572,7 @@ impl Inner {
     }
 
     /// Drops child `index` if it is empty, and merges it with a neighbour if it is sparse and they fit in one.
-    fn mend(&mut self, index: usize) {
+    fn rebalance_child(&mut self, index: usize) {
         if self.counts[index] == 0 {
             self.counts.remove(index);
             self.children.remove(index);

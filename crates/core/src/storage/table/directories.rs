@@ -14,7 +14,7 @@ use crate::base::slot::{SLOTS, Slot};
 /// The number of consecutive slots that share a subtotal of keys.
 const BLOCK: usize = 128;
 
-pub(super) enum Places {
+pub(super) enum Directories {
     Whole(Directory),
     BySlot(Slots),
 }
@@ -58,21 +58,21 @@ enum Part {
     Many(Box<Directory>),
 }
 
-impl Places {
+impl Directories {
     /// The segment of this hash, and its depth.
     #[inline]
     pub(super) fn find(&self, hash: u64) -> (SegmentPtr, u32) {
         match self {
-            Places::Whole(directory) => directory.find::<0>(hash),
-            Places::BySlot(slots) => slots.find(hash),
+            Directories::Whole(directory) => directory.find::<0>(hash),
+            Directories::BySlot(slots) => slots.find(hash),
         }
     }
 
     /// Points to `new` for all hashes that share their first `depth` bits with this one.
     pub(super) fn replace(&mut self, hash: u64, depth: u32, new: SegmentPtr) {
         match self {
-            Places::Whole(directory) => directory.replace::<0>(hash, depth, new),
-            Places::BySlot(slots) => slots.replace(hash, depth, new),
+            Directories::Whole(directory) => directory.replace::<0>(hash, depth, new),
+            Directories::BySlot(slots) => slots.replace(hash, depth, new),
         }
     }
 
@@ -80,17 +80,17 @@ impl Places {
     pub(super) fn part(&mut self, hash: u64) {
         let (segment, depth) = self.find(hash);
         match self {
-            Places::Whole(directory) if depth == directory.bits() => directory.double(),
-            Places::Whole(_) => {}
-            Places::BySlot(slots) => slots.part(hash, segment, depth),
+            Directories::Whole(directory) if depth == directory.bits() => directory.double(),
+            Directories::Whole(_) => {}
+            Directories::BySlot(slots) => slots.part(hash, segment, depth),
         }
     }
 
     /// After segments joined: halves a directory that has become large for `len` keys in the whole table.
     pub(super) fn halve(&mut self, hash: u64, len: usize) {
         match self {
-            Places::Whole(directory) => directory.halve(len),
-            Places::BySlot(slots) => {
+            Directories::Whole(directory) => directory.halve(len),
+            Directories::BySlot(slots) => {
                 let slot = slot_of(hash);
                 if let Part::Many(directory) = &mut slots.parts[slot] {
                     let before = directory.bytes();
@@ -104,7 +104,7 @@ impl Places {
     /// Counts an inserted key.
     #[inline]
     pub(super) fn count_in(&mut self, hash: u64) {
-        if let Places::BySlot(slots) = self {
+        if let Directories::BySlot(slots) = self {
             slots.counts[slot_of(hash)] += 1;
             slots.block_counts[slot_of(hash) / BLOCK] += 1;
         }
@@ -113,7 +113,7 @@ impl Places {
     /// Prefetches the counter that `count_in` changes.
     #[inline]
     pub(super) fn prefetch_count(&self, hash: u64) {
-        if let Places::BySlot(slots) = self {
+        if let Directories::BySlot(slots) = self {
             prefetch(slots.counts.as_ptr().wrapping_add(slot_of(hash)).cast());
         }
     }
@@ -121,7 +121,7 @@ impl Places {
     /// Counts removed keys. True if the last one of a slot was among them.
     #[inline]
     pub(super) fn count_out(&mut self, hash: u64, keys: usize) -> bool {
-        let Places::BySlot(slots) = self else { return false };
+        let Directories::BySlot(slots) = self else { return false };
         let count = &mut slots.counts[slot_of(hash)];
         *count -= keys;
         slots.block_counts[slot_of(hash) / BLOCK] -= keys;
@@ -130,13 +130,13 @@ impl Places {
 
     /// If the slot of this hash has no keys, the number of buckets with which its first segment is to begin.
     pub(super) fn first_buckets(&self, hash: u64) -> Option<u8> {
-        let Places::BySlot(slots) = self else { return None };
+        let Directories::BySlot(slots) = self else { return None };
         (self.find(hash).0 == slots.vacant).then_some(slots.first_buckets)
     }
 
     /// Removes and returns the segments of a slot that has become empty.
     pub(super) fn vacate(&mut self, hash: u64) -> Vec<SegmentPtr> {
-        let Places::BySlot(slots) = self else { return Vec::new() };
+        let Directories::BySlot(slots) = self else { return Vec::new() };
         let Some(part) = slots.parts.get_mut(slot_of(hash)) else { return Vec::new() };
         match std::mem::replace(part, Part::One(slots.vacant)) {
             Part::One(segment) => vec![segment],
@@ -149,7 +149,7 @@ impl Places {
 
     /// Returns `hash` if its slot has keys, or else the first hash of the next slot that has keys.
     pub(super) fn skip_vacant(&self, hash: u64) -> Option<u64> {
-        let Places::BySlot(slots) = self else { return Some(hash) };
+        let Directories::BySlot(slots) = self else { return Some(hash) };
         let mut slot = slot_of(hash);
         if slots.counts.get(slot).is_some_and(|&count| count > 0) {
             return Some(hash);
@@ -165,8 +165,8 @@ impl Places {
     }
 
     /// Moves a slot's segments to `other`, where the slot must be empty. Returns the key count and the segments.
-    pub(super) fn hand_over(&mut self, slot: Slot, other: &mut Places) -> (usize, Vec<SegmentPtr>) {
-        let (Places::BySlot(from), Places::BySlot(to)) = (self, other) else { return (0, Vec::new()) };
+    pub(super) fn move_slot(&mut self, slot: Slot, other: &mut Directories) -> (usize, Vec<SegmentPtr>) {
+        let (Directories::BySlot(from), Directories::BySlot(to)) = (self, other) else { return (0, Vec::new()) };
         let slot = slot.index();
         let keys = from.counts.get(slot).copied().unwrap_or(0);
         if keys == 0 {
@@ -195,8 +195,10 @@ impl Places {
     pub(super) fn random_area(&self, rng: &mut Rng) -> Area {
         let largest = u64::from(SIZES[SIZES.len() - 1]);
         match self {
-            Places::Whole(directory) => Area { first: 0, common: 0, depth_max: directory.bits(), buckets_max: largest },
-            Places::BySlot(slots) => {
+            Directories::Whole(directory) => {
+                Area { first: 0, common: 0, depth_max: directory.bits(), buckets_max: largest }
+            }
+            Directories::BySlot(slots) => {
                 let slot = slots.random(rng);
                 let (depth_max, buckets_max) = match &slots.parts[slot] {
                     Part::One(segment) => (SLOT_BITS, u64::from(segment.buckets())),
@@ -210,16 +212,16 @@ impl Places {
     /// The number of keys in a slot; none unless the table is ordered by slot.
     pub(super) fn count_in_slot(&self, slot: Slot) -> Option<usize> {
         match self {
-            Places::Whole(_) => None,
-            Places::BySlot(slots) => Some(slots.counts.get(slot.index()).copied().unwrap_or(0)),
+            Directories::Whole(_) => None,
+            Directories::BySlot(slots) => Some(slots.counts.get(slot.index()).copied().unwrap_or(0)),
         }
     }
 
     /// All segments, in order.
     pub(super) fn segments(&self) -> Vec<SegmentPtr> {
         match self {
-            Places::Whole(directory) => directory.distinct::<0>().collect(),
-            Places::BySlot(slots) => {
+            Directories::Whole(directory) => directory.distinct::<0>().collect(),
+            Directories::BySlot(slots) => {
                 let segments = slots.parts.iter().flat_map(|part| match part {
                     Part::One(segment) => vec![*segment],
                     Part::Many(directory) => directory.distinct::<SLOT_BITS>().collect(),
@@ -232,8 +234,8 @@ impl Places {
     /// Bytes of directories.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Places::Whole(directory) => directory.bytes(),
-            Places::BySlot(slots) => {
+            Directories::Whole(directory) => directory.bytes(),
+            Directories::BySlot(slots) => {
                 let counts = slots.counts.capacity() + slots.block_counts.capacity();
                 slots.directory_bytes + slots.parts.capacity() * size_of::<Part>() + counts * size_of::<usize>()
             }
@@ -243,8 +245,8 @@ impl Places {
     /// Panics unless the directories are valid and the slots' counts agree. `count` returns a segment's key count.
     pub(super) fn check_invariants(&self, depth: impl Fn(SegmentPtr) -> u32, count: impl Fn(SegmentPtr) -> usize) {
         match self {
-            Places::Whole(directory) => directory.check_invariants::<0>(depth),
-            Places::BySlot(slots) => {
+            Directories::Whole(directory) => directory.check_invariants::<0>(depth),
+            Directories::BySlot(slots) => {
                 for (slot, part) in slots.parts.iter().enumerate() {
                     let mut keys = 0;
                     match part {
@@ -389,7 +391,7 @@ impl Directory {
     fn find<const COMMON: u32>(&self, hash: u64) -> (SegmentPtr, u32) {
         let index = self.index::<COMMON>(hash);
         debug_assert!(index < self.depths.len());
-        // SAFETY: the directory has 2^bits places in both, and the index has so many bits.
+        // SAFETY: the directory has 2^bits entries in both, and the index has that many bits.
         unsafe { (*self.segments.get_unchecked(index), u32::from(*self.depths.get_unchecked(index))) }
     }
 

@@ -7,7 +7,7 @@
 const LIBRARIES: [&[u8]; 11] =
     [b"string", b"math", b"table", b"coroutine", b"os", b"bit", b"struct", b"cmsgpack", b"cjson", b"redis", b"server"];
 /// Globals through which a script can reach other globals, or compile unanalysed code.
-const WAYS_AROUND: [&[u8]; 3] = [b"_G", b"load", b"loadstring"];
+const INDIRECT_ACCESS: [&[u8]; 3] = [b"_G", b"load", b"loadstring"];
 
 const GETGLOBAL: u32 = 5;
 const GETTABLE: u32 = 6;
@@ -110,7 +110,7 @@ fn use_by(word: u32, next: Option<&u32>, constants: &[Option<&[u8]>]) -> Use {
         SETGLOBAL => Use::Any,
         GETGLOBAL => {
             let Some(Some(name)) = constants.get((word >> 14) as usize) else { return Use::Any };
-            if WAYS_AROUND.contains(name) {
+            if INDIRECT_ACCESS.contains(name) {
                 return Use::Any;
             }
             // The table is only indexed, and the result immediately overwrites it in its register.
