@@ -129,7 +129,8 @@ impl Charge {
     pub fn set(&mut self, bytes: usize) {
         let old = std::mem::replace(self.bytes.get_mut(), bytes);
         // The ledger changes in one operation, so that another thread never sees the account without this charge.
-        self.ledger.0[self.account as usize].fetch_add(bytes.wrapping_sub(old), Relaxed);
+        let total = self.ledger.0[self.account as usize].fetch_add(bytes.wrapping_sub(old), Relaxed);
+        debug_assert!(old <= total, "an account includes each of its charges");
     }
 }
 

@@ -183,6 +183,7 @@ impl Cluster {
     fn ask_for_votes(&mut self, master: NodeKey, reason: Reason) {
         self.current_epoch += if self.manual.is_agreed() { 1 } else { EPOCHS_AHEAD };
         let epoch = self.current_epoch;
+        debug_assert!(self.last_vote_epoch < epoch, "a candidate has not voted in the epoch of its election");
         let longest_us = self.settings.node_timeout_us().saturating_mul(4).max(FIRST_PATIENCE_US);
         let patience_us = (FIRST_PATIENCE_US << self.election.attempts.min(10)).min(longest_us);
         let until = self.now.mono.plus_us(patience_us);

@@ -138,6 +138,7 @@ impl Log {
             block.extend_from_slice(&bytes[..count]);
             bytes = &bytes[count..];
         }
+        debug_assert!(self.has_exact_blocks(), "all blocks but the last are full");
     }
 
     /// The contiguous bytes from an offset; empty at the end or outside the log. `None` while they are being read from
@@ -233,6 +234,11 @@ impl Log {
         }
     }
 
+    /// Whether the number of blocks matches the offsets that they cover.
+    fn has_exact_blocks(&self) -> bool {
+        (self.end - self.blocks_start).div_ceil(BLOCK_BYTES as u64) == self.blocks.len() as u64
+    }
+
     /// Frees the blocks that have been written.
     fn take_written(&mut self) -> io::Result<()> {
         let Some(overflow) = &mut self.overflow else { return Ok(()) };
@@ -244,6 +250,8 @@ impl Log {
                 *block = Block::File;
             }
         }
+        debug_assert!(overflow.filed <= end, "the spilled offset never decreases");
+        debug_assert!(end <= overflow.handed, "only queued blocks are written");
         overflow.filed = end;
         let Some(error) = failure else { return Ok(()) };
         (overflow.handed, overflow.writing) = (end, Writing::from(end));
@@ -266,6 +274,8 @@ impl Log {
                 self.blocks.shrink_to(self.blocks.capacity() / 2);
             }
         }
+        debug_assert!(self.blocks_start <= self.start, "the first retained byte is in a block");
+        debug_assert!(self.has_exact_blocks(), "only whole blocks are discarded");
         while self.forgotten.pop_front_if(|block| Arc::strong_count(block) == 1).is_some() {}
         let Some(overflow) = &mut self.overflow else { return };
         if overflow.handed <= self.blocks_start {
@@ -293,6 +303,7 @@ impl Overflow {
             let file = TempFile::with_budget(disk.clone(), path.into(), Some(self.queue.budget.clone()));
             self.files.push_back((self.handed, file));
         }
+        debug_assert_eq!(bytes.len(), BLOCK_BYTES, "only full blocks are spilled");
         self.handed += BLOCK_BYTES as u64;
         let (file, writing) = (self.files[self.files.len() - 1].1.clone(), self.writing.clone());
         self.queue.push(move || writing.write(&file, &bytes));

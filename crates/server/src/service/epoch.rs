@@ -74,6 +74,7 @@ pub(super) fn end(server: &mut Server) {
             || replication.offset_of(server.propagation.offset()) == replication.offset(),
         "a master's log has every propagated byte"
     );
+    debug_assert!(start < server.propagation.ended_at(), "every epoch advances the propagation offset");
     let epoch = server.propagation.end_epoch();
     server.keyspace.unsynced.end_epoch(epoch.next());
     if let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.committed_epoch.is_some()) {

@@ -14,6 +14,7 @@ pub fn activate(server: &mut Server) {
     }
     // Earlier writes are in no log.
     aof::write_now(server);
+    debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "the log starts between epochs");
     let start = server.repl_offset().max(server.replication.offset());
     server.replication.log = Log::at(start);
     server.replication.is_active = true;

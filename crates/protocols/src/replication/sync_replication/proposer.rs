@@ -202,6 +202,8 @@ impl Proposer {
 
     fn commit(&mut self, now: MonoTime) {
         let Some(record) = self.proposed() else { return };
+        debug_assert!(self.committed().is_none_or(|last| last.version < record.version), "records commit in order");
+        debug_assert!(self.term() == Some(record.version.term), "a master commits only records of its own term");
         let has_stored =
             |answer: &Answer| answer.promised == record.version.term && answer.version == Some(record.version);
         if !record.has_quorum(|voter| self.answer_of(voter).is_some_and(has_stored)) {

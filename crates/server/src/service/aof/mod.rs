@@ -272,6 +272,10 @@ fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
     if !may_sync || !is_due {
         return;
     }
+    debug_assert!(
+        aof.writer.as_ref().is_none_or(|writer| writer.pending() == 0),
+        "an epoch is written before it is synced or released"
+    );
     if spared {
         aof.released = cx.propagation.ended_epoch();
     } else {

@@ -285,6 +285,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
             // Earlier failures concerned other files.
             aof.send(Order::Trust);
         }
+        debug_assert!(rewrite.epoch <= server.propagation.ended_epoch(), "a base file holds only ended epochs");
         aof.released = aof.released.max(rewrite.epoch);
         aof.synced_offset = aof.synced_offset.max(rewrite.offset);
         aof.unsynced = true;

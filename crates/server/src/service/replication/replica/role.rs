@@ -23,6 +23,7 @@ const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instan
 pub fn follow(server: &mut Server, host: &str, port: u16) {
     // Earlier writes belong to the history that PSYNC asks the master to resume.
     aof::write_now(server);
+    debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a change of master");
     if server.replication.master.is_none() {
         end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
@@ -120,6 +121,7 @@ pub fn promote(server: &mut Server) {
     }
     // The commands that this turn has applied are in the log already.
     aof::write_now(server);
+    debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a promotion");
     server.replication.restored_db = None;
     leave_master(server);
     server.host.set_replica(false, &server.config);
