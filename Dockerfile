@@ -3,13 +3,15 @@ FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends build-essential python3 redis-tools \
   && rm -rf /var/lib/apt/lists/* && rustup component add llvm-tools
 WORKDIR /src
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock build.rs ./
 COPY .cargo .cargo
 COPY crates crates
 COPY src src
 COPY benches benches
 COPY tests/sim tests/sim
 COPY scripts/build-pgo scripts/
+# The build context has no .git directory.
+ARG RUSSET_COMMIT
 RUN program=$(bash scripts/build-pgo) && strip --strip-debug -o /russet "$program"
 
 FROM debian:bookworm-slim

@@ -27,6 +27,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+use russet_core::internal::{build_commit, set_build_commit};
+
 use crate::base::crc::crc64;
 use crate::config::file::Role;
 use crate::reactor::start::{self, PRODUCT, random_seed};
@@ -79,6 +81,9 @@ Examples:
 /// Runs the program. The name under which it was called selects the tool.
 pub fn main() -> ExitCode {
     sys::end_at_closed_pipe();
+    if let Some(commit) = option_env!("RUSSET_BUILD_COMMIT") {
+        set_build_commit(commit);
+    }
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let called = arguments.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let name = Path::new(&called).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -143,14 +148,16 @@ fn role_of(name: &str, arguments: &[OsString]) -> (Role, Vec<OsString>) {
 /// The text for `--version`. Programs that start a server parse it, and expect the format that belongs to the name they
 /// called.
 fn version(name: &str) -> String {
-    let (house, version) = match name.strip_suffix("-server") {
+    let (product, version) = match name.strip_suffix("-server") {
         Some("redis") => ("Redis", REDIS_VERSION),
         Some("valkey") => ("Valkey", VALKEY_VERSION),
         _ => {
-            let own = env!("CARGO_PKG_VERSION");
-            return format!("Russet server v={own} (compatible with Redis {REDIS_VERSION}) bits={}", usize::BITS);
+            let (own, bits, commit) = (env!("CARGO_PKG_VERSION"), usize::BITS, build_commit());
+            return format!(
+                "Russet server v={own} (compatible with Redis {REDIS_VERSION}) bits={bits} commit={commit}"
+            );
         }
     };
     let build = crc64(0, PRODUCT.as_bytes());
-    format!("{house} server v={version} sha=00000000:0 malloc=jemalloc-5.3.1 bits={} build={build:016x}", usize::BITS)
+    format!("{product} server v={version} sha=00000000:0 malloc=jemalloc-5.3.1 bits={} build={build:016x}", usize::BITS)
 }

@@ -1,5 +1,9 @@
 //! What scripts/package makes and what the container image runs, tried outside the checkout, and what `cargo install` finds.
 
+#[allow(dead_code, reason = "only Cargo calls its `main`")]
+#[path = "../../build.rs"]
+mod build_script;
+
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -136,6 +140,48 @@ fn a_container_adds_options_to_its_configuration() {
     // The image changes this line of the sample.
     let sample = std::fs::read_to_string(format!("{ROOT}/config/russet.conf")).expect("the sample");
     assert!(sample.lines().any(|line| line == "#protected-mode yes"));
+}
+
+#[test]
+fn the_version_and_info_name_the_commit() {
+    let commit = option_env!("RUSSET_BUILD_COMMIT").unwrap_or("unknown");
+    let version = run(Command::new(PROGRAM).arg("--version"));
+    assert!(version.trim_end().ends_with(&format!(" commit={commit}")), "{version}");
+    let info = ask(&Server::start(PROGRAM, &[]), "INFO server");
+    assert!(info.contains(&format!("\r\nrusset_git_sha1:{commit}\r\n")), "{info}");
+}
+
+#[test]
+fn the_build_finds_only_the_commit_of_its_own_checkout() {
+    let folder = Folder::new("commit");
+    let write = |name: &str, line: &str| {
+        let path = folder.0.join(name);
+        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        std::fs::write(path, format!("{line}\n")).expect("a file");
+    };
+    let check = |root: &str, commit: &str, watched: &str| {
+        let mut inputs = Vec::new();
+        assert_eq!(build_script::head_commit(&folder.0.join(root), &mut inputs).as_deref(), Some(commit));
+        assert!(inputs.iter().all(|path| path.exists()), "{inputs:?}");
+        assert!(inputs.iter().any(|path| path.ends_with(watched)), "{inputs:?}");
+    };
+    write("clone/.git/HEAD", "aa");
+    check("clone", "aa", "HEAD");
+
+    write("clone/.git/HEAD", "ref: refs/heads/main");
+    write("clone/.git/refs/heads/topic", "bb");
+    write("clone/.git/packed-refs", "cc refs/heads/main");
+    check("clone", "cc", "refs/heads");
+    write("clone/.git/refs/heads/main", "dd");
+    check("clone", "dd", "refs/heads/main");
+
+    write("linked/.git", "gitdir: ../clone/.git/worktrees/linked");
+    write("clone/.git/worktrees/linked/HEAD", "ref: refs/heads/topic");
+    write("clone/.git/worktrees/linked/commondir", "../..");
+    check("linked", "bb", "refs/heads/topic");
+
+    write("clone/vendored/Cargo.toml", "");
+    assert_eq!(build_script::head_commit(&folder.0.join("clone/vendored"), &mut Vec::new()), None);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 pub mod account;
 pub mod bits;
+pub(crate) mod build_info;
 pub mod commit;
 pub mod crc;
 pub mod disk;

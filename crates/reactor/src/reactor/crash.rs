@@ -117,7 +117,8 @@ fn write_report(log_cause: impl FnOnce()) {
     emergency(format_args!("=== RUSSET BUG REPORT START ==="));
     log_cause();
     let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
-    emergency(format_args!("Russet version={version}, arch={arch}, thread={}", sys::thread_id()));
+    let commit = russet_core::internal::build_commit();
+    emergency(format_args!("Russet version={version}, arch={arch}, commit={commit}, thread={}", sys::thread_id()));
     let mut frames = [0; FRAMES_MAX];
     let count = sys::return_addresses(&mut frames);
     emergency(format_args!("Return addresses, relative to the executable:{}", Offsets(&frames[..count])));

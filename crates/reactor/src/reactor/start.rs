@@ -148,7 +148,8 @@ fn start(
     supervisor.begin();
     let pid = std::process::id();
     log::notice("oO0OoO0OoO0Oo Russet is starting oO0OoO0OoO0Oo");
-    log::notice(&format!("Russet version={}, bits=64, pid={pid}, just started", env!("CARGO_PKG_VERSION")));
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), russet_core::internal::build_commit());
+    log::notice(&format!("Russet version={version}, bits=64, commit={commit}, pid={pid}, just started"));
     match &config_file {
         Some(_) => log::notice("Configuration loaded"),
         None if line.options.is_empty() && !line.reads_stdin => log::warning(&format!(

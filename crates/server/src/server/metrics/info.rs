@@ -171,6 +171,7 @@ fn write_server(server: &Server, out: &mut String) {
     fields! { out;
         "redis_version": server.redis_version();
         "russet_version": env!("CARGO_PKG_VERSION");
+        "russet_git_sha1": russet_core::internal::build_commit();
         "server_name": "russet";
         "redis_git_sha1": "00000000";
         "redis_git_dirty": 0;
