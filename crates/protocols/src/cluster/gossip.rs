@@ -164,7 +164,7 @@ impl Cluster {
         Body::Heartbeat { kind, gossip: self.gossip_for(to), extensions }
     }
 
-    /// Pongs without gossip, one for each link that a known node made. The deputy thread sends them while the loop is busy.
+    /// Pongs without gossip, one for each link that a known node made. The ping responder thread sends them while the loop is busy.
     /// Empty if the last ones still hold.
     pub fn take_answers(&mut self) -> Vec<(LinkId, Arc<[u8]>)> {
         if !std::mem::take(&mut self.has_new_answers) {

@@ -1,5 +1,5 @@
 //! Authentication of cluster bus links by a shared secret: a sans-I/O layer between a link's socket and the bus protocol. The
-//! cluster state machine and the deputy thread both see only the plaintext above it. `main_loop/bus_auth.rs` attaches it to sockets.
+//! cluster state machine and the ping responder thread both see only the plaintext above it. `net/bus_auth.rs` attaches it to sockets.
 //!
 //! ```text
 //! initiator                                                   responder

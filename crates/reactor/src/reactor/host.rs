@@ -25,10 +25,10 @@ use crate::http::Endpoint;
 use crate::storage::alloc;
 
 use super::cgroup::Cgroup;
-use super::deputy::Deputy;
 use super::disk::RealDisk;
 use super::jobs::{Jobs, LOOK_AGAIN};
 use super::net::listener::{self, Kind, Listener};
+use super::ping_responder::PingResponder;
 use super::start::RESERVED_FILES;
 use super::title::Title;
 use super::tls::Configured;
@@ -152,7 +152,7 @@ pub struct RealHost {
     /// None if the process title must not be changed.
     pub(super) title: Option<Title>,
     /// Answers other nodes while the loop is busy.
-    pub(super) deputy: Arc<Deputy>,
+    pub(super) ping_responder: Arc<PingResponder>,
     /// Programs that run, by their numbers.
     pub(super) programs: Vec<(u64, Child)>,
     pub(super) is_replica: bool,
@@ -204,7 +204,7 @@ impl RealHost {
             changes: Rc::default(),
             jobs,
             title: None,
-            deputy: Arc::default(),
+            ping_responder: Arc::default(),
             programs: Vec::new(),
             is_replica: false,
             cgroup: Cgroup::default(),
@@ -425,7 +425,7 @@ impl Host for RealHost {
     }
 
     fn set_ending(&mut self, is_ending: bool) {
-        self.deputy.set_ending(is_ending);
+        self.ping_responder.set_ending(is_ending);
     }
 
     fn refuse_clients(&mut self) {

@@ -24,12 +24,12 @@ use crate::node::Node;
 use crate::server::apply::warn_of_shutdown_flags;
 use crate::server::{Identity, REDIS_VERSION, permission};
 
-use super::deputy::Deputy;
 use super::host::{Changes, Clock, RealHost, set_background_thread, set_oom_score};
 use super::jobs::Jobs;
 use super::net::listener;
 use super::net::listener::Kind;
 use super::net::{JOBS, MainLoop, http};
+use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::title::Title;
 use super::{affinity, crash, logging, sys, tls};
@@ -207,13 +207,13 @@ fn start(
     let waker = jobs.waker();
     http::listen(&mut changes.borrow_mut().http, &config, jobs.wake())
         .map_err(|_| StartError::logged(&format!("Failed listening on port {} (http), aborting.", config.http_port)))?;
-    let deputy = Arc::new(Deputy::default());
+    let ping_responder = Arc::new(PingResponder::default());
     let host = Box::new(RealHost {
         clock: clock.clone(),
         changes: changes.clone(),
         jobs,
         title,
-        deputy: deputy.clone(),
+        ping_responder: ping_responder.clone(),
         programs: Vec::new(),
         is_replica: false,
         cgroup: Default::default(),
@@ -226,9 +226,9 @@ fn start(
     node.open_cluster().map_err(|why| StartError::logged(&why))?;
     if node.server.cluster.is_some() {
         warn_of_open_bus(&node);
-        deputy.clone().start().map_err(|error| reason(&error))?;
+        ping_responder.clone().start().map_err(|error| reason(&error))?;
     }
-    let main_loop = MainLoop::new(poll, node, clock, changes, deputy, signals, shutting_down);
+    let main_loop = MainLoop::new(poll, node, clock, changes, ping_responder, signals, shutting_down);
     let mut main_loop = main_loop.map_err(|error| reason(&error))?;
     log::notice("Server initialized");
     // The other threads are running by now, with their own lists of processors.

@@ -1,5 +1,5 @@
 //! A link's socket and buffers, shared under a lock by the event loop and the thread that answers pings while the loop
-//! is blocked (`deputy`).
+//! is blocked (`ping_responder`).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -12,7 +12,7 @@ use super::connection::Socket;
 
 /// Slices of one vectored write.
 const SLICES: usize = 64;
-/// Bytes that the deputy reads at once, and the most that it keeps for the loop.
+/// Bytes that the ping responder reads at once, and the most that it keeps for the loop.
 const AHEAD_STEP: usize = 16 * 1024;
 const AHEAD_MAX: usize = 1 << 20;
 
@@ -25,9 +25,9 @@ pub(in crate::reactor) struct Line {
     out: VecDeque<Vec<u8>>,
     sent: usize,
     pub(super) queued: usize,
-    /// What the deputy has read, for the loop.
+    /// What the ping responder has read, for the loop.
     ahead: VecDeque<u8>,
-    /// What the deputy has sent since the loop last wrote.
+    /// What the ping responder has sent since the loop last wrote.
     sent_beside: usize,
     /// The framing state of another node's message stream. None on all other links.
     messages: Option<Messages>,
@@ -35,12 +35,12 @@ pub(in crate::reactor) struct Line {
     answer: Option<Arc<[u8]>>,
 }
 
-/// A `Line` shared by the event loop and the deputy thread.
+/// A `Line` shared by the event loop and the ping responder thread.
 #[derive(Clone)]
 pub(in crate::reactor) struct SharedLine(Arc<Mutex<Line>>);
 
 impl SharedLine {
-    /// `is_heard`: does this link carry another node's pings, which the deputy may answer?
+    /// `is_heard`: does this link carry another node's pings, which the ping responder may answer?
     pub(super) fn new(socket: Socket, auth: AuthLayer, is_heard: bool) -> SharedLine {
         SharedLine(Arc::new(Mutex::new(Line {
             socket,
@@ -62,7 +62,7 @@ impl SharedLine {
 }
 
 impl Line {
-    /// Reads input, starting with any bytes that the deputy has buffered.
+    /// Reads input, starting with any bytes that the ping responder has buffered.
     pub(super) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if !self.ahead.is_empty() {
             return io::Read::read(&mut self.ahead, buf);
@@ -129,17 +129,17 @@ impl Line {
         }
     }
 
-    /// Sets the pong with which the deputy answers pings on this link.
+    /// Sets the pong with which the ping responder answers pings on this link.
     pub(super) fn set_answer(&mut self, answer: Arc<[u8]>) {
         self.answer = Some(answer);
     }
 
-    /// Has the deputy read a request for a manual failover that the loop has not seen yet?
+    /// Has the ping responder read a request for a manual failover that the loop has not seen yet?
     pub(in crate::reactor) fn has_failover_request(&self) -> bool {
         self.messages.as_ref().is_some_and(|messages| messages.has_mfstart) && !self.ahead.is_empty()
     }
 
-    /// For the deputy: reads ahead, and answers the pings among the messages. An EOF or error is left to the loop,
+    /// For the ping responder: reads ahead, and answers the pings among the messages. An EOF or error is left to the loop,
     /// whose next read sees it again.
     pub(in crate::reactor) fn answer_pings(&mut self) {
         let (Some(answer), Some(messages)) = (self.answer.clone(), &mut self.messages) else { return };

@@ -203,7 +203,7 @@ impl MainLoop {
         if registered.is_err() {
             self.links.remove(place);
         } else if is_heard {
-            self.deputy.watch(id, line);
+            self.ping_responder.watch(id, line);
         }
         registered.map(|()| place)
     }
@@ -303,14 +303,14 @@ impl MainLoop {
         }
     }
 
-    /// Passes the cluster's current pongs to the deputy, and picks up the I/O that the deputy has left.
-    pub(super) fn meet_deputy(&mut self) {
+    /// Passes the cluster's current pongs to the ping responder, and picks up the I/O that the ping responder has left.
+    pub(super) fn sync_ping_responder(&mut self) {
         let Some(cluster) = self.node.server.cluster.as_deref_mut() else { return };
         let answers = cluster.take_answers();
         if !answers.is_empty() {
             let config = &self.node.server.config;
             let ms = |ms: i64| u64::try_from(ms).unwrap_or(0);
-            self.deputy.set_timeouts(ms(config.cluster_node_timeout), ms(config.cluster_busy_timeout));
+            self.ping_responder.set_timeouts(ms(config.cluster_node_timeout), ms(config.cluster_busy_timeout));
         }
         for (id, answer) in answers {
             if let Some(place) = self.links.by_id.get(&id)
@@ -319,10 +319,10 @@ impl MainLoop {
                 link.line.lock().set_answer(answer);
             }
         }
-        if !self.deputy.has_acted() {
+        if !self.ping_responder.has_acted() {
             return;
         }
-        self.deputy.take_over();
+        self.ping_responder.take_over();
         for place in 0..self.links.places.len() {
             if let Some(link) = self.links.at(place).filter(|link| link.id.owner == LinkOwner::Bus) {
                 link.may_hold_more = true;
@@ -476,7 +476,7 @@ impl MainLoop {
 
     fn drop_link(&mut self, place: usize) {
         if let Some(link) = self.links.remove(place) {
-            self.deputy.forget(link.id);
+            self.ping_responder.forget(link.id);
             let mut line = link.line.lock();
             self.report_auth_failure(&mut line);
             line.socket.send_close_notify();

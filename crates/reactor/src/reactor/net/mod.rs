@@ -36,9 +36,9 @@ use crate::config::Config;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
 use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex};
 
-use super::deputy::Deputy;
 use super::freeing::Freeing;
 use super::host::{Changes, Clock};
+use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::sys;
 use super::tls;
@@ -85,7 +85,7 @@ pub(super) struct MainLoop {
     tls_http: Option<Arc<ServerConfig>>,
     bus_auth: bus_auth::BusAuth,
     links: Links,
-    deputy: Arc<Deputy>,
+    ping_responder: Arc<PingResponder>,
     handshakes: handshakes::Handshakes,
     watermarks: Watermarks,
     reload: Reload,
@@ -122,7 +122,7 @@ impl MainLoop {
         node: Node,
         clock: Clock,
         changes: Rc<RefCell<Changes>>,
-        deputy: Arc<Deputy>,
+        ping_responder: Arc<PingResponder>,
         signals: UnixStream,
         shutting_down: Arc<AtomicBool>,
     ) -> io::Result<MainLoop> {
@@ -139,7 +139,7 @@ impl MainLoop {
             tls_bus: None,
             tls_http: None,
             links: Links::default(),
-            deputy,
+            ping_responder,
             handshakes: Default::default(),
             watermarks: Watermarks::default(),
             reload: Reload::default(),
@@ -192,7 +192,7 @@ impl MainLoop {
                 is_ready = true;
                 supervisor.ready();
             }
-            self.meet_deputy();
+            self.sync_ping_responder();
             let now = self.clock.now();
             let has_input = self.io.has_input() || self.gathered.as_ref().is_some_and(|batch| !batch.is_done());
             let must_continue = has_input
@@ -207,9 +207,9 @@ impl MainLoop {
             {
                 log::warning(&format!("poll failed: {}", reason(&error)));
             }
-            self.deputy.turn(true);
+            self.ping_responder.turn(true);
             let turn_us = self.turn(&events);
-            self.deputy.turn(false);
+            self.ping_responder.turn(false);
             huge_pages.handle_turn(&self.node.server, turn_us);
             if now.mono >= decay_at {
                 decay_at = now.mono.plus_us(DECAY_US);
@@ -263,9 +263,9 @@ impl MainLoop {
                     phases.end(name);
                     // Process the messages that peers sent during a long command before checking for timeouts, and
                     // treat them as just received.
-                    if name == "command" && self.deputy.has_acted() {
+                    if name == "command" && self.ping_responder.has_acted() {
                         self.node.server.catch_up_clocks();
-                        self.meet_deputy();
+                        self.sync_ping_responder();
                         self.read_links();
                     }
                 }

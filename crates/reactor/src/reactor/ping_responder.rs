@@ -1,4 +1,4 @@
-//! The deputy of the loop: a thread that answers the pings of other nodes while a command keeps the loop busy, so that the
+//! The ping responder: a thread that answers the pings of other nodes while a command keeps the loop busy, so that the
 //! cluster does not take a busy node for a dead one.
 //!
 //! It only sends the pongs that the cluster state machine last prepared, and makes no decisions; the loop processes all
@@ -16,16 +16,16 @@ use crate::base::log;
 
 use super::net::SharedLine;
 
-/// The deputy checks the loop this many times per node timeout, within these bounds.
+/// The ping responder checks the loop this many times per node timeout, within these bounds.
 const LOOKS: u64 = 10;
 const LOOK_MS: std::ops::RangeInclusive<u64> = 10..=1000;
 
-/// What the deputy and the loop share.
+/// What the ping responder and the loop share.
 #[derive(Default)]
-pub(super) struct Deputy {
+pub(super) struct PingResponder {
     /// Counts the beginnings and the ends of turns: odd while the loop is in a turn.
     turns: AtomicU64,
-    /// Has the deputy used a link since the loop last checked?
+    /// Has the ping responder used a link since the loop last checked?
     has_acted: AtomicBool,
     /// Is the server shutting down?
     is_ending: AtomicBool,
@@ -39,14 +39,14 @@ struct Orders {
     busy_timeout_ms: u64,
 }
 
-impl Deputy {
+impl PingResponder {
     fn orders(&self) -> MutexGuard<'_, Orders> {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts the thread.
-    pub(super) fn start(self: Arc<Deputy>) -> io::Result<()> {
-        super::threads::spawn("deputy", move || self.run())
+    pub(super) fn start(self: Arc<PingResponder>) -> io::Result<()> {
+        super::threads::spawn("ping-responder", move || self.run())
     }
 
     /// Notes that a turn begins or ends.
@@ -72,7 +72,7 @@ impl Deputy {
         self.orders().lines.remove(&id);
     }
 
-    /// Has the deputy used links that the loop has not read since?
+    /// Has the ping responder used links that the loop has not read since?
     pub(super) fn has_acted(&self) -> bool {
         self.has_acted.load(Ordering::Acquire)
     }
