@@ -242,7 +242,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
                 aof.trust = Trust::Good;
             }
             aof.unsynced = true;
-            aof.written_offset = server.propagation.offset();
+            aof.written_offset = server.propagation.ended_at();
             sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
         }
         Err(error) => {
