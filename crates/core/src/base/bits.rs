@@ -12,10 +12,10 @@ macro_rules! bits {
             /// Every flag with its name on the wire.
             pub const ALL: &'static [($name, &'static str)] = &[$(($name::$flag, $text)),*];
 
-            /// None of them.
+            /// The empty set.
             pub const NONE: $name = $name(0);
 
-            /// Both sets together.
+            /// The union of both sets.
             pub const fn or(self, other: $name) -> $name {
                 $name(self.0 | other.0)
             }

@@ -3,7 +3,7 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// The checksum of the bytes summed up in `crc` followed by `bytes`. Start with 0.
+/// Extends the checksum `crc` with `bytes`. The initial value is 0.
 pub fn crc64(crc: u64, bytes: &[u8]) -> u64 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc64Redis, crc);
     digest.update(bytes);

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// An append-only file handle. Several threads may hold it: one appends while another syncs.
 pub trait DiskFile: Send + Sync {
-    /// Writes at the end. Returns how much of it was written, which may be less than asked for.
+    /// Appends bytes and returns how many were written, which may be fewer than given.
     ///
     /// # Errors
     /// Any I/O error; nothing was written then.
@@ -18,10 +18,10 @@ pub trait DiskFile: Send + Sync {
     /// Returns once all that was appended so far is on the disk.
     ///
     /// # Errors
-    /// Any I/O error. What was not on the disk before may never get there: the file is not to be trusted again.
+    /// Any I/O error. Unsynced data may then be lost, so the file must not be trusted again.
     fn sync(&self) -> io::Result<()>;
 
-    /// Lets the system begin to write what was appended, without waiting.
+    /// Starts writeback of the appended bytes, without waiting for it.
     fn start_sync(&self) {}
 
     /// Truncates the file to this length.
@@ -37,7 +37,7 @@ pub trait DiskFile: Send + Sync {
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
 }
 
-/// Appends all of it.
+/// Appends all bytes, retrying short writes.
 ///
 /// # Errors
 /// As `append`'s; some of it may have been written.
@@ -53,7 +53,7 @@ pub fn append_all(file: &dyn DiskFile, mut bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The content of a file that has no name any more.
+/// A handle that keeps the content of an unlinked file allocated.
 pub type Unlinked = Box<dyn Send>;
 
 /// A lock of a file against other processes, until it is dropped.
@@ -64,7 +64,7 @@ pub trait Disk: Send + Sync {
     /// The absolute path, so that work on another thread does not depend on the working directory.
     fn absolute(&self, path: &Path) -> PathBuf;
 
-    /// A new, empty file; one that was there is emptied.
+    /// Creates a file, truncating any existing one.
     ///
     /// # Errors
     /// Any I/O error.
@@ -94,7 +94,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn sync(&self, path: &Path) -> io::Result<()>;
 
-    /// Bytes of a file.
+    /// The size of a file, in bytes.
     ///
     /// # Errors
     /// Any I/O error.
@@ -106,7 +106,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()>;
 
-    /// Gives a file another name; one of that name is replaced.
+    /// Renames a file, replacing any existing destination.
     ///
     /// # Errors
     /// Any I/O error.
@@ -136,16 +136,16 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<bool>;
 
-    /// Returns once names in a directory (new, changed, removed) are on the disk.
+    /// Fsyncs a directory, which makes creations, renames and removals in it durable.
     ///
     /// # Errors
     /// Any I/O error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Locks a file, which is made if there is none, against other processes. None where files cannot be locked.
+    /// Locks a file against other processes, creating it if missing. None if locking is unsupported.
     ///
     /// # Errors
-    /// The `owner` that the process holding the lock gave.
+    /// If another process holds the lock. The error is that process's `owner`.
     fn lock(&self, _path: &Path, _owner: &str) -> Result<Option<FileLock>, String> {
         Ok(None)
     }
@@ -192,7 +192,7 @@ pub fn reason(error: &io::Error) -> String {
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     files: Files,
-    /// The names as they would be found after a crash.
+    /// The directory entries that would survive a crash.
     durable: Files,
     /// Directories that were made, and whether a crash leaves them there.
     dirs: Arc<Mutex<BTreeMap<PathBuf, bool>>>,
@@ -343,7 +343,7 @@ impl MemoryDisk {
         locked(&self.faults.mounts).push(dir.to_owned());
     }
 
-    /// Fails where two names are on different disks.
+    /// Fails if the two paths are on different file systems.
     fn stays_on_one_disk(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mounts = locked(&self.faults.mounts);
         let is_across = mounts.iter().any(|dir| from.starts_with(dir) != to.starts_with(dir));
@@ -355,7 +355,7 @@ impl MemoryDisk {
         self.faults.syncs.load(Ordering::Relaxed)
     }
 
-    /// The disk as it is found after a power failure at this moment: of names and content only what was synced.
+    /// The disk after a power failure at this moment: only synced directory entries and content remain.
     pub fn after_crash(&self) -> MemoryDisk {
         let (disk, dirs) = (MemoryDisk::default(), locked(&self.dirs));
         for (path, file) in locked(&self.durable).iter().filter(|(path, _)| dirs.get(parent(path)) != Some(&false)) {
@@ -394,7 +394,7 @@ impl MemoryDisk {
         locked(&self.files).keys().map(|path| path.display().to_string()).collect()
     }
 
-    /// Puts a file there, safe from crashes.
+    /// Creates a file that is already synced.
     pub fn put(&self, path: &Path, content: &[u8]) {
         let content = Content { bytes: content.to_vec(), synced: content.to_vec() };
         let file = Arc::new(Mutex::new(content));

@@ -55,7 +55,7 @@ impl Wide {
 
 /// A power of ten that brings numbers of this exponent into range, and its exponent of ten.
 fn scaling_power(exponent: i32) -> (Wide, i32) {
-    // Sometimes two powers serve; the digits depend on which is taken, and Redis begins with this estimate.
+    // Two powers may qualify. The choice affects the digits, so start from the same estimate as Redis.
     let estimate = (-f64::from(exponent + POWERS.len() as i32) * std::f64::consts::LOG10_2) as i32;
     let mut index = ((estimate - POWER_FIRST) / POWER_STEP).clamp(0, POWERS.len() as i32 - 1) as usize;
     let scaled = |index: usize| exponent + POWERS[index].1 + 64;

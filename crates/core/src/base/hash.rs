@@ -22,7 +22,7 @@ impl HashSeed {
     }
 }
 
-/// Leading bits of a key's hash that are its slot, where slots are kept apart.
+/// The number of leading hash bits that hold the key's slot, in a table ordered by slot.
 pub const SLOT_BITS: u32 = SLOTS.ilog2();
 
 /// In what order a table holds its keys.
@@ -30,7 +30,7 @@ pub const SLOT_BITS: u32 = SLOTS.ilog2();
 pub enum KeyOrder {
     /// Keys are ordered by their hashes.
     ByHash,
-    /// By their hash slots, and within a slot by their hashes: in a cluster.
+    /// Keys are ordered by hash slot, then by hash. Used in cluster mode.
     BySlot,
 }
 
@@ -42,7 +42,7 @@ pub struct KeyHasher {
 }
 
 impl KeyHasher {
-    /// Keys in this order.
+    /// A hasher for the given key order.
     pub fn new(seed: HashSeed, order: KeyOrder) -> KeyHasher {
         KeyHasher { seed, order }
     }
@@ -67,13 +67,13 @@ impl KeyHasher {
         }
     }
 
-    /// The slot of a key by its hash, in the order of slots.
+    /// Extracts the slot from a hash. The keys must be ordered by slot.
     #[inline]
     pub fn slot_of(hash: u64) -> Slot {
         Slot::of_bits(hash >> (64 - SLOT_BITS))
     }
 
-    /// Replaces the slot of a hash, in the order of slots.
+    /// Replaces the slot in a hash. The keys must be ordered by slot.
     #[inline]
     pub fn with_slot(hash: u64, slot: Slot) -> u64 {
         (slot.index() as u64) << (64 - SLOT_BITS) | hash & u64::MAX >> SLOT_BITS

@@ -96,10 +96,10 @@ pub trait Host {
     /// If no thread can be started.
     fn spawn(&mut self, name: &'static str, job: Box<dyn Job>) -> io::Result<()>;
 
-    /// Wakes this node's owner; for jobs.
+    /// A callback with which jobs wake the event loop.
     fn wake(&self) -> Wake;
 
-    /// Sleeps; for jobs.
+    /// A callback with which jobs sleep.
     fn sleep(&self) -> Sleep;
 
     /// A callback with which jobs yield the CPU to the node.
@@ -120,7 +120,7 @@ pub trait Host {
     /// clients.
     fn wait_for_jobs_at_most(&mut self, us: u64);
 
-    /// Is there a file that this process may run?
+    /// Is there an executable file at this path?
     fn is_program(&mut self, path: &str) -> bool;
 
     /// Starts a child process and returns its process id. `number` identifies it until `ended_programs` has reported

@@ -44,13 +44,13 @@ pub trait Job: Send {
         Urgency::Usual
     }
 
-    /// The processors that it may run on, as a list of numbers and ranges, and the directive that says so; an empty list is all.
+    /// The job's CPU affinity, as numbers and ranges, and the directive that sets it. An empty list allows all CPUs.
     fn processors(&self) -> (&'static str, &str) {
         ("", "")
     }
 }
 
-/// Wakes the node's owner, so that a turn begins.
+/// Wakes the event loop.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// Sleeps this many microseconds (delays that tests ask for).

@@ -1,4 +1,4 @@
-//! Names of connections between servers.
+//! Identifiers of connections between servers.
 
 /// The part of the server that a link serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -9,9 +9,9 @@ pub enum LinkOwner {
     Bus,
     /// A sentinel, which watches the server or sentinel at the other end.
     Sentinel,
-    /// Keys that move to the server at the other end.
+    /// Key migration (MIGRATE) to the peer.
     Migration,
-    /// Whole slots that move to the master at the other end, or are asked of it.
+    /// Atomic slot migration to or from the peer.
     Slots,
     /// Search requests to the master at the other end.
     Search,
@@ -33,7 +33,7 @@ pub struct LinkId {
 pub enum LinkEnd {
     /// The connection was refused: nothing listens at the address, or a firewall rejects it.
     Refused,
-    /// More waited to be sent than the limit allows.
+    /// The unsent output exceeded its limit.
     Full,
     /// The peer closed the connection cleanly: every byte that it wrote was read, and no reset came before.
     Eof,

@@ -3,7 +3,7 @@
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How much a line matters, as `loglevel` names it.
+/// The severity of a log line, as in `loglevel`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     Debug,
@@ -29,7 +29,7 @@ pub fn hide_user_data(hide: bool) {
     HIDES_USER_DATA.store(hide, Ordering::Relaxed);
 }
 
-/// A key, or a text that may quote arguments, as far as the log may show it.
+/// Formats a key, or a text that may quote arguments, for the log. Redacts it if user data is hidden.
 pub fn user_data(text: &str) -> &str {
     if HIDES_USER_DATA.load(Ordering::Relaxed) { "*redacted*" } else { text }
 }

@@ -124,7 +124,7 @@ impl LongDouble {
         LongDouble::rounded(negative, sum, exponent, Sticky::Exact)
     }
 
-    /// The same number with the other sign.
+    /// The negated number.
     pub fn negated(self) -> LongDouble {
         LongDouble { negative: !self.negative, ..self }
     }
@@ -217,7 +217,7 @@ impl LongDouble {
         i64::try_from(whole).ok()
     }
 
-    /// Checks that the representation is the only one of its value.
+    /// Checks that the representation is canonical.
     pub fn check_invariants(&self) {
         if let Magnitude::Finite { mantissa, exponent } = self.magnitude {
             assert!((EXPONENT_MIN..=EXPONENT_MAX).contains(&exponent));

@@ -37,7 +37,7 @@ pub struct Compressor {
     /// `base` plus the position of the last four bytes with each hash. Those of earlier inputs are out of a copy's reach.
     last_seen: Box<[u32; 1 << HASH_BITS]>,
     base: u32,
-    /// Only grows. The latest stream is at its start.
+    /// The output buffer, which never shrinks. It starts with the most recently compressed stream.
     out: Vec<u8>,
 }
 

@@ -90,7 +90,7 @@ fn parse_hex_f64(digits: &[u8]) -> Option<f64> {
         let floor = mantissa >> shift;
         floor + u128::from(rest > half || (rest == half && floor & 1 == 1))
     };
-    // At most 2^53, exact as a double; the scaling by two powers is exact too, for the rounding is done.
+    // The value is at most 2^53, so it is exact as a double. It is already rounded, so scaling is exact too.
     let scale = lowest as i32;
     let value = kept as f64 * 2f64.powi(scale / 2) * 2f64.powi(scale - scale / 2);
     (value.is_finite() && value != 0.0).then_some(value)
@@ -266,7 +266,7 @@ impl std::fmt::Debug for Decimal {
 }
 
 impl Decimal {
-    /// An empty buffer, to be used again and again.
+    /// An empty, reusable buffer.
     pub fn new() -> Decimal {
         Decimal(itoa::Buffer::new())
     }

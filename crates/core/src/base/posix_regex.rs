@@ -53,7 +53,7 @@ struct Translation<'a> {
     out: String,
     /// Groups that are open or closed.
     groups: u32,
-    /// Behind a `\Q`?
+    /// Whether the parser is inside a `\Q..\E` literal.
     is_literal: bool,
 }
 
@@ -64,7 +64,7 @@ enum Last {
     Start,
     /// Something that can be repeated.
     Atom,
-    /// An end of a word or of the text: repeating it leaves it out.
+    /// An anchor or word boundary. A repetition operator removes it.
     Assertion,
 }
 
@@ -85,13 +85,13 @@ impl Translation<'_> {
         self.out.push_str(&format!("\\x{byte:02x}"));
     }
 
-    /// Everything up to the end, or to the end of a group.
+    /// Translates up to the end of the expression or of the current group.
     fn alternatives(&mut self, depth: u32) -> Result<(), &'static str> {
         if depth > NESTING_MAX {
             return Err("Out of memory");
         }
         let mut last = Last::Start;
-        // Where the last atom begins, for what follows it.
+        // The start of the last atom, to which a following quantifier applies.
         let mut atom_at = self.out.len();
         loop {
             if self.is_literal {
@@ -164,7 +164,7 @@ impl Translation<'_> {
             loop {
                 match self.next().ok_or(INVALID)? {
                     b'i' => flags.push_str(if is_off { "-i" } else { "i" }),
-                    // Newlines are like other characters here; which way a repetition is read changes no match.
+                    // Newlines are ordinary characters here, and greediness does not affect whether a text matches.
                     b'n' | b'r' | b'U' => {}
                     b'-' => is_off = true,
                     b':' => break,
@@ -273,7 +273,7 @@ impl Translation<'_> {
             b'x' => {
                 match self.hexadecimal()? {
                     Some(code) => self.literal(code),
-                    // A character beyond all bytes matches nothing.
+                    // A code point above 255 matches no byte.
                     None => self.out.push_str(r"[^\x00-\xff]"),
                 }
                 return Ok(Some(Last::Atom));

@@ -1,4 +1,4 @@
-//! Arguments as people read them, in logs, MONITOR and manifests.
+//! Quotes and escapes arguments for logs, MONITOR and manifests.
 
 /// An argument in double quotes, with escapes for what is not printable.
 pub fn quoted(arg: &[u8]) -> String {

@@ -1,4 +1,4 @@
-//! Digests as the lower-case hex that users see: SHA-1 names datasets and runs, SHA-256 stands for passwords.
+//! Digests in lower-case hex: SHA-1 for dataset digests and IDs, SHA-256 for passwords.
 
 use sha1::{Digest, Sha1};
 use sha2::Sha256;

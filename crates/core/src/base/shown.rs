@@ -3,11 +3,11 @@
 
 use std::fmt::Write;
 
-/// The private characters: this one stands for byte 0, and so on.
+/// The start of the private-use range: byte `n` maps to this code point plus `n`.
 const FIRST: u32 = 0x10_ff00;
 const LAST: u32 = FIRST + 0xff;
 
-/// Bytes as a text shows them: up to the first NUL, as Redis prints C strings.
+/// Converts bytes to message text. Stops at the first NUL, because Redis prints C strings.
 pub fn shown(bytes: &[u8]) -> String {
     let bytes = bytes.split(|&byte| byte == 0).next().unwrap_or_default();
     let mut text = String::with_capacity(bytes.len());

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::LazyLock;
 
-/// Slots of a cluster.
+/// The number of hash slots in a cluster.
 pub const SLOTS: usize = 16384;
 
 /// A hash slot, below `SLOTS`.
@@ -34,7 +34,7 @@ impl Slot {
         (0..SLOTS as u16).map(Slot)
     }
 
-    /// The shortest hash tag of this slot: of those the first in the order of digits, small letters and capitals.
+    /// The shortest hash tag that maps to this slot. Ties prefer digits, then lower-case, then upper-case letters.
     pub fn tag(self) -> &'static str {
         TAGS.get(self.index()).map_or("", String::as_str)
     }

@@ -1,4 +1,4 @@
-//! Text files as editors save them.
+//! Byte-order marks in text files.
 
 const UTF_8: &[u8] = b"\xef\xbb\xbf";
 

@@ -10,7 +10,7 @@ pub struct Texts {
 }
 
 impl Texts {
-    /// A copy of these, in as little memory as they need.
+    /// Copies the strings into a list without spare capacity.
     pub fn of(texts: &[&[u8]]) -> Texts {
         let mut end = 0;
         let ends = texts.iter().map(|text| {
@@ -20,14 +20,14 @@ impl Texts {
         Texts { bytes: texts.concat(), ends: ends.collect() }
     }
 
-    /// Appends one.
+    /// Appends a string.
     #[inline]
     pub fn push(&mut self, text: &[u8]) {
         self.bytes.extend_from_slice(text);
         self.ends.push(self.bytes.len());
     }
 
-    /// Appends what `write` appends to the bytes, unless it fails.
+    /// Appends the string that `write` adds to the buffer, unless `write` fails.
     ///
     /// # Errors
     /// The error of `write`.
@@ -42,23 +42,23 @@ impl Texts {
         result
     }
 
-    /// Removes all.
+    /// Removes all strings.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ends.clear();
     }
 
-    /// How many there are.
+    /// The number of strings.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Is there none?
+    /// Is the list empty?
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// How long they are together.
+    /// The total length of the strings, in bytes.
     pub fn total_bytes(&self) -> usize {
         self.bytes.len()
     }

@@ -55,15 +55,15 @@ choices! {
     AppendFsync { EverySec = "everysec", Always = "always", No = "no" }
     /// What a node does when nodes.conf cannot be written.
     ClusterConfigSaveBehavior { Sync = "sync", BestEffort = "best-effort" }
-    /// What a redirection names.
+    /// The kind of endpoint in cluster redirects.
     EndpointType { Ip = "ip", Hostname = "hostname", UnknownEndpoint = "unknown-endpoint" }
-    /// Which figures are kept for each slot.
+    /// Which per-slot statistics are collected.
     SlotStats { No = "no", Yes = "yes", Cpu = "cpu", Net = "net", Mem = "mem" }
     /// From where a dangerous command or directive may be used.
     ProtectedFrom { No = "no", Yes = "yes", Local = "local" }
-    /// The shape of a log line.
+    /// The format of log lines.
     LogFormat { Legacy = "legacy", Logfmt = "logfmt", Json = "json" }
-    /// The shape of the time in a log line.
+    /// The format of log timestamps.
     LogTimestampFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds" }
     /// The least important line that is logged.
     LogLevel { Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning", Nothing = "nothing" }
@@ -87,9 +87,9 @@ choices! {
         Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb", Flushdb = "flushdb",
         FlushBeforeLoad = "flush-before-load",
     }
-    /// Whose payloads are checked deeply.
+    /// Which serialized payloads get deep validation.
     SanitizeDumpPayload { No = "no", Yes = "yes", Clients = "clients" }
-    /// Which process watches this one.
+    /// The process supervisor to notify.
     Supervised { Upstart = "upstart", Systemd = "systemd", Auto = "auto", No = "no" }
     /// Syslog's facility.
     SyslogFacility {

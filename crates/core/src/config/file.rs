@@ -58,7 +58,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The error that this line is wrong.
+    /// Creates an error that refers to this line.
     pub fn error(&self, message: impl Into<String>) -> LoadError {
         LoadError::Line { number: self.number, text: self.text.clone(), message: message.into() }
     }
@@ -79,7 +79,7 @@ pub struct Loaded {
     pub sentinel: Vec<Entry>,
     /// Names with a dot: settings of modules.
     pub module_settings: Vec<Entry>,
-    /// Directives that asked for something that this server does not have. They are at their defaults.
+    /// Directives that requested an unsupported feature, and were reset to their defaults.
     pub left_out: Vec<&'static Directive>,
     /// Directives and module arguments that configure something that this server lacks. Their values are not kept.
     pub skipped: Vec<String>,
@@ -94,7 +94,7 @@ pub enum LoadError {
         number: Option<usize>,
         /// The line as written.
         text: Vec<u8>,
-        /// What is wrong.
+        /// A description of the error.
         message: String,
     },
     /// The lines contradict each other.
@@ -103,7 +103,7 @@ pub enum LoadError {
     Open {
         /// Its path.
         path: Vec<u8>,
-        /// Why.
+        /// The cause of the failure.
         error: io::Error,
     },
 }
@@ -257,7 +257,7 @@ const SKIPPED: [&[u8]; 8] = [
 
 struct Loader<'a> {
     loaded: Loaded,
-    /// Directives that had a line.
+    /// The directives seen so far.
     seen: Vec<&'static Directive>,
     role: Role,
     /// Do the options follow the lines of a file?

@@ -4,7 +4,7 @@
 use crate::base::number::{MemoryError, parse_i64, parse_memory};
 use std::ops::Deref;
 
-/// Where words come from: it decides whether a repeated directive adds to what is there.
+/// The origin of a directive's arguments, which decides whether they replace or extend its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The first line of this name in a file or on the command line: the default is replaced.
@@ -15,7 +15,7 @@ pub enum Origin {
     Set,
 }
 
-/// What may stand in a directive: bounds for numbers, names for choices.
+/// The values that a directive accepts: bounds for numbers, names for choices.
 #[derive(Clone, Copy, Debug)]
 pub enum Shape {
     /// `yes` or `no`.
@@ -45,9 +45,9 @@ pub enum Shape {
     },
     /// One of these names.
     Choice(&'static [&'static str]),
-    /// Any bytes that pass the check, which says what is wrong with them.
+    /// Any bytes that this validation function accepts.
     Text(fn(&[u8]) -> Result<(), &'static str>),
-    /// Words with a grammar of their own; this is how it is described to people.
+    /// Arguments with a custom grammar, and its description for users.
     Words(&'static str),
 }
 
@@ -62,7 +62,7 @@ pub struct Line {
 
 /// A field type of [`super::Config`].
 pub trait Setting: Clone + PartialEq {
-    /// The shape, unless the table narrows it.
+    /// The default `Shape`, which the directive table may restrict.
     const SHAPE: Shape;
     /// Whether the value is made of several words.
     const IS_LIST: bool = false;
@@ -190,7 +190,7 @@ fn read_number(word: &[u8], shape: &Shape, is_unsigned: bool) -> Result<i64, Str
     Ok(value)
 }
 
-/// Bytes with the largest unit that divides them, as files have them.
+/// Formats a size for a configuration file, with the largest unit that divides it.
 pub(super) fn format_memory(bytes: i64) -> String {
     for (unit, suffix) in [(1 << 30, "gb"), (1 << 20, "mb"), (1 << 10, "kb")] {
         if bytes != 0 && bytes % unit == 0 {
@@ -205,7 +205,7 @@ pub(super) fn format_memory(bytes: i64) -> String {
 pub struct Text(pub Vec<u8>);
 
 impl Text {
-    /// The text for people, with what is not UTF-8 replaced.
+    /// The text for display, with invalid UTF-8 replaced.
     pub fn display(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
@@ -261,7 +261,7 @@ impl Setting for Text {
     }
 }
 
-/// Checks of texts, named for the table.
+/// String validators that the directive table refers to.
 pub(super) mod check {
     /// A file name, not a path.
     pub fn filename(word: &[u8], empty: &'static str, path: &'static str) -> Result<(), &'static str> {
@@ -303,7 +303,7 @@ pub(super) mod check {
         }
     }
 
-    /// A name for people in nodes.conf, where some characters would break the line.
+    /// A human-readable node name. Rejects characters that would corrupt its line in nodes.conf.
     pub fn human_nodename(word: &[u8]) -> Result<(), &'static str> {
         if word.len() >= 256 {
             return Err("Node name must be less than 256 characters");

@@ -173,7 +173,7 @@ impl Setting for OutputBufferLimits {
     }
 }
 
-/// A list of words, each standing for itself: `bind`.
+/// A list of independent words, as in `bind`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses(pub Vec<Text>);
 
@@ -337,7 +337,7 @@ impl ShutdownFlags {
     pub const FORCE: ShutdownFlags = ShutdownFlags(8);
     /// Refuse when it would lose data.
     pub const SAFE: ShutdownFlags = ShutdownFlags(16);
-    /// Hand the role to a replica first.
+    /// Fail over to a replica first.
     pub const FAILOVER: ShutdownFlags = ShutdownFlags(32);
 
     /// Whether all bits of `other` are set.

@@ -27,9 +27,9 @@ pub fn parse(content: &[u8]) -> Result<Vec<Entry>, LoadError> {
 /// A key of the document with its value.
 struct Pair {
     name: String,
-    /// The lines it stands for, without the name.
+    /// The equivalent redis.conf lines, without the directive's name.
     lines: Vec<Vec<Vec<u8>>>,
-    /// Where they lie in the document.
+    /// The byte ranges of the key and the value in the document.
     key_at: Range<usize>,
     value_at: Range<usize>,
     /// The line of the document, for errors.
@@ -88,7 +88,7 @@ fn bracketed(value: &str) -> String {
     if value.starts_with('[') { value.to_owned() } else { format!("[{value}]") }
 }
 
-/// Whether a name stands once for each element of an array.
+/// Whether each element of this directive's array becomes a separate line.
 pub(super) fn is_repeated(name: &str) -> bool {
     const REPEATED: [&str; 8] = [
         "save",

@@ -15,7 +15,7 @@ pub enum Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenReply;
 
-/// Longest reply that is taken: an INFO has some ten thousand bytes.
+/// The maximum length of a reply. An INFO reply has roughly 10 KB.
 pub const REPLY_BYTES_MAX: usize = 4 << 20;
 const ELEMENTS_MAX: usize = 1024;
 const DEPTH_MAX: usize = 4;

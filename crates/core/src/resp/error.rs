@@ -5,7 +5,7 @@ use crate::types::json;
 use std::borrow::Cow;
 use std::fmt;
 
-/// A refusal, as the client reads it. `Display` gives the whole line without the leading `-`.
+/// An error reply. `Display` gives the whole line without the leading `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {
     /// The options do not parse.
@@ -43,12 +43,12 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// `ERR` and this text.
+    /// Creates an error with the code `ERR`.
     pub fn err(text: impl Into<Cow<'static, str>>) -> CommandError {
         CommandError::Err(text.into())
     }
 
-    /// This line, which begins with its own code.
+    /// Creates an error from a line that starts with its own error code.
     pub fn coded(line: impl Into<Cow<'static, str>>) -> CommandError {
         CommandError::Coded(line.into())
     }

@@ -13,7 +13,7 @@ use crate::storage::{Shared, alloc};
 
 /// Smaller buffers are not reused. Each message to a replica or subscriber allocates one, and they would fill the pool.
 const LENT_MIN: usize = 1024;
-/// Up to this size a buffer is lent to clients in turn.
+/// The maximum size of a buffer that is pooled and reused across clients.
 const LENT_MAX: usize = 16 * 1024;
 /// Once more than this much of a partly sent tail has been sent, the tail becomes a piece, which is freed when fully
 /// sent. Pending bytes are thus never moved.
@@ -22,7 +22,7 @@ const SENT_MAX: usize = 64 * 1024;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Up to this many bytes before a shared value are copied into a piece of their own.
 const HEADER_MAX: usize = 256;
-/// The memory of more pieces than this is taken to be their length, which is known without visiting them.
+/// Above this many pieces, memory is estimated from their total length, to avoid iterating over them.
 const MEASURED_PIECES_MAX: usize = 64;
 /// From this size on a value is shared with its key instead of copied.
 pub const SHARE_MIN: usize = 4 * 1024;
@@ -30,7 +30,7 @@ pub const SHARE_MIN: usize = 4 * 1024;
 /// A part of a reply that may be too long to be held, or to be written in one turn: it is written in slices, each when
 /// everything before it is sent.
 pub trait LongReply: Debug {
-    /// Writes some more, `SLICE_BYTES` or little over.
+    /// Writes the next slice, of about `SLICE_BYTES`.
     fn write(&mut self, out: &mut Output);
     /// A lower bound on the remaining bytes; zero at the end.
     fn left_bytes_min(&self) -> u64;
@@ -86,7 +86,7 @@ pub struct Mark {
 pub struct Output {
     tail: Vec<u8>,
     pieces: VecDeque<Piece>,
-    /// Pieces sent whole so far: the number of the first one in the queue.
+    /// The number of fully sent pieces, which is also the sequence number of the first queued piece.
     first_piece: u64,
     /// Bytes of the first piece (or of the tail) already sent.
     sent: usize,
@@ -101,7 +101,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Bytes that wait, without those of long replies that are not written yet.
+    /// The number of unsent bytes, excluding the parts of long replies that are not generated yet.
     pub fn len(&self) -> usize {
         self.queued + self.tail.len() - self.sent
     }
@@ -112,7 +112,7 @@ impl Output {
         self.sent_total + self.len() as u64
     }
 
-    /// Bytes that wait before this position.
+    /// The number of unsent bytes before this position.
     pub fn len_before(&self, position: u64) -> usize {
         usize::try_from(position.saturating_sub(self.sent_total)).unwrap_or(usize::MAX).min(self.len())
     }
@@ -183,8 +183,8 @@ impl Output {
         bytes
     }
 
-    /// Bytes of memory this output holds on to; shared values count, as each keeps its key's old content alive. A buffer
-    /// of usual size does not: it goes from client to client.
+    /// The memory that this output retains. Shared values count, since the output keeps them alive. A buffer of pool
+    /// size does not count, since other clients reuse it.
     pub fn memory_bytes(&self) -> usize {
         let pieces: usize = if self.pieces.len() <= MEASURED_PIECES_MAX {
             self.pieces.iter().map(Piece::memory_bytes).sum()
@@ -225,7 +225,7 @@ impl Output {
         self.pieces.len()
     }
 
-    /// Bytes that wait beyond a buffer of usual size: what output limits bound.
+    /// The size that output buffer limits apply to: the unsent bytes, or zero if they fit in one pooled buffer.
     #[inline]
     pub fn limited_bytes(&self) -> usize {
         if self.long_replies == 0 && self.len() <= LENT_MAX { 0 } else { self.len() }
@@ -286,7 +286,7 @@ impl Output {
         Some(piece)
     }
 
-    /// Appends a reply that is written when it is its turn.
+    /// Appends a long reply, which is generated once all earlier output is sent.
     pub fn push_long(&mut self, long: Box<dyn LongReply>) {
         self.seal();
         self.long_replies += 1;
@@ -431,7 +431,7 @@ impl Output {
             self.tail.clear();
             self.sent = 0;
         } else if self.sent > SENT_MAX {
-            // The queue is empty: what was sent of the tail is sent of its first piece.
+            // The queue is empty, so the tail becomes the first piece and its count of sent bytes stays valid.
             self.seal();
         }
     }
@@ -517,7 +517,7 @@ mod tests {
         }
     }
 
-    /// Letters, one a slice.
+    /// A test reply that writes one letter per slice.
     #[derive(Debug)]
     struct Letters(std::ops::RangeInclusive<u8>);
 

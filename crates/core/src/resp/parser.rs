@@ -73,7 +73,7 @@ pub enum Status {
     Complete { consumed: usize },
     /// A whole inline request; its arguments had to be unquoted.
     Inline { consumed: usize, argv: Vec<Vec<u8>> },
-    /// `consumed` bytes that ask for nothing (an empty line, `*0`).
+    /// An empty request of `consumed` bytes: a blank line or `*0`.
     Nothing { consumed: usize },
     /// More bytes are needed.
     Incomplete,
@@ -97,7 +97,7 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// Forgets everything, for the next request.
+    /// Resets the parser for the next request.
     #[inline]
     pub fn reset(&mut self) {
         self.args.clear();
@@ -124,7 +124,7 @@ impl Parser {
         self.bulk_len = None;
     }
 
-    /// Are all arguments there? (Asked after `big_done`.)
+    /// Have all arguments been parsed? Called after `big_done`.
     pub fn is_complete(&self) -> bool {
         self.left == 0 && !self.args.is_empty()
     }

@@ -61,7 +61,7 @@ impl<'a> Reply<'a> {
         self.len() >= SLICE_BYTES
     }
 
-    /// Takes back what was written since `len` returned `start`. None of it may be a shared value.
+    /// Removes and returns the output after length `start`. That part must not contain a shared value.
     pub fn split_off(&mut self, start: usize) -> Vec<u8> {
         self.out.split_off_last(self.len() - start)
     }
@@ -178,13 +178,13 @@ impl<'a> Reply<'a> {
         self.out.push_long(long);
     }
 
-    /// No value.
+    /// Writes a null.
     #[inline]
     pub fn null(&mut self) {
         self.raw(if self.is_resp3() { b"_\r\n" } else { b"$-1\r\n" });
     }
 
-    /// No array.
+    /// Writes a null array.
     pub fn null_array(&mut self) {
         self.raw(if self.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
     }

@@ -10,7 +10,7 @@ pub enum ArgKind {
     Key,
     Pattern,
     UnixTime,
-    /// The token alone.
+    /// A keyword without a value.
     PureToken,
     OneOf(&'static [Argument]),
     Block(&'static [Argument]),
@@ -38,7 +38,7 @@ impl ArgKind {
 pub struct Argument {
     pub name: &'static str,
     pub kind: ArgKind,
-    /// The word that introduces it.
+    /// The keyword that precedes the argument.
     pub token: Option<&'static str>,
     /// The key specification that finds it.
     pub key_spec: Option<u8>,
@@ -97,7 +97,7 @@ pub const fn unix_time(name: &'static str) -> Argument {
     argument(name, ArgKind::UnixTime)
 }
 
-/// A word that stands for itself.
+/// A keyword without a value.
 pub const fn token(name: &'static str, word: &'static str) -> Argument {
     Argument { token: Some(word), ..argument(name, ArgKind::PureToken) }
 }
@@ -107,7 +107,7 @@ pub const fn oneof(name: &'static str, arguments: &'static [Argument]) -> Argume
     argument(name, ArgKind::OneOf(arguments))
 }
 
-/// Several in a row.
+/// A sequence of arguments.
 pub const fn block(name: &'static str, arguments: &'static [Argument]) -> Argument {
     argument(name, ArgKind::Block(arguments))
 }

@@ -28,7 +28,7 @@ pub enum Begin {
     Index(i64),
     /// After this word, looked for from an argument on (negative: backwards from the end).
     Keyword(&'static str, i64),
-    /// Only the command itself knows.
+    /// The start can be found only by command-specific code.
     Unknown,
 }
 
@@ -40,7 +40,7 @@ pub enum Find {
     Range { last: i64, step: i64, limit: i64 },
     /// The argument at relative position `index` holds the number of keys, which start at relative position `first`.
     KeyNum { index: i64, first: i64, step: i64 },
-    /// Only the command itself knows.
+    /// The keys can be found only by command-specific code.
     Unknown,
 }
 
@@ -49,9 +49,9 @@ pub enum Find {
 pub struct KeySpec {
     /// How the command accesses these keys.
     pub flags: KeyFlags,
-    /// Where they begin.
+    /// Where the search for keys begins.
     pub begin: Begin,
-    /// Which they are.
+    /// How to find the keys from that position.
     pub find: Find,
 }
 
@@ -134,7 +134,7 @@ impl KeySpec {
     }
 }
 
-/// Does this SET also read what was there?
+/// Does this SET have the GET option, which reads the old value?
 pub(super) fn set_reads(argv: &[&[u8]]) -> bool {
     argv.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"get"))
 }
@@ -203,7 +203,7 @@ pub(super) fn keys_of_migrate(argv: &[&[u8]]) -> Range<usize> {
     0..0
 }
 
-/// Where the keys of XREAD and XREADGROUP are. None where the options are not theirs.
+/// The key positions of XREAD and XREADGROUP. None if the options are invalid.
 pub(super) fn streams_of_read(argv: &[&[u8]]) -> Option<Range<usize>> {
     let mut at = 1;
     loop {

@@ -134,9 +134,9 @@ impl Group {
 /// How many arguments a command takes, its own name counted (for a subcommand: both names).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arity {
-    /// This many.
+    /// Exactly this many arguments.
     Exactly(u16),
-    /// This many or more.
+    /// At least this many arguments.
     AtLeast(u16),
 }
 
@@ -166,11 +166,11 @@ pub struct CommandInfo {
     pub name: &'static str,
     /// Number of arguments.
     pub arity: Arity,
-    /// The Redis version that brought it (or Valkey's, for a command only it has).
+    /// The Redis version that introduced the command, or the Valkey version for a Valkey-only command.
     pub since: &'static str,
     /// The command's group in COMMAND DOCS.
     pub group: Group,
-    /// Time as a function of sizes.
+    /// The time complexity.
     pub complexity: &'static str,
     /// A description in one sentence.
     pub summary: &'static str,
@@ -186,7 +186,7 @@ pub struct CommandInfo {
     pub tips: &'static [&'static str],
     /// Since when it is deprecated, and what to use instead.
     pub deprecated: Option<(&'static str, &'static str)>,
-    /// Is it there for servers and their tests, and not for applications?
+    /// Is this a system command, meant for servers and tests instead of applications?
     pub is_internal: bool,
 }
 
@@ -226,7 +226,7 @@ impl CommandInfo {
         let mut index = 0;
         while index < implied.len() {
             let (flag, category) = implied[index];
-            // Commands that run scripts read and write by proxy: they are in neither category.
+            // Commands that run scripts access data only indirectly, so they are in neither `@read` nor `@write`.
             let by_proxy = self.flags.has(Flags::SCRIPT_RUNNER) && (index < 2);
             if self.flags.has(flag) && !by_proxy {
                 all = all.or(category);
@@ -236,8 +236,7 @@ impl CommandInfo {
         if self.flags.has(Flags::FAST) { all } else { all.or(Categories::SLOW) }
     }
 
-    /// The positions in `argv` of all keys, with what is done to each. None where the request names keys that do not fit
-    /// it.
+    /// The positions in `argv` of all keys, with their access flags. None if the key arguments are malformed.
     pub fn find_keys(&self, argv: &[&[u8]]) -> Option<Vec<(usize, KeyFlags)>> {
         const OVERWRITE: KeyFlags = KeyFlags::OW.or(KeyFlags::UPDATE);
         const READ: KeyFlags = KeyFlags::RO.or(KeyFlags::ACCESS);

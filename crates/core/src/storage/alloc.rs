@@ -298,7 +298,7 @@ pub fn counted() -> i64 {
 /// What jemalloc itself reports, for INFO and MEMORY STATS.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AllocatorStats {
-    /// Bytes handed out.
+    /// Bytes allocated by the program.
     pub allocated: usize,
     /// Bytes in pages that hold at least one allocation.
     pub active: usize,
@@ -364,7 +364,7 @@ pub(super) unsafe fn runs_of<const N: usize>(addresses: &[usize; N]) -> [Run; N]
     static MIB: OnceLock<[usize; 3]> = OnceLock::new();
     let mib = MIB.get_or_init(|| {
         let (mut mib, mut len) = ([0; 3], 3);
-        // SAFETY: the name has three parts, for which there is room.
+        // SAFETY: the name has three components, and `mib` has three elements.
         unsafe { ffi::mallctlnametomib(c"experimental.utilization.batch_query".as_ptr(), mib.as_mut_ptr(), &mut len) };
         mib
     });
@@ -382,7 +382,7 @@ pub(super) unsafe fn runs_of<const N: usize>(addresses: &[usize; N]) -> [Run; N]
 /// Without jemalloc nothing is known.
 ///
 /// # Safety
-/// None is needed.
+/// There are no requirements.
 #[cfg(any(miri, fuzzing))]
 pub(super) unsafe fn runs_of<const N: usize>(_: &[usize; N]) -> [Run; N] {
     [Run::default(); N]
@@ -402,7 +402,7 @@ pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u
     // SAFETY: the size is positive.
     let new = unsafe { ffi::mallocx(layout.size(), flags) }.cast::<u8>();
     let Some(new) = NonNull::new(new) else { return pointer };
-    // SAFETY: both allocations have so many bytes; the old one is the caller's to give.
+    // SAFETY: both allocations have `layout.size()` bytes, and the caller transfers ownership of the old one.
     unsafe {
         std::ptr::copy_nonoverlapping(pointer.as_ptr(), new.as_ptr(), layout.size());
         ffi::sdallocx(pointer.as_ptr().cast(), layout.size(), flags);
@@ -418,7 +418,7 @@ pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u
 pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u8> {
     // SAFETY: the size is positive.
     let Some(new) = NonNull::new(unsafe { std::alloc::alloc(layout) }) else { return pointer };
-    // SAFETY: both allocations have so many bytes; the old one is the caller's to give.
+    // SAFETY: both allocations have `layout.size()` bytes, and the caller transfers ownership of the old one.
     unsafe {
         std::ptr::copy_nonoverlapping(pointer.as_ptr(), new.as_ptr(), layout.size());
         std::alloc::dealloc(pointer.as_ptr(), layout);

@@ -167,7 +167,7 @@ fn tables_of(content: &[u8]) -> Option<CDict<'static>> {
 }
 
 fn frame_of(plain: &[u8], tables: Option<&CDict<'static>>) -> Option<Vec<u8>> {
-    // A context that has failed is not put back.
+    // A context that has failed is not reused.
     let mut context = COMPRESSOR.take().or_else(new_compressor)?;
     if let Some(tables) = tables {
         context.ref_cdict(tables).ok()?;

@@ -18,7 +18,7 @@ use super::shared::Shared;
 pub trait Segment: Clone {
     /// Leading bits of the hash that a segment may cover at most.
     const DEPTH_MAX: u32;
-    /// Elements in it.
+    /// The number of elements in the segment.
     fn count(&self) -> usize;
     /// Bytes of its allocations.
     fn memory_bytes(&self) -> usize;

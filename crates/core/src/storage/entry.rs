@@ -307,7 +307,7 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// The object that a copy made by `copy_to` owns, for as long as `'a` lasts.
+    /// The object owned by a copy from `copy_to`, borrowed for `'a`.
     ///
     /// # Safety
     /// The entry must be such a copy of an object, and nobody else may look at its object meanwhile.
@@ -414,7 +414,7 @@ impl<'a> EntryRef<'a> {
         None
     }
 
-    /// The length of a string that a copy of the entry does not contain as such, because it is shared or compressed.
+    /// The length of a shared or compressed string, whose plain bytes are not part of a copy of the entry.
     #[inline]
     pub fn shared_bytes(self) -> usize {
         if !matches!(self.encoding(), Encoding::Blob | Encoding::Compressed) {

@@ -25,7 +25,7 @@ const MEMORY_SAMPLES: usize = 256;
 #[derive(Debug, Default)]
 pub struct ExpiryIndex {
     leaves: Leaves,
-    /// Records that `forget` has left in their leaves, which are never the first. They do not count in `len`.
+    /// Records whose removal `forget` has deferred. They are never in the first leaf, and `len` excludes them.
     forgotten: Vec<Key>,
     len: usize,
     /// The cached earliest expiry. Computing it requires a scan of the first leaf.
@@ -243,7 +243,7 @@ impl ExpiryIndex {
 
     /// The first record.
     pub fn first(&self) -> Option<(i64, u64)> {
-        // Records begin with the time.
+        // The expiry time is in a record's highest bits.
         let own = self.leaves.iter().next().and_then(|leaf| Some(unpack(*leaf.records.iter().min()?, leaf.key.0)));
         self.joined.iter().filter_map(ExpiryIndex::first).chain(own).min()
     }
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn it_behaves_as_an_ordered_multiset() {
         let mut rng = Rng::new(23);
-        // How far apart times are, and how far they move on with each step.
+        // The spread of the expiry times, and their advance per step.
         for (spread, drift) in [(1u64, 0), (50, 0), (100_000, 0), (1 << 25, 1 << 12), (1 << 40, 0)] {
             let mut index = ExpiryIndex::default();
             let mut model: BTreeMap<(i64, u64), usize> = BTreeMap::new();

@@ -6,7 +6,7 @@ use super::{alloc, prefetch_spare_capacity};
 
 /// The first allocation of a longer argument.
 const FIRST_MAX: usize = 1 << 20;
-/// The most that is offered to one read.
+/// The maximum size of one read.
 const SPACE_MAX: usize = 512 * 1024;
 /// Bytes after the argument that its last read may take: the line end, and usually the rest of the request.
 const TRAILER_MAX: usize = 512;

@@ -38,7 +38,7 @@ pub fn max(set: &[u8]) -> Option<i64> {
     get(set, len(set).wrapping_sub(1))
 }
 
-/// A member, each equally likely.
+/// A uniformly random member.
 pub fn random(set: &[u8], rng: &mut Rng) -> Option<i64> {
     match len(set) {
         0 => None,

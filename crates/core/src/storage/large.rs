@@ -48,7 +48,7 @@ impl LargeEntry {
 /// Writes the pointer into the first bytes of `at`, which then own the reference.
 pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
     let at = &mut at[..LARGE_POINTER_BYTES];
-    // SAFETY: the slice has room for a pointer; unaligned is allowed for.
+    // SAFETY: the slice is long enough for a pointer, and the write needs no alignment.
     unsafe { at.as_mut_ptr().cast::<NonNull<u8>>().write_unaligned(entry.into_raw()) };
 }
 
@@ -67,7 +67,7 @@ pub unsafe fn at(at: &[u8]) -> &LargeEntry {
 /// # Safety
 /// As for `at`.
 pub unsafe fn at_mut(at: &mut [u8]) -> &mut LargeEntry {
-    // SAFETY: as the caller says.
+    // SAFETY: guaranteed by the caller.
     let mut entry = unsafe { held(at) };
     let writable = std::ptr::from_mut(entry.make_mut());
     // `make_mut` may have replaced the pointer.
@@ -81,7 +81,7 @@ pub unsafe fn at_mut(at: &mut [u8]) -> &mut LargeEntry {
 /// # Safety
 /// As for `at`.
 pub unsafe fn relocate(at: &mut [u8], mover: &mut Mover) {
-    // SAFETY: as the caller says.
+    // SAFETY: guaranteed by the caller.
     let mut entry = unsafe { held(at) };
     if let Some(entry) = entry.relocate(mover) {
         mover.relocate_slice(&mut entry.bytes);
@@ -92,7 +92,7 @@ pub unsafe fn relocate(at: &mut [u8], mover: &mut Mover) {
 /// Takes one more reference for the copied pointer at the start of `at`.
 ///
 /// # Safety
-/// As for `at`, but for the reference: this call makes it.
+/// As for `at`, except that the bytes need not own a reference yet.
 pub unsafe fn retain(at: &[u8]) {
     // SAFETY: the entry is alive, since the bytes copied from still own a reference.
     let entry = unsafe { held(at) };
@@ -113,7 +113,7 @@ pub unsafe fn release(at: &[u8]) {
 /// # Safety
 /// As for `at`.
 unsafe fn held(at: &[u8]) -> ManuallyDrop<Shared<LargeEntry>> {
-    // SAFETY: as the caller says.
+    // SAFETY: guaranteed by the caller.
     ManuallyDrop::new(unsafe { Shared::from_raw(pointer(at)) })
 }
 
@@ -121,6 +121,6 @@ unsafe fn held(at: &[u8]) -> ManuallyDrop<Shared<LargeEntry>> {
 /// As for `at`.
 unsafe fn pointer(at: &[u8]) -> NonNull<u8> {
     let at = &at[..LARGE_POINTER_BYTES];
-    // SAFETY: the slice holds the bytes of a pointer that `put` wrote; unaligned is allowed for.
+    // SAFETY: the slice holds a pointer that `put` wrote, and the read needs no alignment.
     unsafe { at.as_ptr().cast::<NonNull<u8>>().read_unaligned() }
 }

@@ -31,9 +31,9 @@ pub struct Mover {
     pub moved_bytes: u64,
     /// Allocations that stayed where they were.
     pub stayed: u64,
-    /// Keys of which something was moved.
+    /// Keys with at least one moved allocation.
     pub keys_moved: u64,
-    /// Keys of which nothing was moved.
+    /// Keys without a moved allocation.
     pub keys_stayed: u64,
 }
 

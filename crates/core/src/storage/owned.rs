@@ -9,7 +9,7 @@ pub struct OwnedEntry(RawEntry);
 unsafe impl Send for OwnedEntry {}
 
 impl OwnedEntry {
-    /// An entry that is to be placed later.
+    /// Creates an entry for later insertion into a table.
     pub fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
         OwnedEntry(entry::create(key, value, type_, expire, lru))
     }
@@ -36,13 +36,13 @@ impl OwnedEntry {
 
     /// Read access.
     pub fn read(&self) -> EntryRef<'_> {
-        // SAFETY: owned and live.
+        // SAFETY: `self` owns the entry, which is live.
         unsafe { EntryRef::from_raw(self.0) }
     }
 
     /// Write access.
     pub fn edit(&mut self) -> EntryMut<'_> {
-        // SAFETY: owned and live.
+        // SAFETY: `self` owns the entry, which is live.
         unsafe { EntryMut::from_slot(&mut self.0) }
     }
 

@@ -31,7 +31,7 @@ const SMALL_ZERO: u8 = 202;
 const SMALL_MIN: i64 = -1;
 const SMALL_MAX: i64 = (u8::MAX - SMALL_ZERO) as i64;
 
-/// Bytes of a number by its first byte, from [`FLOAT`] on.
+/// The encoded size of a number, indexed by its first byte minus [`FLOAT`].
 const NUMBER_BYTES: [u8; 64] = {
     let mut table = [1; 64];
     table[0] = 9;
@@ -335,7 +335,7 @@ pub fn check_invariants(packed: &[u8], stride: usize) {
 #[inline]
 fn find_short(packed: &[u8], mut at: usize, stride: usize, text: &[u8]) -> Option<usize> {
     let code = text.len() as u8;
-    // The empty string is its own code, which is then its last byte as well.
+    // The empty string is encoded as only its length byte, which is thus also its last byte.
     let last = text.last().copied().unwrap_or(code);
     while at < packed.len() {
         if packed[at] == code && packed[at + text.len()] == last && packed[at + 1..at + 1 + text.len()] == *text {

@@ -17,7 +17,7 @@ pub fn prefetch(address: *const u8) {
     let _ = address;
 }
 
-/// Asks for every cache line of a slice.
+/// Prefetches every cache line of a slice.
 #[inline]
 pub(super) fn prefetch_slice<T>(slice: &[T]) {
     let (start, end) = (slice.as_ptr().cast::<u8>(), slice.as_ptr_range().end.addr());
@@ -28,7 +28,7 @@ pub(super) fn prefetch_slice<T>(slice: &[T]) {
 /// memory of a long-unused value, and a copy alone keeps fewer cache misses in flight.
 #[inline]
 pub(crate) fn prefetch_spare_capacity(buffer: &Vec<u8>) {
-    /// More would be evicted again before it is written.
+    /// Prefetching more is useless: the lines would leave the cache before they are written.
     const BYTES_MAX: usize = 256 * 1024;
     for offset in (buffer.len()..buffer.capacity().min(BYTES_MAX)).step_by(64) {
         let address = buffer.as_ptr().wrapping_add(offset);

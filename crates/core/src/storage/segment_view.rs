@@ -37,7 +37,7 @@ impl<'a, C> View<'a, C> {
         View { bytes, layout: PhantomData }
     }
 
-    /// Elements.
+    /// The number of elements.
     #[inline]
     pub fn count(self) -> usize {
         u16_at(self.bytes, 0)
@@ -59,7 +59,7 @@ impl<'a, C> View<'a, C> {
 /// Describes the bytes after a segment's header, to the extent that a block needs to manage them.
 ///
 /// # Safety
-/// `for_each_large` shows each pointer to an element out of line (see `large`) that the bytes hold, once, and nothing else.
+/// `for_each_large` must visit each pointer to an out-of-line element (see `large`) exactly once, and nothing else.
 pub unsafe trait Layout {
     /// Calls `visit` with the position of each pointer to an out-of-line element.
     fn for_each_large(bytes: &[u8], visit: impl FnMut(&[u8]));
@@ -75,7 +75,7 @@ impl<L: Layout> Contents for L {
 
     fn freed(bytes: &mut [u8]) {
         L::for_each_large(bytes, |at| {
-            // SAFETY: `at` begins with a pointer, and the block goes with its references.
+            // SAFETY: `at` begins with a pointer, whose reference belongs to the block being freed.
             unsafe { large::release(at) }
         });
     }

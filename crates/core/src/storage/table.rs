@@ -256,7 +256,7 @@ impl Table {
         if !accepted {
             return Lookup::Refused(self);
         }
-        // SAFETY: as above; the judge could not move the entry to another slot.
+        // SAFETY: as above; `judge` cannot move the entry to another slot.
         Lookup::Found(unsafe { EntryMut::from_slot(self.slot_at(position)) })
     }
 
@@ -303,7 +303,7 @@ impl Table {
     fn place(&mut self, hash: u64, entry: RawEntry) -> Position {
         loop {
             let (segment, _) = self.directories.find(hash);
-            // SAFETY: live, and exclusive by &mut self.
+            // SAFETY: the segment is live, and `&mut self` makes the access exclusive.
             let header = unsafe { segment.header().as_mut() };
             let count = header.count as usize;
             if count < segment.capacity() - segment.capacity() / 10 {
@@ -371,7 +371,7 @@ impl Table {
     /// The nearest entry that overflowed past this position's bucket, and its home bucket.
     fn find_passed(&self, near: u64, position: Position) -> Option<(Position, usize)> {
         let segment = position.segment;
-        // SAFETY: live, and `&self` excludes writers.
+        // SAFETY: the segment is live, and `&self` excludes writers.
         let depth = unsafe { segment.header().as_ref() }.depth;
         let buckets = usize::from(segment.buckets());
         let mut index = position.bucket;
@@ -447,7 +447,7 @@ impl Table {
             let mut count = 0;
             let mut passes = vec![0u32; usize::from(segment.buckets())];
             for index in 0..usize::from(segment.buckets()) {
-                // SAFETY: live.
+                // SAFETY: the segment is live.
                 let bucket = unsafe { &*segment.bucket(index) };
                 // SAFETY: as above.
                 assert_eq!(bucket.meta & PARITY, unsafe { (*segment.bucket(0)).meta } & PARITY);
@@ -473,7 +473,7 @@ impl Table {
                 }
             }
             for (index, &passed) in passes.iter().enumerate() {
-                // SAFETY: live.
+                // SAFETY: the segment is live.
                 let noted = u32::from(unsafe { (*segment.bucket(index)).meta } & OVERFLOW);
                 assert!(noted == passed || noted == u32::from(OVERFLOW));
             }

@@ -30,7 +30,7 @@ pub fn slice_size(config: &Config) -> u32 {
     (config.array_slice_size.clamp(256, 1 << 16) as u32).next_power_of_two()
 }
 
-/// When slices change their form.
+/// The thresholds for converting slices between sparse and dense.
 pub fn limits(config: &Config) -> SliceLimits {
     let sparse_max = config.array_sparse_kmax.clamp(0, 256) as usize;
     let dense_min = config.array_sparse_kmin.clamp(0, 256) as usize;

@@ -117,11 +117,11 @@ pub enum Operation {
     Or,
     Xor,
     Not,
-    /// The first without all others.
+    /// The bits that are set in the first source, but in no other.
     Diff,
     /// The bits that are set in any other source, but not in the first.
     Diff1,
-    /// The first where any other is set.
+    /// The bits that are set in the first source and in at least one other.
     AndOr,
     /// Bits set in exactly one.
     One,
@@ -143,7 +143,7 @@ impl Operation {
         })
     }
 
-    /// Does it make no sense with one source?
+    /// Does the operation require at least two sources?
     pub fn needs_two(self) -> bool {
         matches!(self, Operation::Diff | Operation::Diff1 | Operation::AndOr)
     }

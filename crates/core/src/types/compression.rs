@@ -72,7 +72,7 @@ struct Class {
 struct OlderEncoders {
     /// The least recently used one is first.
     encoders: Vec<Encoder>,
-    /// The plain bytes until one may be replaced, which bounds the time for building tables.
+    /// The uncompressed bytes to process before an encoder may be replaced. This bounds the time spent building tables.
     replace_after_bytes: usize,
 }
 

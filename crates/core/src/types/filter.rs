@@ -109,7 +109,7 @@ impl Filter {
         }
     }
 
-    /// Is it true of these attributes?
+    /// Evaluates the expression on these attributes.
     pub fn accepts(&self, attributes: &[u8]) -> bool {
         self.value(attributes).is_some_and(|value| value.is_true())
     }

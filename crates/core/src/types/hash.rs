@@ -21,14 +21,14 @@ use super::{Limits, PACKED_BYTES_MAX};
 /// ones, which are reduced to this.
 pub const EXPIRE_AT_MAX: i64 = (1 << 48) - 1;
 
-/// A hash, to read.
+/// A read-only view of a hash.
 #[derive(Clone, Copy)]
 pub enum HashRef<'a> {
     /// Pairs, or triples with an expiry each.
     Packed(&'a [u8], Stride),
     /// The values of a template's fields.
     Template(&'static Template, &'a [u8]),
-    /// A large one.
+    /// A large hash.
     Dict(&'a Dict),
 }
 
@@ -93,7 +93,7 @@ impl<'a> HashRef<'a> {
         })
     }
 
-    /// Number of fields, due ones included.
+    /// The number of fields, including expired ones.
     pub fn len(self) -> usize {
         match self {
             HashRef::Packed(bytes, stride) => packed::count(bytes) / stride as usize,

@@ -26,7 +26,7 @@ const HASH_SEED: u64 = 0xadc8_3b19;
 pub enum Invalid {
     /// The value is not a HyperLogLog.
     NotHyperLogLog,
-    /// The registers do not add up.
+    /// The register data is corrupt.
     Corrupted,
 }
 
@@ -37,7 +37,7 @@ pub enum Layout {
     Sparse,
 }
 
-/// An empty one.
+/// An empty HyperLogLog.
 pub fn new() -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&[1, 0, 0, 0]);
@@ -123,7 +123,7 @@ fn put_values(out: &mut Vec<u8>, value: u8, len: usize) {
 /// All registers.
 ///
 /// # Errors
-/// If they do not add up.
+/// If the register data is corrupt.
 pub fn registers(bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
     if layout(bytes)? == Layout::Dense {
         return Ok((0..REGISTERS).map(|index| dense_get(&bytes[HEADER..], index)).collect());
@@ -141,10 +141,10 @@ pub fn registers(bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
     if all.len() == REGISTERS { Ok(all) } else { Err(Invalid::Corrupted) }
 }
 
-/// Turns a sparse one into a dense one.
+/// Converts the sparse encoding to the dense one.
 ///
 /// # Errors
-/// If its registers do not add up.
+/// If the register data is corrupt.
 pub fn to_dense(bytes: &mut Vec<u8>) -> Result<(), Invalid> {
     if layout(bytes)? == Layout::Dense {
         return Ok(());
@@ -174,7 +174,7 @@ pub fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
 /// dense. True if it was lower.
 ///
 /// # Errors
-/// If its registers do not add up.
+/// If the register data is corrupt.
 pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) -> Result<bool, Invalid> {
     if layout(bytes)? == Layout::Dense {
         return Ok(raise_dense(bytes, index, value));
@@ -232,12 +232,12 @@ fn merge_runs(bytes: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-/// Notes that the cached cardinality no longer holds.
+/// Invalidates the cached cardinality.
 pub fn invalidate_cache(bytes: &mut [u8]) {
     bytes[15] |= 0x80;
 }
 
-/// The cached cardinality, if it holds.
+/// The cached cardinality, if it is valid.
 pub fn cached(bytes: &[u8]) -> Option<u64> {
     let cache = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);
     (cache >> 63 == 0).then_some(cache)
@@ -248,7 +248,7 @@ pub fn set_cached(bytes: &mut [u8], cardinality: u64) {
     bytes[8..16].copy_from_slice(&cardinality.to_le_bytes());
 }
 
-/// How many different elements these registers have seen.
+/// Estimates the cardinality from these registers.
 pub fn estimate(registers: &[u8]) -> u64 {
     let mut histogram = [0u32; 64];
     registers.iter().for_each(|&value| histogram[usize::from(value & 63)] += 1);
@@ -298,7 +298,7 @@ fn tau(mut x: f64) -> f64 {
 /// The runs of a sparse HyperLogLog, as PFDEBUG DECODE shows them.
 ///
 /// # Errors
-/// If its registers do not add up.
+/// If the register data is corrupt.
 pub fn describe_sparse(bytes: &[u8]) -> Result<String, Invalid> {
     registers(bytes)?;
     let mut words = Vec::new();

@@ -15,7 +15,7 @@ pub enum End {
     Back,
 }
 
-/// A list, to read.
+/// A read-only view of a list.
 #[derive(Clone, Copy)]
 pub enum ListRef<'a> {
     Packed(&'a [u8]),

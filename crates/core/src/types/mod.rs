@@ -22,9 +22,9 @@ pub mod zset;
 /// The size limits of a packed collection.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Elements.
+    /// The maximum number of elements.
     pub entries: usize,
-    /// Bytes of an element.
+    /// The maximum length of an element, in bytes.
     pub bytes: usize,
 }
 

@@ -14,20 +14,20 @@ use super::{Limits, PACKED_BYTES_MAX};
 /// The size limits of the small set encodings.
 #[derive(Clone, Copy, Debug)]
 pub struct SetLimits {
-    /// Members of an intset.
+    /// The maximum number of members in an intset.
     pub intset: usize,
     /// The size limits of a packed set.
     pub packed: Limits,
 }
 
-/// A set, to read.
+/// A read-only view of a set.
 #[derive(Clone, Copy)]
 pub enum SetRef<'a> {
     /// Integers, ascending.
     Intset(&'a [u8]),
-    /// A small one.
+    /// A small, packed set.
     Packed(&'a [u8]),
-    /// A large one.
+    /// A large set.
     Dict(&'a Dict),
 }
 
@@ -231,7 +231,7 @@ impl SetBuilder {
 }
 
 enum Addition {
-    /// The member is in; was it new?
+    /// The set now contains the member. True if it was new.
     Done(bool),
     /// The member fits only after the set is converted to this encoding.
     Convert(Encoding),

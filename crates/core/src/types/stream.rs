@@ -4,7 +4,7 @@ use crate::base::number::parse_u64;
 use crate::storage::stream::{ConsumerGroup, NodeLimits, Stream, StreamId};
 use crate::storage::{EntryMut, EntryRef, NewValue, Object, Value};
 
-/// No ID is written with more bytes.
+/// The maximum length of an ID in text form.
 const ID_BYTES_MAX: usize = 127;
 /// A node never grows beyond this many bytes, nor does an entry.
 pub const NODE_BYTES_MAX: usize = 1 << 30;

@@ -17,12 +17,12 @@ pub use crate::storage::zset::Change;
 
 const STRIDE: usize = 2;
 
-/// A sorted set, to read.
+/// A read-only view of a sorted set.
 #[derive(Clone, Copy)]
 pub enum ZsetRef<'a> {
-    /// A small one.
+    /// A small, packed sorted set.
     Packed(&'a [u8]),
-    /// A large one.
+    /// A large sorted set.
     Tree(&'a Zset),
 }
 
@@ -187,9 +187,9 @@ impl<'a> ZsetRef<'a> {
 /// In which order members are returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the least score on.
+    /// By ascending score.
     Forward,
-    /// From the greatest score on.
+    /// By descending score.
     Backward,
 }
 

@@ -1,5 +1,5 @@
-//! CONFIG REWRITE of a TOML file: values are replaced where they stand, comments, order and everything else stay. A value
-//! that says what is in force already stays as it is written, units and all. What the file does not say yet is appended.
+//! CONFIG REWRITE of a TOML file. Values are replaced in place; comments and order are preserved. An unchanged value
+//! keeps its original spelling, including units. Missing directives are appended.
 
 use std::ops::Range;
 
@@ -63,13 +63,13 @@ fn says(pairs: &[&Pair], directive: &Directive, config: &Config) -> bool {
 
 struct OldFile<'a> {
     old: &'a [u8],
-    /// What is replaced by what; no two overlap.
+    /// The pending replacements, whose ranges do not overlap.
     edits: Vec<(Range<usize>, String)>,
     appended: Vec<String>,
 }
 
 impl OldFile<'_> {
-    /// Puts a value where the first of its pairs stands, or at the end, and takes the others away.
+    /// Writes a value at the key's first occurrence, or appends it. Removes the other occurrences.
     fn put(&mut self, name: &str, pairs: &[&Pair], lines: &[&[u8]]) -> Result<(), String> {
         if lines.is_empty() {
             pairs.iter().for_each(|pair| self.remove(pair));
@@ -86,7 +86,7 @@ impl OldFile<'_> {
         Ok(())
     }
 
-    /// Takes whole lines away, comments behind the value included.
+    /// Removes whole lines, including trailing comments.
     fn remove(&mut self, pair: &Pair) {
         let is_end = |byte: &u8| *byte == b'\n';
         let start = self.old[..pair.key_at.start].iter().rposition(is_end).map_or(0, |at| at + 1);

@@ -28,7 +28,7 @@ const FLOAT: usize = 3;
 const SHORT_MAX: usize = 7;
 /// The range of integers that a cell holds.
 const INT_LIMIT: i64 = 1 << 61;
-/// No longer text round-trips through a double.
+/// The maximum length of a text that can round-trip through a double.
 const FLOAT_TEXT_MAX: usize = 24;
 /// Non-integers are stored as doubles only in this range of magnitudes, where all readers of the files format them
 /// alike.
@@ -52,18 +52,18 @@ const REFS_MAX: u16 = u16::MAX / 2;
 /// The alignment of texts, which leaves the two lowest bits of a pointer free.
 const ALIGN: usize = 8;
 
-/// An element, or the lack of one.
+/// An array element, or an empty cell.
 pub(super) struct Cell {
     word: *mut Head,
     owns: PhantomData<Head>,
 }
 
-/// An element, read.
+/// A decoded element.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Item<'a> {
     /// An integer.
     Int(i64),
-    /// A number with a point.
+    /// A floating-point number.
     Float(f64),
     /// An inline string and its length.
     Short([u8; 8], u8),
@@ -111,7 +111,7 @@ fn holds_float(number: f64) -> bool {
     is_usual && number.to_bits() & KIND as u64 == 0
 }
 
-// SAFETY: a long text is immutable and counted as `Shared` counts; all else is a number.
+// SAFETY: a heap string is immutable and atomically reference-counted; other cells hold no pointer.
 unsafe impl Send for Cell {}
 // SAFETY: as above.
 unsafe impl Sync for Cell {}
@@ -191,7 +191,7 @@ impl Cell {
             }
             _ => {
                 let len = self.long_len()?;
-                // SAFETY: so many bytes follow the head, and live as long.
+                // SAFETY: the string's bytes follow its header in the same live allocation.
                 Item::Long(unsafe { std::slice::from_raw_parts(self.word.cast::<u8>().add(head_bytes(len)), len) })
             }
         })
@@ -245,7 +245,7 @@ impl Drop for Cell {
         let (Some(head), Some(layout)) = (self.head(), self.long_len().map(layout)) else { return };
         if head.refs.fetch_sub(1, Ordering::Release) == 1 {
             fence(Ordering::Acquire);
-            // SAFETY: the last reference goes; the allocation was made with this layout.
+            // SAFETY: this is the last reference, and the allocation was made with this layout.
             unsafe { std::alloc::dealloc(self.word.cast(), layout) };
         }
     }

@@ -47,7 +47,7 @@ pub struct Array {
     pub cursor: Option<u64>,
 }
 
-/// The form of an array's slices.
+/// Statistics about an array's slices.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Form {
     pub dense: u64,

@@ -1,4 +1,4 @@
-//! The array against a `BTreeMap`.
+//! Tests that compare the array with a `BTreeMap` model.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

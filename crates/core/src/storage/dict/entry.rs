@@ -99,7 +99,7 @@ impl Parts<'_> {
 #[inline]
 pub(crate) unsafe fn unpack_field(entry: &[u8]) -> &[u8] {
     if entry[0] & 3 == KIND_LARGE {
-        // SAFETY: an entry of kind 3 holds the pointer there, and the caller says that it is one.
+        // SAFETY: the caller guarantees a valid entry, and one of kind 3 holds its pointer at this offset.
         return unsafe { large::at(&entry[1..]) }.field();
     }
     let (field_bytes, at) = field_head(entry);
@@ -114,7 +114,7 @@ pub(crate) unsafe fn unpack_field(entry: &[u8]) -> &[u8] {
 pub(crate) unsafe fn unpack(entry: &[u8]) -> FieldRef<'_> {
     let kind = entry[0] & 3;
     if kind == KIND_LARGE {
-        // SAFETY: an entry of kind 3 holds the pointer there, and the caller says that it is one.
+        // SAFETY: the caller guarantees a valid entry, and one of kind 3 holds its pointer at this offset.
         let large = unsafe { large::at(&entry[1..]) };
         let expire_at = Some(i64_at(entry, 1 + LARGE_POINTER_BYTES)).filter(|&at| at != NEVER);
         return FieldRef { field: large.field(), value: large.value(), expire_at };

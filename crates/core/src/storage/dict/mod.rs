@@ -207,7 +207,7 @@ impl Dict {
         Some(segment.entry(index))
     }
 
-    /// A field, each equally likely.
+    /// A uniformly random field.
     pub fn random(&self, rng: &mut Rng) -> Option<FieldRef<'_>> {
         if self.is_empty() {
             return None;
@@ -544,7 +544,7 @@ mod tests {
         let snapshot = dict.clone();
         let mut seen = BTreeSet::new();
         snapshot.consume(|field| {
-            // The root is shared at first; from the first change on it is not.
+            // The root is shared only until the first change.
             assert_eq!(field.value, b"before");
             assert!(seen.insert(field.field.to_vec()));
             if seen.len() > len / 10 {

@@ -56,7 +56,7 @@ struct Entries;
 
 type View<'a> = segment_view::View<'a, Entries>;
 
-// SAFETY: entries of kind 3, and no others, are a byte and a pointer.
+// SAFETY: only entries of kind 3 hold a pointer, which follows their first byte.
 unsafe impl Layout for Entries {
     fn for_each_large(bytes: &[u8], mut visit: impl FnMut(&[u8])) {
         let view = View::of(bytes);

@@ -8,7 +8,7 @@ fn text(element: Element<'_>) -> Vec<u8> {
     out
 }
 
-/// Texts of every encoding and length class, often with neighbours of the borders between them.
+/// Random texts of every encoding and length class, biased toward the boundaries between classes.
 pub(in crate::storage) fn random_text(rng: &mut Rng) -> Vec<u8> {
     match rng.below(10) {
         0..=3 => ((rng.next_u64() as i64) >> rng.below(64)).to_string().into_bytes(),

@@ -63,7 +63,7 @@ impl NodeLimits {
             ..=-5 => 64 << 10,
             -4 => 32 << 10,
             -3 => 16 << 10,
-            // -2, and the safety limit of nodes that are counted.
+            // The size for `fill` -2. It also bounds nodes that are limited by their element count.
             _ => 8 << 10,
         }
     }

@@ -21,7 +21,7 @@ pub use group::{Consumer, ConsumerGroup, Name, Pending};
 pub use id::StreamId;
 pub use node::{Entries, Entry, Node, NodeLimits};
 
-/// Nodes that move in one step: some tens of KiB.
+/// The number of nodes defragmented in one step, which is a few tens of KiB.
 const NODES_MOVED: usize = 4;
 /// The number of nodes sampled to estimate the memory of a stream.
 const MEMORY_SAMPLES: usize = 64;
@@ -50,7 +50,7 @@ pub struct Stream {
 pub enum Threshold {
     /// Trims to this number of entries.
     MaxLen(u64),
-    /// To the entries from this ID on.
+    /// Removes the entries before this ID.
     MinId(StreamId),
 }
 
@@ -112,7 +112,7 @@ impl Stream {
         Range { nodes: self.nodes.iter_from(start), entries: None, from, to }
     }
 
-    /// The same, the last first.
+    /// Like `range`, in reverse order.
     pub fn range_back(&self, from: StreamId, to: StreamId) -> RangeBack<'_> {
         RangeBack { nodes: self.nodes.iter_back_from(Bound::Included(&to)), entries: None, from, to }
     }
@@ -185,7 +185,7 @@ impl Stream {
         true
     }
 
-    /// Deletes an entry that is named.
+    /// Deletes an entry by its ID.
     pub fn delete(&mut self, id: StreamId, references: References) -> Deletion {
         match references {
             References::Acknowledged if self.is_referenced(id) => return Deletion::Referenced,

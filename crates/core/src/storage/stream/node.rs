@@ -21,7 +21,7 @@ use crate::storage::region::ByteRegion;
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// When a node is full.
+/// The size limits of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeLimits {
     /// The maximum size in bytes; the listpack's own limit if none is configured.
@@ -45,7 +45,7 @@ pub struct Node {
     block: Block<Plain>,
 }
 
-/// The head of a node, read.
+/// A decoded node header.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     count: i64,

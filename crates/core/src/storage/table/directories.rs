@@ -19,8 +19,8 @@ pub(super) enum Directories {
     BySlot(Slots),
 }
 
-/// The segments of all hashes that begin with the same `common` bits: none, or a slot. `common` is always a constant
-/// where a directory is used.
+/// The segments of all hashes that share their first `common` bits, which are either none or the slot bits. Every
+/// caller passes a constant for `common`.
 pub(super) struct Directory {
     segments: Vec<SegmentPtr>,
     /// The depth of each directory entry's segment, stored here so that a lookup need not load the segment's header.
@@ -191,7 +191,8 @@ impl Directories {
         (keys, segments)
     }
 
-    /// Where to look for a random key: everywhere, or in a slot that is chosen by its number of keys. There must be a key.
+    /// The hash range to sample a random key from: the whole table, or a slot weighted by its key count. The table must
+    /// not be empty.
     pub(super) fn random_area(&self, rng: &mut Rng) -> Area {
         let largest = u64::from(SIZES[SIZES.len() - 1]);
         match self {
@@ -273,7 +274,7 @@ impl Directories {
 }
 
 impl Area {
-    /// A hash in it, each equally likely.
+    /// A uniformly random hash in the area.
     pub(super) fn random_hash(&self, rng: &mut Rng) -> u64 {
         self.first | rng.next_u64() >> self.common
     }
@@ -440,7 +441,7 @@ impl Directory {
     }
 }
 
-/// Each item twice, side by side.
+/// Duplicates each item: `[a, b]` becomes `[a, a, b, b]`.
 fn doubled<T: Copy>(items: &[T]) -> Vec<T> {
     let mut all = Vec::with_capacity(items.len() * 2);
     for &item in items {

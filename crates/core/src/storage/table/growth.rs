@@ -91,7 +91,7 @@ impl Table {
         let mut parity = 0;
         let buckets = usize::from(old.buckets());
         for index in 0..buckets {
-            // SAFETY: live, and the caller holds the table exclusively.
+            // SAFETY: the segment is live, and the caller holds the table exclusively.
             let bucket = unsafe { &*old.bucket(index) };
             bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
         }
@@ -117,10 +117,10 @@ impl Table {
         assert!(depth < DEPTH_MAX, "the hash spreads keys over segments");
         self.directories.part(hash);
         let bit = 63 - depth;
-        // Keys that come in the order of their hashes (loaded from a file, copied along a scan) all fall to one side.
+        // Keys that arrive in hash order, as from a file or a scan, all land in one half of the split.
         let mut counts = [0; 2];
         for index in 0..usize::from(old.buckets()) {
-            // SAFETY: live, and exclusive by &mut self.
+            // SAFETY: the segment is live, and `&mut self` makes the access exclusive.
             for raw in unsafe { &*old.bucket(index) }.slots.iter().flatten() {
                 // SAFETY: entries in slots are live.
                 let hash = self.hasher.hash_near(hash, unsafe { EntryRef::from_raw(*raw) }.key());
@@ -142,7 +142,7 @@ impl Table {
     /// Lets a sparse segment shrink or merge with its neighbour. Bounded by one segment's entries.
     pub(super) fn shrink(&mut self, hash: u64) {
         let (segment, depth) = self.directories.find(hash);
-        // SAFETY: live.
+        // SAFETY: the segment is live.
         let count = unsafe { segment.header().as_ref() }.count as usize;
         // Nothing shrinks during a snapshot, which may have scanned only one of two neighbouring segments.
         if !self.resizing || self.snapshotting || count * 4 > segment.capacity() || segment.buckets() == SIZES[0] {
@@ -152,7 +152,7 @@ impl Table {
         if depth > least_depth {
             let bit = 64 - depth;
             let (buddy, other_depth) = self.directories.find(hash ^ (1 << bit));
-            // SAFETY: live.
+            // SAFETY: the segment is live.
             let other = unsafe { buddy.header().as_ref() }.count as usize;
             if other_depth == depth && count + other <= segment.capacity().max(buddy.capacity()) / 2 {
                 self.merge(hash, segment, buddy, depth);

@@ -104,7 +104,7 @@ impl SegmentPtr {
     }
 }
 
-/// The tag of an entry in its home.
+/// The tag of an entry that is in its home bucket.
 #[inline]
 pub(super) fn tag_of(hash: u64) -> u8 {
     (hash as u8 & !AWAY).max(1)

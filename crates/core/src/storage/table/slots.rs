@@ -133,7 +133,7 @@ mod tests {
             assert_eq!(to.count_in_slot(tagged), count);
             add(&mut from, "{tag}:new");
             assert!(to.get(to.hash(b"{tag}:1"), b"{tag}:1").is_some());
-            // The next snapshot of either shows everything once.
+            // The next snapshot of either table visits every key once.
             for table in [&mut from, &mut to] {
                 table.begin_snapshot();
                 let (mut cursor, mut shown) = (0, 0);

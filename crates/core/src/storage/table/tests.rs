@@ -12,7 +12,7 @@ fn table(seed: u64, order: KeyOrder) -> Table {
     Table::new(KeyHasher::new(HashSeed::new(seed), order))
 }
 
-/// Names of keys: every other one is in one and the same slot.
+/// Key names. Every second one has the same slot.
 fn name(n: u64) -> Vec<u8> {
     if n.is_multiple_of(2) { format!("key:{n}") } else { format!("{{tag}}:{n}") }.into_bytes()
 }
@@ -224,7 +224,7 @@ fn a_table_of_long_use_is_as_a_fresh_one() {
     }
 }
 
-/// How many buckets all entries together are away from home.
+/// The total distance of all entries from their home buckets.
 fn buckets_passed(table: &Table) -> u32 {
     let passed = |segment: &SegmentPtr| {
         // SAFETY: the segments of a table are live.

@@ -70,7 +70,7 @@ impl Table {
         let home = segment.home(hash, depth);
         let mut index = home;
         for _ in 0..buckets {
-            // SAFETY: live.
+            // SAFETY: the segment is live.
             let bucket = unsafe { &*segment.bucket(index) };
             let is_home = index == home;
             for (raw, tag) in bucket.slots.iter().zip(bucket.tags) {
@@ -114,7 +114,7 @@ impl Table {
         self.directories.skip_vacant(hash).map_or(0, |hash| hash >> 16)
     }
 
-    /// An entry, each equally likely.
+    /// A uniformly random entry.
     pub fn random(&self, rng: &mut Rng) -> Option<EntryRef<'_>> {
         if self.len == 0 {
             return None;
@@ -130,7 +130,7 @@ impl Table {
                 continue;
             }
             let (index, slot) = (rng.below(buckets) as usize, rng.below(SLOTS as u64) as usize);
-            // SAFETY: live.
+            // SAFETY: the segment is live.
             if let Some(raw) = unsafe { (*segment.bucket(index)).slots[slot] } {
                 // SAFETY: entries in slots are live.
                 return Some(unsafe { EntryRef::from_raw(raw) });
@@ -160,12 +160,12 @@ impl Table {
             return;
         }
         let (mut hash, mut seen) = (place, 0);
-        // At most a segment's worth of empty buckets are looked at.
+        // The number of empty buckets examined is limited to about one segment.
         let mut buckets_left = 64 + count;
         loop {
             let (segment, depth) = self.directories.find(hash);
             for index in segment.home(hash, depth)..usize::from(segment.buckets()) {
-                // SAFETY: live.
+                // SAFETY: the segment is live.
                 let bucket = unsafe { &*segment.bucket(index) };
                 for raw in bucket.slots.iter().flatten() {
                     // SAFETY: entries in slots are live.
@@ -223,7 +223,7 @@ impl Table {
         let (segment, depth) = self.directories.find(hash);
         let before = self.len;
         for index in 0..usize::from(segment.buckets()) {
-            // SAFETY: live and exclusively held.
+            // SAFETY: the segment is live and exclusively held.
             let bucket = unsafe { &mut *segment.bucket(index) };
             bucket.tags = [0; SLOTS];
             bucket.meta &= PARITY;

@@ -7,7 +7,7 @@ use super::halves::{self, Half, Halves};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Quantization {
-    /// Four bytes each, in two halves.
+    /// Four-byte floats, split into upper and lower 16-bit halves.
     F32 = 0,
     /// Each component is one byte, in units of 1/127 of the vector's largest magnitude.
     Int8 = 1,
@@ -20,7 +20,7 @@ pub(super) type Product = fn(&[u8], &[u8]) -> f32;
 /// The dot product of two vectors of floats, or the sum of their squared differences.
 pub(super) type FloatProduct = fn(&[u8], Halves<'_>) -> f32;
 
-/// The rough products of a vector with the upper halves of several others.
+/// Approximate products of one vector with several others, from the upper 16 bits of their floats.
 pub(super) type GroupProduct = fn(&[u8], &[&[Half]; GROUP]) -> [f32; GROUP];
 /// A `GroupProduct` shares its overhead, and the decoding of the first vector, among this many others.
 pub(super) const GROUP: usize = 4;
@@ -166,7 +166,7 @@ mod avx2 {
     }
 
     pub fn bits(a: &[u8], b: &[u8]) -> f32 {
-        // SAFETY: as above, of POPCNT.
+        // SAFETY: the parent module selects this function only if the CPU has POPCNT.
         unsafe { bits_popcnt(a, b) }
     }
 
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_rough_product_is_off_by_its_bound_at_most() {
-        // A power of two is as far from the middle of its upper half as a float can be.
+        // A power of two has the largest relative error when its lower half is approximated.
         for dim in [1, 4, 16, 64, 1024, 65536] {
             let vector = halves::split(std::iter::repeat_n(1.0 / (dim as f32).sqrt(), dim));
             for rough in [dot_products().1, f32s::<ROUGH, PRODUCTS>] {

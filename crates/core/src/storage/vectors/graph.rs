@@ -190,7 +190,7 @@ impl VectorSet {
         });
     }
 
-    /// Where a search on `level` begins: the element that a walk down the levels above leads to.
+    /// The entry point for a search on `level`, found by descending through the higher levels.
     pub(super) fn descend(&self, vector: &[u8], level: usize) -> Vec<Near> {
         let Some(entry) = self.entry else { return Vec::new() };
         let near = |id| Near::new(self.distance_to(vector, id), id);
@@ -257,7 +257,7 @@ impl VectorSet {
         }
     }
 
-    /// Links an element to some of these, the nearest of each direction first.
+    /// Links an element to some of the candidates, preferring the nearest one in each direction.
     fn choose_neighbours(&mut self, id: u32, near: &[Near], level: usize) {
         let (mut chosen, mut passed_over) = (Vec::with_capacity(self.m), Vec::new());
         let mut left = DISTANCES_MAX;

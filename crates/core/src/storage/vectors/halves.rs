@@ -18,7 +18,7 @@ pub(super) const MIDDLE: u16 = 0x8000;
 /// The maximum error of a dot product that uses only the upper halves of the floats, with a margin for rounding.
 pub(super) const ROUGH_ERROR: f32 = 1.08 / 256.0;
 
-/// The bytes that keep these components.
+/// Encodes components as upper and lower halves.
 pub(super) fn split(components: impl ExactSizeIterator<Item = f32>) -> Vec<u8> {
     let mut halves = vec![[0; 2]; components.len() * 2];
     let (uppers, lowers) = halves.split_at_mut(components.len());
@@ -29,7 +29,7 @@ pub(super) fn split(components: impl ExactSizeIterator<Item = f32>) -> Vec<u8> {
     halves.into_flattened()
 }
 
-/// The components that these bytes keep.
+/// Decodes components from their halves.
 pub(super) fn joined(bytes: &[u8]) -> impl Iterator<Item = f32> {
     let (uppers, lowers) = of(bytes);
     uppers.iter().zip(lowers).map(|(upper, lower)| join(*upper, *lower))

@@ -47,11 +47,11 @@ const MEMORY_SAMPLES: usize = 64;
 pub struct Shape {
     /// Components of a stored vector.
     pub dim: usize,
-    /// How they are kept.
+    /// How the components are quantized.
     pub quantization: Quantization,
     /// Links of an element on each level but the lowest, which has twice as many.
     pub m: usize,
-    /// How given vectors become shorter ones.
+    /// The projection that reduces the dimension of input vectors.
     pub projection: Option<Projection>,
 }
 
@@ -186,7 +186,7 @@ impl VectorSet {
         self.items.get_mut(id)[0].attributes = attributes.map(Name::new);
     }
 
-    /// The names from one on, in order.
+    /// Iterates over the names in order, from a lower bound.
     pub fn names_from(&self, from: Bound<&[u8]>) -> impl Iterator<Item = &[u8]> {
         self.names.iter_from(from).map(|(name, _)| name.bytes())
     }
@@ -212,7 +212,7 @@ impl VectorSet {
         self.shape.store(&self.shape.components(&self.stored(id)))
     }
 
-    /// Has an element just this vector?
+    /// Does the element have exactly this vector?
     pub fn has_vector(&self, id: u32, vector: &Stored) -> bool {
         self.vectors.get(id) == vector.bytes && self.items.get(id)[0].length == vector.length
     }

@@ -92,7 +92,7 @@ fn a_search_finds_most_of_what_a_scan_finds() {
             let stored = set.store(&vector(&mut rng, 16));
             set.insert(&n.to_string().into_bytes(), &stored, None, 100, &mut rng);
         }
-        // Half of them go again.
+        // Remove half of the elements.
         (0..count / 2).for_each(|n| assert!(set.remove(&n.to_string().into_bytes())));
         set.check_invariants();
         let mut found = 0;
@@ -101,7 +101,7 @@ fn a_search_finds_most_of_what_a_scan_finds() {
             let farthest = set.scan(&query, 10, None).last().map_or(0.0, |near| near.distance());
             let near = set.search(&query, 10, 60, None);
             assert!(near.len() == 10 && near.is_sorted());
-            // Bits make many distances equal.
+            // Binary quantization makes many distances equal.
             found += near.iter().filter(|near| near.distance() <= farthest).count();
         }
         assert!(found >= 450, "{quantization:?}: {found} of 500");
@@ -117,7 +117,7 @@ fn a_filter_is_asked_no_more_often_than_allowed() {
         set.insert(&n.to_string().into_bytes(), &stored, None, 50, &mut rng);
     }
     let query = set.store(&vector(&mut rng, 8));
-    // The first is small enough to be scanned with this many to find, the second is not.
+    // With the first `ef`, the search scans the whole set. With the others, it uses the graph.
     for (ef, effort) in [(200, 40), (10, 40), (10, 1 << 30)] {
         let mut asked = 0;
         let accepts = &mut |id: u32| {

@@ -149,7 +149,7 @@ impl UnnamedSet {
         Some(self.distance(vector, id)).filter(|&distance| distance <= limit)
     }
 
-    /// Requests the upper halves of an element's vector.
+    /// Prefetches the upper halves of an element's vector.
     #[inline]
     pub fn prefetch(&self, id: u32) {
         prefetch_all(self.uppers(id));

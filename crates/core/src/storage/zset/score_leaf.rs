@@ -35,7 +35,7 @@ struct Members;
 
 type View<'a> = segment_view::View<'a, Members>;
 
-// SAFETY: members whose offset is marked, and no others, are a pointer.
+// SAFETY: a member is stored as a pointer exactly if its offset is marked.
 unsafe impl Layout for Members {
     fn for_each_large(bytes: &[u8], mut visit: impl FnMut(&[u8])) {
         let view = View::of(bytes);

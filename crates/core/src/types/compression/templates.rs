@@ -13,8 +13,8 @@ pub(super) const MEMORY_BYTES: usize = 2 << (HASH_BITS - 3);
 /// A set of passages, with a few false positives.
 struct Passages(Vec<u8>);
 
-/// One sample of each template that the dictionary lacks, and the near-duplicates of these. None unless the latter make
-/// up an eighth of what it lacks.
+/// One sample of each template that the dictionary lacks, and their near-duplicates. None unless the near-duplicates
+/// make up an eighth of the missing content.
 pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<[Vec<&'a [u8]>; 2]> {
     let (mut known, mut added) = (Passages::new(), Passages::new());
     known.add(dictionary);

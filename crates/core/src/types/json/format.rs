@@ -35,7 +35,7 @@ impl Value<'_> {
 }
 
 impl<'a> Formatter<'a> {
-    /// The budget limits the whitespace only. The caller pays for the values.
+    /// Only whitespace counts against the budget here. The caller charges the values.
     pub fn new(style: Style<'a>, budget: &Budget) -> Formatter<'a> {
         let is_compact = style.indent.is_empty() && style.newline.is_empty() && style.space.is_empty();
         let (style, whitespace_left) = ((!is_compact).then_some(style), Some(budget.bytes_left()));

@@ -72,7 +72,7 @@ impl ModuleValue for Document {
         self.size() / (packed::BYTES_MAX / 2)
     }
 
-    /// The nodes of a large document stay where they are.
+    /// The nodes of a large document are not defragmented.
     fn defragment(&mut self, _: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         if let document::Node::Packed(bytes) = &mut self.0 {
             mover.relocate_slice(bytes);

@@ -241,7 +241,7 @@ fn outermost(locations: Vec<Location>) -> Vec<Location> {
     sorted.into_iter().map(|(location, _)| location).collect()
 }
 
-/// Pays for the members that a merge patch removes, at all levels.
+/// Charges the budget for the members that a merge patch removes, at all levels.
 fn spend_merge_removals(target: Option<Container<'_>>, patch: Value<'_>, budget: &mut Budget) -> Result<(), Error> {
     let (Some(target), Value::Object(patch)) = (target, patch) else { return Ok(()) };
     let count = patch.values().filter(|value| matches!(value, Value::Null)).count();

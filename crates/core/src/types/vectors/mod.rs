@@ -35,7 +35,7 @@ pub fn write<'e>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut VectorSet> {
     module::write(entry)
 }
 
-/// This set, for a key about to be added.
+/// Wraps a vector set as the value of a new key.
 pub fn new_value(set: VectorSet) -> NewValue<'static> {
     module::new_value(Box::new(set))
 }

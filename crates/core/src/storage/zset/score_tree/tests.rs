@@ -1,4 +1,4 @@
-//! The tree against a BTreeSet, step by step.
+//! Tests that compare the tree with a `BTreeSet` model after each operation.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ fn assert_same(tree: &ScoreTree, model: &Model, scale: f64) {
     assert!(tree.iter().rev().eq(expected().rev()));
 }
 
-/// Random steps; scores are whole, or not, or all alike.
+/// Runs random operations, with integer, fractional or identical scores.
 fn run(seed: u64, steps: usize, scores: u64, scale: f64, spread: u64) {
     let mut rng = Rng::new(seed);
     let (mut tree, mut model) = (ScoreTree::new(), Model::new());

@@ -158,7 +158,7 @@ impl<'a> Evaluator<'a, '_> {
         Ok((!matches!(term, Term::Nothing)).then(|| term.into_items().into_vec()))
     }
 
-    /// Pays for adding items to a list that has `len`.
+    /// Charges the budget for adding items to a list of length `len`.
     fn reserve(&mut self, len: usize, added: usize) -> Result<(), Error> {
         self.budget.check_matches(len + added)?;
         self.budget.spend(added * MATCH_STEPS)

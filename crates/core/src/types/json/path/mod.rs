@@ -157,7 +157,7 @@ impl Path {
         Ok(Evaluator::new(root, budget).evaluate(&self.expression, root)?.into_items())
     }
 
-    /// The matching values with their locations. The budget also pays for one change at each.
+    /// The matching values with their locations. Also charges the budget for one change at each.
     pub(super) fn locate<'a>(
         &'a self,
         root: Value<'a>,
