@@ -21,7 +21,7 @@ pub const COMMANDS: &[Command] = &[ACL];
 /// The default and maximum password size of ACL GENPASS, in bits.
 const GENPASS_BITS: i64 = 256;
 const GENPASS_BITS_MAX: i64 = 4096;
-/// Entries that ACL LOG shows.
+/// The default number of entries in the reply of ACL LOG.
 const LOG_COUNT: usize = 10;
 
 const ACL: Command = Command {

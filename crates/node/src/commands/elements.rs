@@ -153,7 +153,7 @@ pub(super) trait Show:
 
 impl<F> Show for F where F: Fn(EntryRef<'_>, &mut dyn FnMut(usize) -> Option<usize>, &mut Reply<'_>) + 'static {}
 
-/// A choice of random elements.
+/// A random sample of a collection's elements.
 pub(super) struct RandomChoice {
     /// The generator that picks the elements.
     pub rng: Rng,
@@ -204,7 +204,7 @@ impl RandomChoice {
     }
 }
 
-/// The elements of a choice that are still to be written.
+/// The part of a random sample that is still to be written.
 struct LongChoice<S> {
     choice: RandomChoice,
     left: usize,

@@ -454,12 +454,12 @@ fn geohash(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Where a search begins.
+/// The centre of a search.
 #[derive(Clone, Copy)]
 enum Origin {
     Point(Point),
     Member(Point),
-    /// A member of a key that does not exist: nothing is near it.
+    /// A member of a missing key, which gives an empty result.
     Nowhere,
 }
 

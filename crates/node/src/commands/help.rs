@@ -1,4 +1,4 @@
-//! HELP: the subcommands of a container, in the shape that clients know.
+//! The HELP reply of a container command, in Redis's format.
 
 use crate::resp::Reply;
 

@@ -236,7 +236,7 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
     hll::invalidate_cache(&mut bytes);
     store(cx, key, &bytes);
     cx.db.modified(key);
-    // Redis names the event of the merge as that of an addition.
+    // As in Redis, PFMERGE emits the `pfadd` event.
     cx.db.notify(Notify::STRING, "pfadd", key);
     cx.reply.ok();
     Ok(Outcome::Done)

@@ -1,4 +1,4 @@
-//! The commands that only a sentinel has, and those that mean something else there.
+//! Sentinel-only commands, and commands that behave differently on a sentinel.
 
 use crate::base::glob::{Case, is_match};
 use crate::base::number::{parse_i64, parse_u64};

@@ -156,7 +156,7 @@ fn watch(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.client().flags.has(ClientFlags::MULTI) {
         return Err(CommandError::err("WATCH inside MULTI is not allowed"));
     }
-    // A transaction that cannot run any more watches nothing more.
+    // A transaction that is already bound to abort needs no further watches.
     if cx.client().flags.has(ClientFlags::DIRTY_CAS) {
         cx.reply.ok();
         return Ok(Outcome::Done);

@@ -32,7 +32,7 @@ const SOURCE_BULK_MAX: i64 = 1 << 36;
 /// With more bytes of pending output, the output limit is checked after each request, and a client that has never
 /// authenticated is disconnected.
 const OUTPUT_WATCH: usize = 64 * 1024;
-/// Beyond that, the budget of replies is checked once in this many bytes.
+/// Above that size, the reply budget is checked each time the output grows by this many bytes.
 const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
 /// Microseconds of requests from one client at a time. The rest of its pipeline continues after the other clients.
 const SHARE_US: u64 = 100;
@@ -47,8 +47,8 @@ pub(super) struct Batch {
     /// Start and length of each argument in the buffer.
     args: Vec<(usize, usize)>,
     hashes: Vec<u64>,
-    /// Requests that are parsed at once, at most: as many as the last slice took that was used up, and twice as many with each
-    /// batch that was executed whole.
+    /// The maximum number of requests to parse at once. It is reset to the number that fit into the last exhausted time
+    /// slice, and doubles after each fully executed batch.
     limit: usize,
     /// Requests that were executed when the slice was used up.
     executed: usize,
@@ -202,7 +202,8 @@ impl Node {
         for &(db, run) in &runs {
             run.iter().for_each(|request| keyspace.prefetch_entry(db, request.hash));
         }
-        // Between requests without pipelining, the kernel's work evicts more, and a few more instructions matter less.
+        // Without pipelining, the kernel evicts more cache lines between requests, so extra prefetching is worth its
+        // cost.
         if runs.len() == requests.len() {
             keyspace.prefetch_objects(runs.iter().map(|(db, run)| (*db, run[0].hash)));
         }
@@ -279,7 +280,7 @@ impl Node {
 
     /// Executes one slice of a client's kept input.
     pub(super) fn execute_kept(&mut self, index: ClientIndex) {
-        // Eviction must not take the input for data while it is lent out.
+        // While the input buffer is borrowed, eviction must not count it as data.
         self.server.clients.recount(index);
         let Some(client) = self.server.clients.at(index) else { return };
         if !client.flags.has(stopped())
@@ -517,7 +518,7 @@ impl Node {
 
     fn mark_paused(&mut self, index: ClientIndex) {
         if let Some(client) = self.server.clients.at(index) {
-            // The request has not used up an ASKING before it.
+            // A preceding ASKING still applies when the request is retried.
             client.flags = client.flags.or(ClientFlags::PAUSED).without(ClientFlags::ASKED);
             self.server.waiters.postponed.insert(client.id);
         }

@@ -28,7 +28,7 @@ pub struct ReadBatch {
     pub(super) args: Vec<Range<u32>>,
     /// The number of reads that have been taken for execution.
     taken: usize,
-    /// The number of requests whose keys have been prefetched or passed.
+    /// The number of requests whose keys have been prefetched or skipped.
     pub(super) prefetched: usize,
     parser: Parser,
 }

@@ -345,7 +345,7 @@ impl Node {
     fn accepts_input(&self, index: ClientIndex) -> bool {
         let Some(client) = self.server.clients.get_at(index) else { return true };
         let is_shedding = self.is_shedding_load();
-        // Forwarding is slower than reading, and continues without the client unless its replies are paused.
+        // Forwarding is slower than reading. It needs nothing from the client, unless unread replies have paused it.
         let outruns_proxy = client.flags.of(ClientFlags::PAUSED.or(ClientFlags::OUTPUT_PAUSED)) == ClientFlags::PAUSED
             && client.query_bytes() > UNFORWARDED_BYTES_MAX
             && self.server.proxy.busy_session(index).is_some_and(|session| !session.needs_client());

@@ -65,7 +65,7 @@ enum Asked<'a> {
     Regex(&'a [u8]),
 }
 
-/// A predicate, ready to be tried.
+/// A compiled predicate.
 enum Predicate<'a> {
     Exact(&'a [u8]),
     Match(Box<Finder<'a>>),

@@ -154,7 +154,7 @@ fn reply_index(reply: &mut Reply<'_>, index: u64) {
     }
 }
 
-/// The array of a key, to read.
+/// Looks up a key's array for reading.
 fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Array>, CommandError> {
     match db.lookup_read(key) {
         None => Ok(None),

@@ -244,7 +244,7 @@ fn argetrange_sliced(cx: &DataContext<'_>, start: u64, end: u64) -> Outcome {
     let (total, mut done) = (start.abs_diff(end) + 1, 0);
     let nth = move |offset: u64| if start <= end { start + offset } else { start - offset };
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
-        // This bounds the nulls of a slice.
+        // This limits the number of nulls in one slice of the reply.
         let until = total.min(done + 4 * SLICED_ELEMENTS_MIN as u64);
         let (indexes, order) = range(nth(done), nth(until - 1));
         array::read(entry)?.visit(indexes, order, |index, item| {
@@ -472,7 +472,7 @@ impl Operation<'_> {
 }
 
 impl Number {
-    /// The number that an element is, if it is one.
+    /// Parses an element as a number, if it is one.
     fn of(item: Item<'_>) -> Option<Number> {
         match item {
             Item::Int(number) => Some(Number::Int(number)),
@@ -488,7 +488,7 @@ impl Number {
         }
     }
 
-    /// The whole part, if it fits.
+    /// The integer part, if it is in range.
     fn whole(self) -> Option<i64> {
         match self {
             Number::Int(number) => Some(number),

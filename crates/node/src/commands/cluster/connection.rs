@@ -1,4 +1,4 @@
-//! ASKING, READONLY, READWRITE: what a connection may do where it would be redirected.
+//! ASKING, READONLY and READWRITE: connection flags that suppress redirects.
 
 use super::cluster_of;
 use crate::resp::CommandError;

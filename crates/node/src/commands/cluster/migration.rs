@@ -405,7 +405,7 @@ fn pulled(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
             export_redis::open_channel(&mut cx.server.slot_moves, &cx.server.scripting, cx.server.now, client, task)?;
             cx.reply.simple("SLOTSSNAPSHOT");
         }
-        // A stream has no replies.
+        // The migration stream gets no replies.
         (b"ACK", [_, _]) => export_redis::acknowledged(&mut cx.server.slot_moves, cx.server.now, client),
         (b"FAIL", [text]) => export_redis::failed(cx.server, client, text),
         _ => return Err(CommandError::Syntax),

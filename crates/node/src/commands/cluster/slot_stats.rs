@@ -39,7 +39,7 @@ pub(super) const CLUSTER_SLOT_STATS: Command = Command {
     handler: Handler::Server(slot_stats),
 };
 
-/// The figures of a slot, each by its name in requests and replies.
+/// The per-slot metrics, with their names in requests and replies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Metric {
     KeyCount,

@@ -108,7 +108,7 @@ impl Filter {
             self.ids.push(ClientId(id as u64));
             return Ok(());
         }
-        // LIST takes any number of them.
+        // CLIENT LIST accepts any number of IDs.
         while let Some(word) = args.next() {
             let id = id_of(word).ok_or(CommandError::err("Invalid client ID"))?;
             self.ids.push(ClientId(id.max(0) as u64));

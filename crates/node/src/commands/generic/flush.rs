@@ -1,4 +1,4 @@
-//! Whole databases, and waiting for replicas.
+//! Commands that act on whole databases or wait for replicas.
 
 use russet_server::internal::proxy;
 
@@ -123,12 +123,12 @@ fn dbsize(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// How a flush answers.
+/// When a flush replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
-    /// At once.
+    /// Replies immediately.
     Now,
-    /// Once all is freed, by another thread.
+    /// Replies after a background thread has freed the data.
     WhenFreed,
 }
 

@@ -385,7 +385,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
         Value::Int(number) => Copied::Int(number),
         Value::Compressed(value) => Copied::Compressed(value.into()),
         Value::Bytes(bytes) => Copied::Bytes(entry.encoding(), bytes.to_vec()),
-        // A string belongs to one key at most: when its key is deleted, any other owner is taken for a reply.
+        // Two keys must not share a string: when a key is deleted, any other reference is accounted as a reply.
         Value::Object(Object::Blob(blob)) => {
             Copied::Object(Encoding::Blob, Box::new(Object::Blob(Shared::new(blob.to_vec()))))
         }

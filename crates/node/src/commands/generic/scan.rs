@@ -134,7 +134,7 @@ pub(in crate::commands) fn expire_separately(propagation: &mut Propagation, is_n
 /// The options and results of one SCAN or CLUSTERSCAN call.
 pub(in crate::commands) struct Walk<'a> {
     pub pattern: Option<&'a [u8]>,
-    /// The name of the only type that counts.
+    /// The value of the TYPE option.
     pub type_: Option<&'a [u8]>,
     /// The approximate number of keys to visit.
     wanted: i64,
@@ -208,7 +208,7 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Drops the found keys that are not wanted after all.
+    /// Filters the keys collected so far.
     pub fn retain(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
         let found = std::mem::take(&mut self.found);
         let mut rest = &found[..];

@@ -152,7 +152,7 @@ const HINCRBYFLOAT: Command = Command {
     handler: Handler::Data(hincrbyfloat),
 };
 
-/// The hash of a key, to read.
+/// Looks up a key's hash for reading.
 #[inline]
 fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<HashRef<'a>>, CommandError> {
     match db.lookup_read(key) {
@@ -161,7 +161,7 @@ fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<HashRef<'a>>, Com
     }
 }
 
-/// The hash of a key, to read before it is changed.
+/// Looks up a key's hash before a write.
 #[inline]
 fn look_at<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<HashRef<'a>>, CommandError> {
     match db.lookup_before_write(key) {

@@ -429,7 +429,7 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
 /// The unexpired fields of a hash, by index.
 struct Alive<'a> {
     hash: HashRef<'a>,
-    /// Fields of a large hash are picked directly, unless some are due; this then stays empty.
+    /// Empty for a large hash without expired fields, which is sampled directly.
     listed: Vec<Field<'a>>,
 }
 

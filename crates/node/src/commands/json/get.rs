@@ -150,7 +150,7 @@ fn json_resp(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// At most `count_max` results of a path. The budget pays for sending them.
+/// At most `count_max` results of a path. Charges the budget for sending them.
 #[inline]
 fn evaluate<'a>(
     document: &'a Document,

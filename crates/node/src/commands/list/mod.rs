@@ -270,7 +270,7 @@ fn limits(cx: &DataContext<'_>) -> NodeLimits {
     }
 }
 
-/// The list of a key, to read.
+/// Looks up a key's list for reading.
 #[inline]
 fn read<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ListRef<'a>>, CommandError> {
     db.lookup_read(key).map(|entry| ListRef::of(entry).ok_or(CommandError::WrongType)).transpose()

@@ -123,7 +123,7 @@ pub(super) const RPOP: Command = Command {
     handler: Handler::Data(rpop),
 };
 
-/// The end that an argument names.
+/// Parses LEFT or RIGHT.
 pub(super) fn parse_end(arg: &[u8]) -> Result<End, CommandError> {
     if arg.eq_ignore_ascii_case(b"LEFT") {
         Ok(End::Front)
@@ -139,7 +139,7 @@ pub(super) fn popped(end: End) -> &'static str {
     if end == End::Front { "lpop" } else { "rpop" }
 }
 
-/// The command that takes from an end.
+/// The name of the pop command for this end.
 fn pop_name(end: End) -> &'static [u8] {
     if end == End::Front { b"LPOP" } else { b"RPOP" }
 }

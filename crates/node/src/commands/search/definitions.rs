@@ -220,7 +220,7 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     let is_unused = |name: &Vec<u8>| catalog.find(name).is_err();
     if let Some(mut new) = indexes::read_one(cx.argv[3], version).filter(|new| is_unused(&new.schema.name)) {
         new.aliases.retain(is_unused);
-        // The version stays: of two catalogs with the same version, that with more indexes spreads.
+        // The version is unchanged: of two catalogs with equal versions, the one with more indexes wins.
         let catalog = Catalog::new(catalog.version, [catalog.definitions(), &[new]].concat());
         definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
     }
@@ -242,7 +242,7 @@ fn alter_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     }
 }
 
-/// A master has sent the deletions of the documents before.
+/// A master has already propagated the deletions of the documents.
 fn drop_if_present(cx: &mut ServerContext<'_>) -> CommandResult {
     if !is_known(cx) {
         return succeed(cx);

@@ -429,7 +429,7 @@ fn protocol(cx: &mut ServerContext<'_>, kind: &[u8]) -> Result<(), CommandError>
                 reply.bulk(b"key:123");
                 reply.int(90);
             }
-            // An attribute is no reply by itself.
+            // An attribute must be followed by an actual reply.
             reply.bulk(b"Some real reply following the attribute");
         }
         b"push" => {
@@ -439,7 +439,7 @@ fn protocol(cx: &mut ServerContext<'_>, kind: &[u8]) -> Result<(), CommandError>
             reply.push(2);
             reply.bulk(b"server-cpu-usage");
             reply.int(42);
-            // Nor is a push.
+            // A push message must also be followed by a reply.
             reply.bulk(b"Some real reply following the push reply");
         }
         b"true" => reply.bool(true),

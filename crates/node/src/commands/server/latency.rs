@@ -1,4 +1,4 @@
-//! LATENCY: what held the server up, and how long commands take.
+//! LATENCY: latency spikes and per-command histograms.
 
 use crate::resp::CommandError;
 use crate::server::metrics::latency::{EventSeries, Spike};

@@ -232,7 +232,7 @@ fn unite(sets: &[Option<SetRef<'_>>], result: &mut SetBuilder, limit: usize) {
 /// the other sets.
 fn subtract(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
     let Some((Some(first), others)) = sets.split_first() else { return };
-    // The largest set is the likeliest to have it.
+    // The largest set is the most likely to contain a member.
     let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
     others.sort_by_key(|set| std::cmp::Reverse(set.len()));
     let mut digits = itoa::Buffer::new();

@@ -225,7 +225,7 @@ const SSCAN: Command = Command {
     handler: Handler::Data(sscan),
 };
 
-/// The set of a key, to read.
+/// Looks up a key's set for reading.
 #[inline]
 fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, CommandError> {
     match db.lookup_read(key) {
@@ -234,7 +234,7 @@ fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, Comm
     }
 }
 
-/// The set of a key, to read before it is changed.
+/// Looks up a key's set before a write.
 #[inline]
 fn look_at<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, CommandError> {
     match db.lookup_before_write(key) {

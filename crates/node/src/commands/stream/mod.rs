@@ -54,7 +54,7 @@ const fn streams_after(from: i64) -> KeySpec {
     }
 }
 
-/// The stream at a key, to read.
+/// Looks up a key's stream for reading.
 fn read_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>, CommandError> {
     match db.lookup_read(key) {
         None => Ok(None),
@@ -108,7 +108,7 @@ fn id_or_end(arg: &[u8]) -> Result<StreamId, CommandError> {
     parse_id_or_end(arg, 0).ok_or_else(invalid_id)
 }
 
-/// Several IDs, without special ones.
+/// Parses several IDs. Special IDs such as `-` and `+` are rejected.
 fn ids(args: &[&[u8]]) -> Result<Vec<StreamId>, CommandError> {
     args.iter().map(|arg| id(arg, 0)).collect()
 }

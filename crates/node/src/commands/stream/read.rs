@@ -1,4 +1,4 @@
-//! XREAD and XREADGROUP: what is new in several streams, waiting until there is something.
+//! XREAD and XREADGROUP: reading new entries from several streams, with optional blocking.
 
 use std::ops::Bound;
 
@@ -389,9 +389,9 @@ fn write_entries<'s>(
 /// The deliveries to a consumer, to be recorded and propagated.
 #[derive(Default)]
 struct Given {
-    /// Entries that are the consumer's from here on.
+    /// The entries that become pending for the consumer.
     assigned: Vec<Claimed>,
-    /// Has the group read further?
+    /// Has the group's last delivered ID advanced?
     is_new: bool,
     before: StreamId,
     last: StreamId,

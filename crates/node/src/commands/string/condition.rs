@@ -30,7 +30,7 @@ impl<'a> Condition<'a> {
         Some(make(operand))
     }
 
-    /// Does it hold of this entry?
+    /// Does this entry satisfy the condition?
     ///
     /// # Errors
     /// If the entry is not a string, or the digest is malformed.

@@ -175,7 +175,7 @@ const VSETATTR: Command = Command {
     handler: Handler::Data(vsetattr),
 };
 
-/// The vector set of a key, to read.
+/// Looks up a key's vector set for reading.
 fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a VectorSet>, CommandError> {
     match db.lookup_read(key) {
         None => Ok(None),

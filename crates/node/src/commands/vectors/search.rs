@@ -161,7 +161,7 @@ impl Query {
         if asked > ASKED_MAX {
             return usize::MAX;
         }
-        // Each step may read all attributes of an element. They are few enough to be looked at.
+        // Each filter step may read all attributes of an element. The elements are few enough to measure here.
         let bytes: usize =
             (0..set.len() as u32).take(ASKED_MAX).filter_map(|id| set.attributes(id)).map(<[u8]>::len).sum();
         let ask_ns = filter.steps().saturating_mul(asked.saturating_mul(ASK_NS).saturating_add(bytes));

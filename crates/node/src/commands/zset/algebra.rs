@@ -231,7 +231,7 @@ enum Aggregate {
     Sum,
     Min,
     Max,
-    /// The weights of the sets that have it.
+    /// The sum of the weights of the sets that contain the member.
     Count,
 }
 

@@ -246,7 +246,7 @@ const ZSCAN: Command = Command {
     handler: Handler::Data(zscan),
 };
 
-/// The sorted set of a key, to read.
+/// Looks up a key's sorted set for reading.
 #[inline]
 pub(super) fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ZsetRef<'a>>, CommandError> {
     match db.lookup_read(key) {
@@ -255,7 +255,7 @@ pub(super) fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ZsetRe
     }
 }
 
-/// The sorted set of a key, to read before it is changed.
+/// Looks up a key's sorted set before a write.
 #[inline]
 fn look_at<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ZsetRef<'a>>, CommandError> {
     match db.lookup_before_write(key) {

@@ -253,7 +253,7 @@ impl<'a> MultiPop<'a> {
         Ok(MultiPop { keys: &argv[at + 1..end_at], end, count: count.unwrap_or(1) })
     }
 
-    /// Serves the request from the first key that can. False if none can.
+    /// Pops from the first key that holds a sorted set. False if there is none.
     fn serve(&self, cx: &mut DataContext<'_>) -> Result<bool, CommandError> {
         let Some(key) = first_served(cx, self.keys)? else { return Ok(false) };
         let len = look_at(&mut cx.db, key)?.map_or(0, ZsetRef::len);
