@@ -1,7 +1,7 @@
 //! Active defragmentation: moves entries out of nearly empty pages, a few buckets at a time, so that the pages can be
 //! released.
 //!
-//! Deliberately absent: time, and whether it is worth it (`dispatch::memory` decides both).
+//! Deliberately absent: time budgets, and the decision to defragment (both in `dispatch::memory`).
 
 use crate::storage::mover::Mover;
 use crate::storage::table::defrag::Unfinished;
@@ -17,7 +17,7 @@ pub struct Defrag {
     pub mover: Mover,
     db: usize,
     cursor: u64,
-    /// Large values of the last bucket that are moved in part, and the database that they are in.
+    /// The partly defragmented large values of the last bucket, and their database.
     unfinished: Vec<Unfinished>,
     unfinished_db: usize,
     /// Its share of the time, in percent; zero while inactive.

@@ -63,7 +63,7 @@ pub enum Origin {
     Command,
     /// A command in the AOF.
     Log,
-    /// A file or another node had it. Its indexes have been answering queries elsewhere.
+    /// The catalog comes from a file or another node, where its indexes were already serving queries.
     Copy,
 }
 
@@ -154,7 +154,7 @@ impl LiveIndex {
         self.is_new && self.is_backfilling()
     }
 
-    /// The share of all cursors that needs no scan.
+    /// The fraction of the cursor space that needs no further scanning.
     pub fn scanned_share(&self) -> f64 {
         let left: f64 = self.backfill.iter().map(|range| (range.end() - range.start()) as f64).sum();
         (1.0 - left / CURSORS as f64).max(0.0)
@@ -279,7 +279,7 @@ impl Keyspace {
         index.documents_from(0).map(|doc| index.key(doc).to_vec()).collect()
     }
 
-    /// Follows a flush of database 0. The definitions of a cluster belong to all its nodes, so they stay.
+    /// Called after a flush of database 0. In a cluster the definitions are kept, since all nodes share them.
     pub(super) fn flush_indexes(&mut self) {
         self.events.unindexed.clear();
         let replays_cluster = self.indexes.catalog.version > 0 && self.policy.on_due == OnDue::Ignore;
@@ -290,7 +290,7 @@ impl Keyspace {
         }
     }
 
-    /// Follows the replacement of database 0.
+    /// Called after database 0 has been replaced.
     pub(super) fn rebuild_indexes(&mut self) {
         let catalog = self.indexes.catalog.clone();
         self.clear_catalog();

@@ -124,7 +124,7 @@ impl KeyScans {
         });
     }
 
-    /// Follows SWAPDB.
+    /// Updates the scans after SWAPDB.
     pub(super) fn swap(&self, a: DbIndex, b: DbIndex) {
         self.for_each(|scan| {
             if scan.db == a || scan.db == b {

@@ -19,7 +19,7 @@ pub const LAZYFREE_EFFORT_MIN: usize = 64;
 /// command, or a slice of expiry or eviction, should.
 pub const LAZYFREE_EFFORT_MAX: usize = 1024;
 
-/// One thing to free.
+/// An item for the lazy-free thread.
 pub enum Waste {
     /// A removed entry.
     Entry(OwnedEntry),
@@ -44,7 +44,7 @@ impl Bin {
 
 /// A copy of an entry. Dropping it may free large nodes, so the lazy-free thread does it.
 pub struct KeptEntry {
-    /// Some until it is dropped.
+    /// Always `Some` until `drop` takes it.
     entry: Option<OwnedEntry>,
     bin: Bin,
 }

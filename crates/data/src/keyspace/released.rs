@@ -1,4 +1,4 @@
-//! Items of earlier releases, in terms of their replacements.
+//! Compatibility shims for the API of earlier releases.
 
 use crate::base::account::Ledger;
 use crate::base::hash::HashSeed;

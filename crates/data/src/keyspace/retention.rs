@@ -144,7 +144,7 @@ impl Retention {
     fn charge_removed(&mut self, key: &[u8], object: &Object) -> bool {
         let mut held = self.holds.remove(&self.seed.hash(key)).unwrap_or_default();
         match (held.has_holders(), object) {
-            // A reply refers to it, alone or beside a holder.
+            // A reply shares the string, possibly in addition to a registered holder.
             (is_held, Object::Blob(string)) if string.owners() > 1 + usize::from(is_held) => {
                 self.keep_string(string.clone(), Account::ClientOutput);
             }

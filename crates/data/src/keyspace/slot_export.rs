@@ -19,7 +19,7 @@ use crate::storage::table::slots::first_hash_of;
 /// A step ends after so many bytes of entries, also within a segment.
 const STEP_BYTES: usize = 256 * 1024;
 
-/// A running walk.
+/// A running scan of one slot.
 pub(super) struct SlotWalk {
     slot: Slot,
     /// The first position not yet scanned: a database number and a hash.
@@ -58,7 +58,7 @@ impl SlotWalk {
 }
 
 impl Keyspace {
-    /// Begins the walk through a slot. Only one can run at a time. Only for a keyspace in the order of slots.
+    /// Starts the scan of a slot. Only one can run at a time. The keyspace must be ordered by slot.
     pub fn begin_slot_walk(&mut self, slot: Slot) {
         let snapshot = self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
         assert!(snapshot.slot.is_none(), "a walk ends before the next begins");
@@ -71,7 +71,7 @@ impl Keyspace {
         });
     }
 
-    /// Takes some hundred entries at most. Returns the pieces that are full, and all that are left when the walk has ended.
+    /// Copies at most a few hundred entries. Returns the full pieces, or all remaining pieces at the end of the scan.
     pub fn slot_walk_step(&mut self) -> (SnapshotStep, Vec<SnapshotPiece>) {
         let Some(walk) = self.snapshot.as_mut().and_then(|snapshot| snapshot.slot.as_mut()) else {
             return (SnapshotStep::Done, Vec::new());
@@ -111,7 +111,7 @@ impl Keyspace {
         (SnapshotStep::Done, pieces)
     }
 
-    /// Ends the walk wherever it is.
+    /// Aborts the scan of the slot.
     pub fn end_slot_walk(&mut self) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.slot = None;

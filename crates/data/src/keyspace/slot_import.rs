@@ -15,7 +15,7 @@ struct Arrival {
     dbs: Vec<DbState>,
 }
 
-/// All arrivals, by number.
+/// All running slot imports, by number.
 #[derive(Default)]
 pub(super) struct Arrivals {
     all: BTreeMap<u64, Arrival>,
@@ -23,7 +23,7 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// The databases that have keys, each with the number of its arrival.
+    /// The non-empty databases of the imports, each with its import's number.
     pub(super) fn with_keys(&mut self) -> impl Iterator<Item = (u64, DbIndex, &mut DbState)> {
         let all = self.all.iter_mut().flat_map(|(&number, arrival)| {
             let dbs = arrival.dbs.iter_mut().enumerate();
@@ -66,7 +66,7 @@ impl Keyspace {
         self.arrivals.all.insert(number, Arrival { slots, dbs });
     }
 
-    /// The arrival that a slot belongs to.
+    /// The import that a slot belongs to.
     pub fn arrival_of(&self, slot: Slot) -> Option<u64> {
         self.arrivals.by_slot.get(&slot).copied()
     }

@@ -24,7 +24,7 @@ use super::slot_export::SlotWalk;
 use super::state::Keys;
 use super::{DbIndex, DbState, Keyspace};
 
-// Released names.
+// Aliases kept for compatibility with earlier releases.
 #[doc(hidden)]
 pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
 
@@ -76,7 +76,7 @@ enum Place {
 }
 
 impl Place {
-    /// Retains a database that is no longer data.
+    /// Retains a removed database, whose memory no longer counts as data.
     fn flushed(retention: &Retention, state: DbState) -> Place {
         let charge = retention.ledger().charge(Account::Snapshots, state.estimated_bytes());
         Place::Flushed(Box::new(state), charge)
@@ -100,7 +100,7 @@ pub(crate) struct SnapshotState {
 }
 
 impl SnapshotState {
-    /// No snapshot, and no walk.
+    /// The idle state, without a snapshot or slot scan.
     pub(super) fn idle(in_flight: &Arc<InFlight>) -> SnapshotState {
         SnapshotState {
             parts: Vec::new(),
@@ -211,7 +211,7 @@ impl Keyspace {
         self.snapshot.as_ref().is_some_and(|snapshot| snapshot.is_running)
     }
 
-    /// Takes what the snapshot still needs of an arrival, at once.
+    /// Immediately copies the keys of a slot import that the snapshot still needs.
     pub(super) fn end_snapshot_of_arrival(&mut self, number: u64) {
         let is_of = |part: &Part| matches!(part.place, Place::Arriving(of, _) if of == number);
         while let Some(snapshot) = &mut self.snapshot

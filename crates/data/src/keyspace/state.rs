@@ -110,7 +110,7 @@ impl DbState {
     /// Are there any keys or fields that expire?
     #[inline]
     pub(super) fn has_expiries(&self) -> bool {
-        // Most databases are empty, which takes one test.
+        // Most databases are empty, so check that first.
         !(self.table.is_empty() || self.indexes.keys.is_empty() && self.indexes.fields.is_empty())
     }
 

@@ -20,7 +20,7 @@ pub struct Unsynced {
     epoch: CommitEpoch,
     /// Pairs of a hash and the last epoch in which such a key was changed. An entry of a released epoch is free.
     table: Vec<(u64, CommitEpoch)>,
-    /// The pairs whose entry in the table was taken.
+    /// The pairs that collided with an occupied entry of the table.
     overflow: BTreeMap<u64, CommitEpoch>,
     /// Hashes that were noted in the current epoch, each with the epoch noted before (`NONE` if there is none).
     fresh: Vec<(u64, CommitEpoch)>,

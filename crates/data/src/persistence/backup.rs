@@ -9,7 +9,7 @@ use crate::base::time::MonoTime;
 /// The stage of a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackupState {
-    /// There is none.
+    /// No backup exists.
     #[default]
     Idle,
     /// Waiting for the running snapshot or rewrite to finish.

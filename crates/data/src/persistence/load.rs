@@ -53,7 +53,7 @@ pub enum Loaded {
     FileEnd(FileToLoad),
     /// Everything was sent.
     End(LoadReport),
-    /// The rest cannot be loaded.
+    /// Loading has failed.
     Failed(LoadError),
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Deliberately absent: a clock (times are passed in, in microseconds).
 
-/// A turn that took less had no request in it.
+/// A shorter turn is assumed to have processed no request.
 const EMPTY_TURN_US: u64 = 5;
 /// The interval over which load is measured before the share is adjusted.
 const WINDOW_US: u64 = 2000;

@@ -27,7 +27,7 @@ pub struct SlotStream {
 }
 
 enum Made {
-    /// A part of the commands of a piece: more follow, perhaps of the same command.
+    /// A chunk of a piece's encoded commands. It may end within a command.
     Part(Vec<u8>, Charge),
     /// The last part was the end of a command.
     Whole,

@@ -1,5 +1,5 @@
-//! A small file that a background job replaces as a whole and fsyncs, such as nodes.conf. Its texts are numbered, so that a caller
-//! can wait until one of them is durable.
+//! A small file that a background job replaces as a whole and fsyncs, such as nodes.conf. Its versions are numbered, so
+//! that a caller can wait until one of them is durable.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,12 +13,12 @@ use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
-/// Microseconds between attempts to write a text that could not be written.
+/// Microseconds between retries of a failed write.
 const RETRY_US: u64 = 1_000_000;
 
 pub struct StateFile {
     orders: Sender<Order>,
-    /// Number of the last text submitted to the job.
+    /// The number of the last version submitted to the job.
     ordered: u64,
     results: Arc<Results>,
     retry_at: MonoTime,
@@ -29,7 +29,7 @@ struct Order {
     text: String,
 }
 
-/// Numbers of the last text that was written, and of the last one that could not be.
+/// The numbers of the last version that was written, and of the last one that failed.
 #[derive(Default)]
 struct Results {
     written: AtomicU64,
@@ -49,7 +49,7 @@ impl StateFile {
         Ok(StateFile { orders, ordered: 0, results, retry_at: MonoTime(0) })
     }
 
-    /// Submits a text to the job.
+    /// Submits a new version of the file to the job.
     pub fn save(&mut self, text: String) {
         self.ordered += 1;
         if self.orders.send(Order { number: self.ordered, text }).is_err() {
@@ -60,17 +60,17 @@ impl StateFile {
         }
     }
 
-    /// Number of the last text submitted.
+    /// The number of the last version submitted.
     pub fn ordered(&self) -> u64 {
         self.ordered
     }
 
-    /// Number of the last text that is on the disk.
+    /// The number of the last version that is on disk.
     pub fn written(&self) -> u64 {
         self.results.written.load(Ordering::Acquire)
     }
 
-    /// Is the text of this number on the disk (true), or could it not be written (false)? None while it is in flight.
+    /// Is this version on disk (true), or has its write failed (false)? None while it is in flight.
     pub fn is_written(&self, number: u64) -> Option<bool> {
         match (self.written() >= number, self.results.failed.load(Ordering::Acquire) >= number) {
             (true, _) => Some(true),

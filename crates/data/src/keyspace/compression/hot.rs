@@ -53,7 +53,8 @@ impl Compression {
 }
 
 impl Keyspace {
-    /// Expands the string that was wanted last, if that leaves `reserve_bytes` of `free_bytes`. False if nothing can be done.
+    /// Decompresses the most recently requested string, if `reserve_bytes` of `free_bytes` remain. False if nothing can
+    /// be done.
     pub fn expand_one(&mut self, free_bytes: usize, reserve_bytes: usize, now: MonoTime) -> bool {
         let state = &mut self.compression;
         let Some(record) = state.wanted.pop_back() else { return false };

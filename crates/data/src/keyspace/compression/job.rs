@@ -1,4 +1,4 @@
-//! The job that compresses batches of values and trains dictionaries, and the event loop's end of it.
+//! The job that compresses batches of values and trains dictionaries, and the event loop's handle to it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,11 +16,11 @@ use super::Record;
 /// The job yields its CPU after this many plain bytes.
 const YIELD_BYTES: usize = 16 * 1024;
 
-/// The event loop's end. Dropping it ends the job.
+/// The event loop's handle to the job. Dropping it stops the job.
 pub(super) struct Worker {
     to_job: Sender<Batch>,
     from_job: Receiver<Batch>,
-    /// The plain bytes of the batches that the job has.
+    /// The uncompressed size of the batches in flight.
     pub(super) bytes_in_flight: usize,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Item {
 
 enum Source {
     Inline(Box<[u8]>),
-    /// While it is shared, any change of the key's string moves that to another address.
+    /// While this reference exists, any change reallocates the key's string, so comparing addresses detects it.
     Blob(Shared<Vec<u8>>),
     /// Compressed before its class had a dictionary.
     Untrained(Compressed),

@@ -44,7 +44,7 @@ pub struct Compression {
     pub due_at: Option<MonoTime>,
     /// When the scan may continue.
     pub scan_at: MonoTime,
-    /// The event loop's time for all of this, except for the decompression within commands.
+    /// The event loop's time spent on compression, excluding decompression within commands.
     pub main_thread_us: u64,
     ledger: Ledger,
     worker: Option<Worker>,
@@ -182,14 +182,14 @@ impl Compression {
         }
     }
 
-    /// Follows the end of a slot import, whose keys no scan has seen.
+    /// Called after a slot import, whose keys no scan has visited.
     pub(super) fn note_import(&mut self) {
         if std::mem::take(&mut self.has_skipped_import) {
             self.note_unqueued_values();
         }
     }
 
-    /// Follows SWAPDB. A scan finds the keys of the other queues again.
+    /// Updates the state after SWAPDB. A scan rediscovers the keys of the other queues.
     pub(super) fn note_swap(&mut self, a: DbIndex, b: DbIndex) {
         for (record, _) in self.hot.iter_mut().filter(|(record, _)| [a, b].contains(&record.db)) {
             record.db = if record.db == a { b } else { a };
@@ -343,7 +343,7 @@ impl Keyspace {
         let (record, predecessor) = self.compression.pending.pop_front()?;
         self.compression.pending_bytes -= record.len as usize;
         let entry = find(&mut self.dbs, &mut self.arrivals, record)?.into_ref();
-        // A value of another length has a later record, if it is admitted at all.
+        // If the length has changed, the new value has its own later queue entry, provided it is eligible.
         (string::len(entry) == record.len as usize).then(|| Item::new(record, predecessor, entry))?
     }
 

@@ -27,7 +27,7 @@ pub struct NewManifest {
 }
 
 impl NewManifest {
-    /// Writes it so that a crash leaves either the old one or this.
+    /// Writes the manifest atomically: a crash leaves either the old or the new version.
     ///
     /// # Errors
     /// Any disk error.

@@ -66,7 +66,7 @@ fn name_of(path: &Path) -> String {
 }
 
 impl<'a> Check<'a> {
-    /// A run.
+    /// Creates a checker.
     pub fn new(disk: &'a dyn Disk, options: LoadOptions, mode: Mode, console: &'a mut dyn Console) -> Check<'a> {
         Check { disk, options, mode, console, line: 1 }
     }

@@ -26,9 +26,9 @@ use writer::Writer;
 /// Is there an append-only file?
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AofState {
-    /// No.
+    /// The AOF is disabled.
     Off,
-    /// Yes.
+    /// The AOF is enabled and valid.
     On,
     /// The AOF is enabled, but not valid until the running or scheduled rewrite completes.
     WaitRewrite,
@@ -37,7 +37,7 @@ pub enum AofState {
 /// Can the file be written?
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// Yes.
+    /// The file is writable.
     Good,
     /// The last write failed, for this reason; it is retried.
     WriteFailed(String),
@@ -62,7 +62,7 @@ pub struct Rewrite {
     pub temp_base: std::path::PathBuf,
     /// The checksum of the new base.
     pub checksum: SharedChecksum,
-    /// Did the growth of the files start it, and not a command?
+    /// Was the rewrite triggered automatically, by AOF growth?
     pub is_automatic: bool,
 }
 
@@ -177,7 +177,7 @@ pub struct Aof {
     pub last_rewrite_seconds: i64,
     /// The peak working memory of the last rewrite, in bytes.
     pub last_copied: usize,
-    /// Bytes of base and incremental files but the one being written.
+    /// The total size of the base and incremental files, excluding the open one.
     pub other_bytes: u64,
     /// Bytes of all files after the last rewrite, or at the start.
     pub rewrite_base_bytes: u64,

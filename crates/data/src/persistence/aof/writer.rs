@@ -153,7 +153,7 @@ impl Writer {
         }
     }
 
-    /// Proves the position, if there is one.
+    /// Appends the checksum that validates the replication position, if one is known.
     fn annotate_checksum(&mut self) {
         if self.position.is_some() {
             self.annotate(&self.checksum.line());
@@ -226,7 +226,7 @@ impl Writer {
                  time it starts. ftruncate: {}",
                 reason(&error)
             ));
-            // These bytes stay; the rest of the command follows them.
+            // The partial write stays in the file, and the retry continues after it.
             self.pending.drain(..written);
             self.len += written as u64;
         }

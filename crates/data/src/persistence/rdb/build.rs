@@ -38,7 +38,7 @@ pub struct BuildLimits {
 }
 
 impl BuildLimits {
-    /// A number that only this process knows.
+    /// A per-process secret.
     pub fn salt(&self) -> u64 {
         self.seed.hash(b"salt")
     }
@@ -217,7 +217,7 @@ impl<'l> Building<'l> {
         if is_new { Ok(()) } else { Err(Duplicate) }
     }
 
-    /// The entry.
+    /// Completes the collection and returns its entry.
     pub fn finish(mut self) -> OwnedEntry {
         // Spare capacity depends on the hash seed, so it could make a full cache larger than before its restart.
         if let Some(Object::Dict(dict)) = self.entry.edit().object_mut() {

@@ -67,9 +67,9 @@ enum Score {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FieldForm {
     Plain,
-    /// Valkey's: an expiry after each field.
+    /// Valkey's format: an expiry after each field.
     Expiry,
-    /// Redis's: an expiry before each field, relative to the soonest.
+    /// Redis's format: an expiry before each field, relative to the earliest expiry.
     Relative(i64),
 }
 
@@ -549,7 +549,7 @@ fn read_field(
     Ok(())
 }
 
-/// The counted field names of a template.
+/// Reads a template's field count and field names.
 fn read_names(reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
     let mut names = Texts::default();
     for _ in 0..reader.count(1)? {

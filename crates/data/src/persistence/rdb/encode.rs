@@ -333,7 +333,7 @@ impl<O: Out> Writer<'_, O> {
         let Some(zset) = ZsetRef::of(entry) else { return self.len(0) };
         if kind == code::ZSET_2 {
             self.len(zset.len() as u64);
-            // The greatest first, as Redis does: a reader that builds a list then always adds at its head.
+            // Write in descending order, as Redis does, so that a reader always inserts at the head of its list.
             zset.range(0..zset.len(), Direction::Backward).for_each(|(member, score)| self.scored(member, score));
             return;
         }
@@ -354,7 +354,7 @@ impl<O: Out> Writer<'_, O> {
             code::HASH_LISTPACK_EX => {
                 self.out.buffer().extend_from_slice(&soonest.to_le_bytes());
                 let mut fields: Vec<_> = hash.iter().collect();
-                // The soonest first; fields without an expiry last.
+                // Order by expiry, earliest first. Fields without an expiry come last.
                 fields.sort_by_key(|field| field.expire_at.unwrap_or(i64::MAX));
                 let mut bytes = listpack::EMPTY.to_vec();
                 for field in &fields {
@@ -425,7 +425,7 @@ impl<O: Out> Writer<'_, O> {
 
     fn field(&mut self, field: Field<'_>, kind: u8, soonest: i64) {
         if kind == code::HASH_METADATA {
-            // Relative to the soonest, plus one: zero means none.
+            // Stored relative to the earliest expiry, plus one, since zero means no expiry.
             self.len(field.expire_at.map_or(0, |at| (at - soonest).max(0) as u64 + 1));
         }
         self.element(field.name);

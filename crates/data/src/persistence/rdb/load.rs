@@ -134,7 +134,7 @@ pub struct LoadOptions {
     pub checksum: bool,
     /// Are unknown versions tried? (rdb-version-check)
     pub any_version: bool,
-    /// How access is counted.
+    /// The access tracking settings of the eviction policy.
     pub policy: KeyspacePolicy,
     /// Are LFU counters kept regardless of the policy, so that they can be written back unchanged?
     pub keeps_all_notes: bool,

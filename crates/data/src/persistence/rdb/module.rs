@@ -150,7 +150,8 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
             return self.out.spill();
         }
         length(self.out, STRING);
-        // Hashing fills an array evenly, so its head shows whether it is sparse. Redis unpacks less than 4 GiB.
+        // Hashing fills an array evenly, so its start shows whether it is sparse. Redis cannot decompress 4 GiB or
+        // more.
         let may_compress = self.compression == Compression::Lzf && u32::try_from(bytes.len()).is_ok();
         if may_compress && lzf::compress(&head, head.len() / 2).is_some() {
             return write_compressed(self.out, bytes);

@@ -89,7 +89,7 @@ pub struct RdbOptions {
     pub size: SnapshotSize,
     /// The access metadata to write.
     pub access: AccessNote,
-    /// How access is counted, for `access`.
+    /// The access tracking settings, which `access` needs.
     pub policy: KeyspacePolicy,
     /// Is the file for a server without vector sets, filters, sketches and indexes, which would reject a file that has one?
     /// JSON documents are never omitted: Valkey and Redis 7 have modules that load them.
@@ -220,7 +220,7 @@ impl RdbWriter {
     #[cold]
     fn compressed_in_chunks(&mut self, bytes: &[u8]) -> bool {
         let packed_len: usize = bytes.chunks(CHUNK_BYTES).map(|chunk| self.lzf.compress_chunk(chunk).len()).sum();
-        // Redis unpacks less than 4 GiB.
+        // Redis cannot decompress a string of 4 GiB or more.
         if packed_len + 4 > bytes.len() || u32::try_from(bytes.len()).is_err() {
             return false;
         }
