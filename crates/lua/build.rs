@@ -50,7 +50,7 @@ fn compile_lua(sources: &Path, out: &Path) {
     names.sort();
     let unit = out.join("lua.c");
     let includes: String = names.iter().map(|name| format!("#include \"{name}\"\n")).collect();
-    // Lua has a macro `getline`, which must not meet the function in stdio.h.
+    // Lua defines a macro `getline`, which conflicts with the function in stdio.h.
     std::fs::write(&unit, format!("#include <stdio.h>\n{includes}")).expect("a file");
     let mut build = cc::Build::new();
     build
@@ -62,8 +62,8 @@ fn compile_lua(sources: &Path, out: &Path) {
         .flag("-fvisibility=hidden");
     // With a lower limit, GCC does not inline the stack index lookup that every Lua API function calls.
     build.flag_if_supported("-finline-limit=200");
-    // `unpack` looks for an overflow after it has happened, which an optimizer may otherwise take for impossible. Tests get the
-    // same code as releases.
+    // `unpack` checks for signed overflow after the fact, which the optimizer could otherwise remove. Test builds use
+    // the same flags as releases.
     build.flag("-fwrapv").opt_level(3).warnings(false).cargo_metadata(false).compile("russet_lua");
     println!("cargo::rustc-link-search=native={}", out.display());
     println!("cargo::rustc-link-lib=static:+whole-archive=russet_lua");

@@ -248,7 +248,7 @@ fn write_log(lua: &Lua, args: &MultiValue, words: Words) -> Result<()> {
     Ok(())
 }
 
-/// The call that these arguments make.
+/// Builds a command call from these Lua arguments.
 pub(super) fn call_of(lua: &Lua, args: &MultiValue, words: Words) -> Result<Call> {
     if args.is_empty() {
         return fail_table(words.no_argument());

@@ -31,7 +31,7 @@ pub(super) fn built_max(lua: &Lua) -> usize {
     lua.app_data_ref::<MemoryMax>().map_or(BUILT_MAX, |max| max.0.min(BUILT_MAX))
 }
 
-/// Notes that a function has made a string of this many bytes, as it may do in each instruction.
+/// Accounts for a new string of this size. A script can create one with every instruction.
 pub(super) fn made(lua: &Lua, bytes: usize) -> Result<()> {
     if bytes > engine::CALM_BYTES / 2 {
         engine::look_at_memory(lua)?;
@@ -39,7 +39,7 @@ pub(super) fn made(lua: &Lua, bytes: usize) -> Result<()> {
     if machine::note_work(bytes) { killed(lua) } else { Ok(()) }
 }
 
-/// The steps of one function.
+/// Counts the work of one native function call.
 pub(super) struct Bounds<'a> {
     lua: &'a Lua,
     /// The caller's level on the Lua stack.
@@ -52,7 +52,7 @@ impl<'a> Bounds<'a> {
         Bounds::at(lua, 1)
     }
 
-    /// For a function whose caller is found at this level.
+    /// A counter for a function whose caller is at this Lua stack level.
     pub(super) fn at(lua: &'a Lua, level: usize) -> Bounds<'a> {
         Bounds { lua, level, steps: 0 }
     }

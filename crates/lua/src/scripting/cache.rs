@@ -8,7 +8,7 @@ use crate::base::sha::sha1_hex;
 use super::engine::Slot;
 use super::shebang::Shebang;
 
-/// Scripts of EVAL that are kept.
+/// The maximum number of cached scripts that were added by EVAL.
 const EVALUATED_MAX: usize = 500;
 
 /// The digest that names a script: 40 hexadecimal digits, lower case.
@@ -31,12 +31,12 @@ impl Sha {
     }
 }
 
-/// How long a script stays.
+/// How long a script stays cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stay {
     /// The script stays cached while it is among the few hundred most recently used evictable scripts.
     ForNow,
-    /// Until all are flushed.
+    /// The script stays cached until SCRIPT FLUSH.
     ForGood,
 }
 
@@ -47,7 +47,7 @@ pub struct CachedScript {
     pub body: Vec<u8>,
     /// The options of the script's `#!` line.
     pub shebang: Shebang,
-    /// Where the Lua state keeps it.
+    /// The script's slot in the Lua state.
     pub slot: Slot,
     /// Its digest, as errors name it.
     pub id: Arc<[u8]>,
@@ -56,7 +56,7 @@ pub struct CachedScript {
 }
 
 impl CachedScript {
-    /// Does it stay until all are flushed?
+    /// Is the script exempt from eviction?
     pub fn is_for_good(&self) -> bool {
         self.used.is_none()
     }
@@ -73,7 +73,7 @@ pub struct ScriptCache {
 }
 
 impl ScriptCache {
-    /// A script, if it is here.
+    /// Looks up a cached script.
     pub fn get(&self, sha: &Sha) -> Option<&CachedScript> {
         self.scripts.get(sha)
     }
@@ -112,12 +112,12 @@ impl ScriptCache {
         gone.map(|script| script.slot)
     }
 
-    /// How many there are.
+    /// The number of cached scripts.
     pub fn len(&self) -> usize {
         self.scripts.len()
     }
 
-    /// Is there none?
+    /// Is the cache empty?
     pub fn is_empty(&self) -> bool {
         self.scripts.is_empty()
     }

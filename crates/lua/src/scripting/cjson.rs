@@ -618,7 +618,7 @@ fn number_prefix(text: &[u8]) -> Option<(f64, usize)> {
         }
     }
     let digits = std::str::from_utf8(rest.get(..end)?).ok()?;
-    // Rust reads the same numbers, but for a point without digits.
+    // Rust's parser accepts the same syntax, except for a decimal point without digits.
     let number = digits.parse().ok().or_else(|| digits.replace(".e", ".0e").replace(".E", ".0e").parse().ok())?;
     Some((signed(number), sign + end))
 }

@@ -216,7 +216,7 @@ fn write_simple(reply: &mut Reply<'_>, value: &Returned<'_>, is_resp3: bool) {
     }
 }
 
-/// A text as C takes it, up to its first zero byte.
+/// Truncates a text at its first NUL byte, like a C string.
 pub(super) fn up_to_nul(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }

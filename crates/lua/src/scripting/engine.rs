@@ -48,7 +48,7 @@ pub struct Slot(u32);
 /// A script to be run.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// Where it is kept.
+    /// The script's slot in the Lua state.
     pub slot: Slot,
     /// The name in error messages: the script's digest, or the function's name.
     pub id: Arc<[u8]>,
@@ -101,14 +101,14 @@ pub enum End {
     Failed {
         /// The line, without the leading `-`.
         line: Vec<u8>,
-        /// Counted when the command that failed was called.
+        /// Whether the error was already counted when the command failed.
         is_counted: bool,
     },
     /// A library is loaded.
     Loaded(Vec<Registration>),
-    /// A chunk is compiled (None), or cannot be.
+    /// Compilation has finished, with an error message if it failed.
     Compiled(Option<Vec<u8>>),
-    /// An order is done that has no result.
+    /// An order without a result has completed.
     Done,
 }
 
@@ -161,7 +161,7 @@ const LOOK_INSTRUCTIONS_MIN: usize = 10;
 const GARBAGE_MAX: usize = 64 << 20;
 /// The same bound for a small state. Garbage takes its share of the working memory from clients and snapshots.
 const GARBAGE_SMALL_MAX: usize = 8 << 20;
-/// Garbage that may be left by scripts that leave little each.
+/// The amount of garbage that may accumulate across small scripts.
 const GARBAGE_MIN: usize = 128 << 10;
 /// The scripts run or compiled between two incremental collections, and the steps of each collection (two kilobytes per
 /// step).
@@ -311,7 +311,8 @@ impl Engine {
         match pause {
             Pause::Idle(end, used_memory) => {
                 self.used_memory = used_memory;
-                // Arguments and replies cross the measured span, so the sum is kept within what rounding can explain.
+                // Argument and reply buffers are allocated or freed outside the measurement, so clamp the sum to what
+                // size-class rounding can explain.
                 let reply = if let End::Reply(bytes) = &end { alloc::good_size(bytes.capacity()) } else { 0 };
                 let used = used_memory as i64;
                 self.allocated = (self.allocated - reply as i64).clamp(used, used + used / 3);
@@ -700,7 +701,7 @@ fn begin(lua: &Lua, mode: &SharedMode, watcher: &Watch) {
     mode.borrow_mut().is_running = true;
 }
 
-/// Makes ready for the next script.
+/// Resets the state for the next script.
 fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, memory_max: usize) {
     // Nothing can be killed from here on: a kill in reply to a tick below must not affect the next script.
     let was_watched_closely = mode.take().is_watched_closely;

@@ -106,7 +106,7 @@ impl Libraries {
         old
     }
 
-    /// Takes a library away.
+    /// Removes a library.
     pub fn remove(&mut self, name: &[u8]) -> Option<Library> {
         let library = self.libraries.remove(name)?;
         self.bytes -= library.code.len();
@@ -121,7 +121,7 @@ impl Libraries {
         self.libraries.values()
     }
 
-    /// The code of each, as files hold it.
+    /// The source code of each library, as stored in files.
     pub fn codes(&self) -> Vec<Vec<u8>> {
         self.iter().map(|library| library.code.clone()).collect()
     }
@@ -131,7 +131,7 @@ impl Libraries {
         self.libraries.len()
     }
 
-    /// Is there none?
+    /// Are there no libraries?
     pub fn is_empty(&self) -> bool {
         self.libraries.is_empty()
     }

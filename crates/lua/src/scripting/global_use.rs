@@ -17,14 +17,14 @@ const LEN: u32 = 20;
 /// The maximum nesting depth of analysed functions.
 const DEPTH_MAX: usize = 100;
 
-/// How far a script may use the globals, the least first.
+/// How a script uses the globals, from most to least restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
-    /// Functions are taken out of tables, and single values out of KEYS and ARGV.
+    /// The script only reads functions from library tables, and single elements of KEYS and ARGV.
     Values,
-    /// Functions are taken out of tables, and KEYS and ARGV may be kept.
+    /// The script only reads functions from library tables, but may retain KEYS and ARGV.
     Functions,
-    /// Anything.
+    /// The script may use the globals in any way.
     Any,
 }
 

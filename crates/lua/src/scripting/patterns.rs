@@ -11,7 +11,7 @@ use super::bounds::{self, Bounds};
 use super::convert::up_to_nul;
 use super::raise::{BEHIND, bad_argument, fail_from, integer_arg, optional_integer, raise_again, string_arg};
 
-/// Captures of a pattern.
+/// The maximum number of captures in a pattern.
 const CAPTURES_MAX: usize = 32;
 /// The maximum recursion depth of a pattern match.
 const DEPTH_MAX: usize = 10_000;
@@ -382,7 +382,7 @@ fn in_class(byte: u8, class: u8) -> bool {
     is_in != class.is_ascii_uppercase()
 }
 
-/// Where to begin, of a position that may count from the end.
+/// Converts a start position, which counts from the end if negative, to an offset.
 fn start_of(position: i64, len: usize) -> usize {
     let len = len as i64;
     let start = if position < 0 { (len + position).max(0) } else { position - 1 };
@@ -428,7 +428,7 @@ fn gmatch(lua: &Lua, args: MultiValue) -> Result<Function> {
         let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
         let mut matcher = Matcher::new(lua, 1, &text, &pattern);
         for at in next.get()..=text.len() {
-            // A caret means itself here.
+            // A caret is a literal character here.
             matcher.count = 0;
             matcher.depth = 0;
             if let Some(end) = matcher.matches(at, 0)? {

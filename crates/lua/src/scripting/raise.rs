@@ -31,7 +31,7 @@ pub(super) fn fail<T>(lua: &Lua, text: impl AsRef<[u8]>) -> Result<T> {
 /// The caller's stack level for a function that is called through a wrapper in `scripting::ffi::lua_bounded`.
 pub(super) const BEHIND: usize = 2;
 
-/// The same for a caller at this level.
+/// Raises an error with the source location of the caller at this stack level.
 pub(super) fn fail_from<T>(lua: &Lua, level: usize, text: impl AsRef<[u8]>) -> Result<T> {
     let mut message = lua
         .inspect_stack(level, |caller| match (caller.source().short_src, caller.current_line()) {
@@ -53,7 +53,7 @@ pub(super) fn bad_argument<T>(lua: &Lua, index: usize, what: impl AsRef<[u8]>) -
     bad_argument_from(lua, 1, index, what)
 }
 
-/// The same for a caller at this level.
+/// Raises an argument error for the caller at this stack level.
 pub(super) fn bad_argument_from<T>(lua: &Lua, level: usize, index: usize, what: impl AsRef<[u8]>) -> Result<T> {
     let names = lua.inspect_stack(level - 1, |this| {
         let names = this.names();

@@ -25,7 +25,7 @@ impl ScriptFlags {
 /// The options of a script's `#!` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shebang {
-    /// None where there is no such line: the script is of the old kind.
+    /// None for a legacy script, which has no `#!` line.
     pub flags: Option<ScriptFlags>,
     /// Where the code begins: at the end of that line.
     pub code_at: usize,

@@ -24,7 +24,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
     Ok(table)
 }
 
-/// A walk through a format.
+/// A cursor over a format string.
 struct Format<'a> {
     lua: &'a Lua,
     text: &'a [u8],
@@ -96,7 +96,7 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    /// Bytes to skip before something of this size.
+    /// The alignment padding before a field of this size.
     fn padding(&self, position: usize, option: u8, size: usize) -> usize {
         if size == 0 || option == b'c' {
             return 0;

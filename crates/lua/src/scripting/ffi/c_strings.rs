@@ -26,7 +26,7 @@ const DIGIT_WORK: usize = 8;
 unsafe extern "C" fn strcoll(left: *const c_char, right: *const c_char) -> c_int {
     let mut at = 0;
     loop {
-        // SAFETY: both strings are alike so far, and neither has come to its end, which none of the two calls passes.
+        // SAFETY: the strings are equal so far and neither has ended. Neither call reads past a NUL terminator.
         let (order, len) = unsafe {
             let order = libc::strncmp(left.add(at), right.add(at), PART_BYTES);
             (order, if order == 0 { libc::strnlen(left.add(at), PART_BYTES) } else { 0 })

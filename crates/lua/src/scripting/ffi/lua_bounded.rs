@@ -23,18 +23,18 @@ pub enum Kind {
     Concat,
 }
 
-/// Bytes of a text that is made or searched by Lua's own functions.
+/// The maximum length of a string that Lua's own functions may build or search.
 const BYTES_MAX: usize = 64 << 10;
-/// Bytes of a pattern, on whose length the depth of C's stack depends.
+/// The maximum length of a pattern, which bounds the recursion depth on the C stack.
 const PATTERN_MAX: usize = 256;
-/// Bytes that replacing may make.
+/// The maximum output size of a substitution.
 const REPLACED_MAX: usize = 1 << 20;
-/// Comparisons of a byte with a part of a pattern, at worst.
+/// The maximum worst-case number of comparisons in a pattern match.
 const COMPARISONS_MAX: u64 = 1 << 20;
 /// The cost of one comparison, and of one concatenated element, in bytes copied.
 const COMPARISON_WORK: usize = 16;
 const ELEMENT_WORK: usize = 64;
-/// Elements of a table that are looked at before they are joined.
+/// The maximum number of table elements examined before a concatenation.
 const ELEMENTS_MAX: usize = 1024;
 
 /// `own` is Lua's own function, `at_length` the one that can be interrupted.
@@ -138,12 +138,12 @@ enum Caret {
     IsText,
 }
 
-/// The work of finding a pattern, the second argument, in a text, the first one. None if it may be much.
+/// The estimated cost of matching the pattern (argument 2) against the text (argument 1). None if it may be large.
 ///
 /// # Safety
 /// See `text`.
 unsafe fn search_work(state: *mut ffi::lua_State, caret: Caret) -> Option<usize> {
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     let (Some(searched), Some(pattern)) = (unsafe { (text(state, 1), text(state, 2)) }) else { return Some(0) };
     let count = comparisons(searched.len(), pattern, caret).filter(|count| *count <= COMPARISONS_MAX)?;
     Some((count as usize).saturating_mul(COMPARISON_WORK))

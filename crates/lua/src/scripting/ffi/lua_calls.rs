@@ -15,7 +15,7 @@ use crate::base::texts::Texts;
 
 /// The maximum size of the arguments on the fast path.
 const USUAL_BYTES: usize = 64 << 10;
-/// The buffer of a reply is kept for the next one if that had no more bytes.
+/// The largest reply whose buffer is reused for the next call.
 const KEPT_MAX: usize = 64 << 10;
 /// A larger reply is reported as memory growth.
 const LARGE_BYTES: usize = 1 << 20;
@@ -33,7 +33,7 @@ impl Exchange {
     /// Takes the arguments that are on the stack. False if they need the slow path.
     ///
     /// # Safety
-    /// Lua must have called with this state the function that runs.
+    /// `state` must be the state that Lua has passed to the running C function.
     unsafe fn take_arguments(&mut self, state: *mut ffi::lua_State) -> bool {
         let argv = &mut self.argv;
         argv.clear();
@@ -83,7 +83,7 @@ pub fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Res
     }
 }
 
-/// Pushes a value that belongs to Lua, and is dropped with it. Only functions of C are to reach it.
+/// Pushes a userdata that Lua owns and drops. Only C functions may access it.
 ///
 /// # Safety
 /// There must be room for three values on the stack, and no frame up to the enclosing protected call may hold anything
@@ -106,8 +106,8 @@ pub(super) unsafe fn push_owned<T: Default>(state: *mut ffi::lua_State) {
 }
 
 unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments and room for twenty values on the stack. The last upvalue holds what is
-    // kept, which nobody else uses: a script that calls is suspended until the reply arrives.
+    // SAFETY: Lua calls this with its arguments and twenty free stack slots. The last upvalue holds the reused buffers.
+    // Access to them is exclusive, because the script is suspended until the reply arrives.
     unsafe {
         let kept = ffi::lua_touserdata(state, ffi::lua_upvalueindex(4)).cast::<Kept>();
         let Some(reply) = serve(state, kept) else { return call_at_length(state, 1) };
@@ -136,7 +136,7 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
 /// A closure with such an upvalue must be running, and no frame up to the enclosing protected call may hold anything
 /// that needs dropping.
 pub(super) unsafe fn call_at_length(state: *mut ffi::lua_State, upvalue: c_int) -> c_int {
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe {
         ffi::lua_pushvalue(state, ffi::lua_upvalueindex(upvalue));
         ffi::lua_insert(state, 1);
@@ -150,10 +150,10 @@ pub(super) unsafe fn call_at_length(state: *mut ffi::lua_State, upvalue: c_int) 
 /// # Safety
 /// See `call_command`.
 unsafe fn serve(state: *mut ffi::lua_State, kept: *mut Kept) -> Option<*const [u8]> {
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     let (kept, table) = unsafe { (&mut *kept, ffi::lua_tonumber(state, ffi::lua_upvalueindex(3))) };
     let mut exchange = kept.take().unwrap_or_default();
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     let answered =
         if unsafe { exchange.take_arguments(state) } { machine::call(table as usize, exchange) } else { Err(exchange) };
     let is_served = answered.is_ok();
@@ -175,7 +175,7 @@ unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> 
     let end = reply.iter().position(|byte| *byte == b'\r').unwrap_or(reply.len());
     let (line, rest) = (reply.get(1..end).unwrap_or_default(), reply.get(end + 2..).unwrap_or_default());
     let push_text = |text: &[u8]| {
-        // SAFETY: by the contract.
+        // SAFETY: the caller upholds this function's safety contract.
         unsafe { ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len()) };
     };
     // SAFETY: by the contract. A Lua error skips no destructor.
@@ -232,7 +232,7 @@ unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> 
     }
 }
 
-/// A script to be run, and what it is given.
+/// A script to run, with its keys and arguments.
 pub struct Run<'a> {
     /// Its key in the table of functions.
     pub slot: u32,
@@ -266,7 +266,7 @@ pub struct Runner {
     _kept: Function,
     /// Holds a non-scalar result until it is taken.
     other: Table,
-    /// Where the registry has `other`.
+    /// The registry index of `other`.
     other_place: c_int,
 }
 
@@ -297,7 +297,7 @@ impl Runner {
                 (state, function) = (own, ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX));
             })?
         };
-        // SAFETY: the state is there. Room on its stack, once made, stays.
+        // SAFETY: the Lua state is alive, and reserved stack space is never released.
         if unsafe { ffi::lua_checkstack(state, 8 + lua_lists::ROOM) } == 0 {
             return Err(mlua::Error::MemoryError("no room on the stack".to_owned()));
         }
@@ -315,8 +315,9 @@ impl Runner {
         list: impl FnOnce(List<'_>) -> Option<R>,
         with: impl FnOnce(Returned<'_>) -> R,
     ) -> Result<R> {
-        // SAFETY: the state is there, as `_kept` belongs to it, and nothing runs in it at the moment. There is room for what is pushed. None of
-        // these functions raises an error but in `lua_pcall`. What is returned stays where it is until `Guard` takes it off the stack.
+        // SAFETY: `_kept` keeps the Lua state alive, and no code is running in it. Stack space is reserved for the
+        // pushed values. Errors are raised only inside `lua_pcall`. The result stays on the stack until `Guard` pops
+        // it.
         unsafe {
             struct Guard(*mut ffi::lua_State, c_int);
             impl Drop for Guard {

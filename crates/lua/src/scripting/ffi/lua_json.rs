@@ -11,7 +11,7 @@ use super::lua_calls::{call_at_length, push_owned};
 use super::machine;
 use crate::base::number::format_g;
 
-/// Bytes of a text that is read or written here.
+/// The maximum length of a JSON text on the fast path.
 const BYTES_MAX: usize = 256 << 10;
 /// A buffer of this size is kept for the next call.
 const KEPT_MAX: usize = 64 << 10;
@@ -23,7 +23,7 @@ const DEPTH_MAX: usize = 100;
 /// Integers up to this value are written without losing digits.
 const WHOLE_MAX: f64 = 99_999_999_999_999.0;
 const DIGITS: usize = 14;
-/// An array may have this many positions, or twice as many as elements.
+/// An array's highest index may be this number, or twice its element count.
 const SPARSE_SAFE: i64 = 10;
 
 /// `at_length` is the slow path for uncommon cases, and everything once `options[1]` is true.
@@ -57,7 +57,7 @@ fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_C
 /// # Safety
 /// A closure of this file must be running.
 unsafe fn is_usual(state: *mut ffi::lua_State) -> bool {
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe {
         ffi::lua_rawgeti(state, ffi::lua_upvalueindex(1), 1);
         let are_changed = ffi::lua_toboolean(state, -1) != 0;
@@ -267,7 +267,7 @@ unsafe extern "C-unwind" fn decode(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Where the blanks end that begin here.
+/// Skips whitespace, and returns the offset after it.
 fn blanks(text: &[u8], mut at: usize) -> usize {
     while text.get(at).is_some_and(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n')) {
         at += 1;
@@ -356,11 +356,11 @@ unsafe fn read_text(state: *mut ffi::lua_State, scratch: *mut Vec<u8>, text: &[u
     let begin = at + 1;
     let len = text[begin..].iter().position(|byte| matches!(byte, b'"' | b'\\' | 0))?;
     if text[begin + len] == b'"' {
-        // SAFETY: by the contract.
+        // SAFETY: the caller upholds this function's safety contract.
         unsafe { ffi::lua_pushlstring(state, text[begin..].as_ptr().cast(), len) };
         return Some(begin + len + 1);
     }
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     let plain = unsafe { &mut *scratch };
     plain.clear();
     let mut at = begin;
@@ -380,7 +380,7 @@ unsafe fn read_text(state: *mut ffi::lua_State, scratch: *mut Vec<u8>, text: &[u
         }
         at += 2;
     }
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe { ffi::lua_pushlstring(state, plain.as_ptr().cast(), plain.len()) };
     Some(at + 1)
 }
@@ -396,7 +396,7 @@ unsafe fn read_object(
     begin: usize,
     depth: usize,
 ) -> Option<usize> {
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe {
         ffi::lua_createtable(state, 0, 0);
         let mut at = blanks(text, begin);
@@ -433,7 +433,7 @@ unsafe fn read_array(
     begin: usize,
     depth: usize,
 ) -> Option<usize> {
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe {
         ffi::lua_createtable(state, 0, 0);
         let mut at = blanks(text, begin);

@@ -12,7 +12,7 @@ use super::lua_calls::Returned;
 const DEPTH_MAX: c_int = 10;
 /// Values on the stack at once for each list: itself, a key, and a value.
 const SLOTS: c_int = 3;
-/// Room that a stack must have for reading a list.
+/// The free Lua stack slots needed to read a list.
 pub(super) const ROOM: c_int = DEPTH_MAX * SLOTS;
 
 /// A table on top of a stack with `ROOM` to spare.
@@ -33,7 +33,8 @@ impl List<'_> {
     /// The table on top of this stack.
     ///
     /// # Safety
-    /// There must be a table with `ROOM` to spare, which stays there as long as this. Nothing may run in the state meanwhile.
+    /// The top of the stack must be a table, with `ROOM` free slots above it, for the lifetime of the result. No code
+    /// may run in the state meanwhile.
     pub(super) unsafe fn on(state: *mut ffi::lua_State) -> Self {
         List { state, _stack: PhantomData }
     }

@@ -10,7 +10,7 @@ use mlua::{Function, Lua, Result, ffi};
 use super::lua_calls::call_at_length;
 use super::machine;
 
-/// Bytes of a text that is read here.
+/// The maximum input length on the fast path.
 const BYTES_MAX: usize = 256 << 10;
 /// The cost of reading one byte, in bytes copied.
 const BYTE_WORK: usize = 16;
@@ -75,15 +75,15 @@ fn number(rest: &[u8], bytes: usize) -> Option<(u64, &[u8])> {
 unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<&[u8]> {
     let (&kind, rest) = text.split_first()?;
     let push = |number: f64| {
-        // SAFETY: by the contract.
+        // SAFETY: the caller upholds this function's safety contract.
         unsafe { ffi::lua_pushnumber(state, number) };
     };
     match kind {
         0x00..=0x7f => push(f64::from(kind)),
         0xe0..=0xff => push(f64::from(kind as i8)),
-        // SAFETY: by the contract.
+        // SAFETY: the caller upholds this function's safety contract.
         0xc0 => unsafe { ffi::lua_pushnil(state) },
-        // SAFETY: by the contract.
+        // SAFETY: the caller upholds this function's safety contract.
         0xc2 | 0xc3 => unsafe { ffi::lua_pushboolean(state, c_int::from(kind == 0xc3)) },
         0xcc..=0xce => {
             let (value, rest) = number(rest, 1 << (kind - 0xcc))?;
@@ -96,21 +96,21 @@ unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<
             return Some(rest);
         }
         0xa0..=0xbf => {
-            // SAFETY: by the contract.
+            // SAFETY: the caller upholds this function's safety contract.
             return unsafe { read_text(state, rest, usize::from(kind & 31)) };
         }
         0xd9..=0xdb => {
             let (len, rest) = number(rest, 1 << (kind - 0xd9))?;
-            // SAFETY: by the contract.
+            // SAFETY: the caller upholds this function's safety contract.
             return unsafe { read_text(state, rest, len as usize) };
         }
         0x80..=0x9f => {
-            // SAFETY: by the contract.
+            // SAFETY: the caller upholds this function's safety contract.
             return unsafe { read_table(state, rest, usize::from(kind & 15), kind < 0x90, depth + 1) };
         }
         0xdc..=0xdf => {
             let (count, rest) = number(rest, if kind & 1 == 0 { 2 } else { 4 })?;
-            // SAFETY: by the contract.
+            // SAFETY: the caller upholds this function's safety contract.
             return unsafe { read_table(state, rest, count as usize, kind >= 0xde, depth + 1) };
         }
         // 64-bit integers, 32-bit floats and invalid types take the slow path.
@@ -125,7 +125,7 @@ unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<
 /// See `read`.
 unsafe fn read_text(state: *mut ffi::lua_State, rest: &[u8], len: usize) -> Option<&[u8]> {
     let (text, rest) = rest.split_at_checked(len)?;
-    // SAFETY: by the contract.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe { ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len()) };
     Some(rest)
 }
@@ -152,7 +152,7 @@ unsafe fn read_table(
         for index in 1..=count {
             if is_map {
                 rest = read(state, rest, depth)?;
-                // Such keys are errors.
+                // Lua raises an error for such table keys.
                 if matches!(ffi::lua_type(state, -1), ffi::LUA_TNIL)
                     || ffi::lua_type(state, -1) == ffi::LUA_TNUMBER && ffi::lua_tonumber(state, -1).is_nan()
                 {

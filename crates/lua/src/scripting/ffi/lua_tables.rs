@@ -30,7 +30,7 @@ pub fn sort(lua: &Lua, quickly: Function, slowly: Function, counted: Function) -
     unsafe { lua.exec_raw((quickly, slowly, counted), |state| ffi::lua_pushcclosure(state, sort_either, 3)) }
 }
 
-/// `quickly` is Lua's own function of a text, `slowly` one that counts what it makes.
+/// `quickly` is Lua's own string function. `slowly` is a replacement that accounts for its output.
 ///
 /// # Errors
 /// If memory is exhausted.

@@ -36,7 +36,7 @@ pub trait Outside {
     /// The given exchange, if its command cannot be called this way. Nothing was done then.
     fn call(&self, table: usize, exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>>;
 
-    /// Notes that much memory was taken at once.
+    /// Reports a large allocation.
     fn note_growth(&self);
 }
 
@@ -79,7 +79,7 @@ pub fn stand_still() -> bool {
     REST.get().is_some_and(|outside| unsafe { outside.as_ref().rest() })
 }
 
-/// Notes that the machine that runs has taken much memory at once.
+/// Reports a large allocation by the running machine.
 #[inline(never)]
 pub fn note_growth() {
     if let Some(outside) = REST.get() {
