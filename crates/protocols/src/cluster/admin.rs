@@ -352,7 +352,8 @@ impl Cluster {
         self.now = now;
         let myself = self.nodes.myself();
         if myself.is_master() {
-            // A procedure that stops a master and then forces its replica's promotion works with Redis, and has reached its goal.
+            // Stopping a master and then forcing its replica's promotion works on Redis. Here the replica is already
+            // promoted, so report success.
             let is_recent = |at| now.mono.since(at) < self.settings.node_timeout_us();
             if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
                 return Ok(());

@@ -10,8 +10,8 @@ use crate::base::time::{MonoTime, Now};
 impl Cluster {
     /// Has a majority of masters answered a ping lately? Others replace this master no sooner than the node timeout after that.
     ///
-    /// Without it no slots may be claimed: the claim's new epoch would make this master the owner of all slots that it believes to
-    /// have, also of those that its successor serves by now.
+    /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
+    /// already serves.
     pub(super) fn hears_majority(&self, now: Now) -> bool {
         let lately_us = self.settings.contact_us() / 4 * 3;
         let answered = |key: NodeKey, node: &Node| {

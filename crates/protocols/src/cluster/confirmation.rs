@@ -30,7 +30,7 @@ pub(super) struct Confirmation {
     loaded_at: Option<MonoTime>,
     /// The nodes that have confirmed, and from when that counts.
     confirmed_by: BTreeMap<NodeKey, MonoTime>,
-    /// Replicas that have requested a sync, which showed that they have no more data than this master.
+    /// Replicas whose sync request showed that they have no more data than this master.
     compared: BTreeSet<NodeKey>,
     yield_until: Option<MonoTime>,
 }

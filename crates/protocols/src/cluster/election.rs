@@ -17,7 +17,7 @@ use crate::base::time::MonoTime;
 
 /// The maximum delay per rank while some siblings have not reported their offsets.
 const DELAY_US_MAX: u64 = 500_000;
-/// Between the elections of masters that failed together: longer than an epoch takes to become known.
+/// The delay between the elections for masters that failed together. It exceeds the time for an epoch to propagate.
 const STAGGER_US: u64 = 30_000;
 /// How long the first attempt waits for votes. Each further one waits twice as long, up to four node timeouts.
 const FIRST_PATIENCE_US: u64 = 1_000_000;
@@ -33,7 +33,7 @@ const EARLY_DELAY_US: u64 = 200_000;
 enum Phase {
     #[default]
     Idle,
-    /// Waits for its turn.
+    /// The replica waits for its election delay to pass.
     Planned { since: MonoTime, jitter_us: u64 },
     /// Has asked for votes.
     Asked { epoch: u64, until: MonoTime, votes: BTreeSet<NodeKey> },
@@ -198,7 +198,7 @@ impl Cluster {
         }
         let Some(master) = self.nodes.get(master) else { return };
         header.status.master_run = self.exited_run(master).filter(|_| reason == Reason::Exited);
-        // An old flag is not repeated: the master may have returned, unheard by this node.
+        // A stale failure flag is not broadcast again: the master may have recovered without this node noticing.
         let has_just_failed = reason == Reason::Failed && self.now.mono.since(master.failed_at) < DELAY_US_MAX;
         let failed = master.id;
         for key in self.linked_nodes() {

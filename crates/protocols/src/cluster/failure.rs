@@ -121,7 +121,7 @@ impl Cluster {
     pub(super) fn handle_fail(&mut self, teller: NodeKey, id: &NodeId) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
         let Some((node, teller)) = self.nodes.get(key).zip(self.nodes.get(teller)) else { return };
-        // A failure takes the node timeout to detect, so this one is from before the restart.
+        // Detecting a failure takes the node timeout, so this report predates the restart.
         let is_outdated = node.is_voter()
             && node.confirmed_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us() / 2);
         if !node.flags.has(NodeFlags::FAIL.or(NodeFlags::HANDSHAKE)) && !is_outdated {

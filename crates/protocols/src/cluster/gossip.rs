@@ -453,7 +453,7 @@ impl Cluster {
         }
         self.reconnect(target);
         self.touch(SaveNeed::Lazy);
-        // The node that answers here may be one that was looked for at another address.
+        // The responding node may be a known node that has changed its address.
         if let Some(sender) = sender.filter(|sender| self.open_link_to(*sender).is_none()) {
             self.update_address(sender, answered_at);
         }

@@ -16,7 +16,7 @@ const RETRY_US: u64 = 100_000;
 /// Replaces `RETRY_US` after an established link has closed: either the peer accepts a new connection at once, or its
 /// process has exited.
 const FIRST_RETRY_US: u64 = 30_000;
-/// Between two attempts to find a node by its name, since each asks the resolver.
+/// The interval between connection attempts by hostname, each of which queries DNS.
 const LOOK_UP_US: u64 = 1_000_000;
 /// The least silence after which an abandoned inbound link is closed.
 const ABANDONED_MIN_US: u64 = 10_000_000;

@@ -27,11 +27,11 @@ pub const JOINT_STOP_US: u64 = 500_000;
 /// How a manual failover is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
-    /// In agreement with the master.
+    /// Coordinated with the master.
     Agreed,
-    /// Without the master, by votes.
+    /// FORCE: an election without the master's agreement.
     Force,
-    /// Without votes.
+    /// TAKEOVER: no election.
     Takeover,
 }
 
@@ -258,7 +258,7 @@ impl Cluster {
                 log::warning("Manual failover aborted: the master has restarted.");
                 self.manual.as_replica = None;
             } else if replica.master_offset.is_some() && replica.can_start && !has_all {
-                // The master may have restarted unheard, and would not be paused then.
+                // The master may have restarted unnoticed, which would have ended its pause.
                 replica.can_start = false;
             } else if has_all && !replica.can_start {
                 replica.can_start = true;

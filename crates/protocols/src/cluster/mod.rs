@@ -92,7 +92,7 @@ pub struct Readiness {
     pub has_master_yielded: bool,
 }
 
-/// Something for the node to do, in the order in which it is polled.
+/// An action for the node. Actions must be executed in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Open a link to this address.
@@ -119,7 +119,7 @@ pub enum Output {
     Event(Event),
 }
 
-/// Something that concerns the rest of the server.
+/// An event for the rest of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// This node replicates the master at this address from here on. `has_moved`: it did so before, at another address.
@@ -129,11 +129,11 @@ pub enum Event {
     /// These slots are not this shard's any more: subscribers of their channels are told, and blocked clients redirected.
     /// The keys in them are deleted if `delete_keys`: another master has them.
     SlotsLost { slots: Box<SlotSet>, delete_keys: bool },
-    /// The cluster serves keys, or no longer does.
+    /// The cluster state has changed between `ok` and `fail`.
     StateChanged { is_ok: bool },
-    /// A message from another node's client.
+    /// A Pub/Sub message that was published on another node.
     Publish { channel: Vec<u8>, message: Vec<u8>, is_sharded: bool },
-    /// Hold writes back until this time at the latest: a replica takes over.
+    /// Pause writes for a manual failover, at most until this time.
     PauseWrites { until: MonoTime },
     /// The manual failover is over.
     ResumeWrites,

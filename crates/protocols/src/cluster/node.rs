@@ -107,7 +107,7 @@ impl NodeFlags {
     /// The flags that a node advertises in its headers, besides its role.
     pub const TOLD: NodeFlags = NodeFlags(512 | 1024 | 2048 | 4096 | 8192);
 
-    /// Both together.
+    /// The union of both sets of flags.
     #[must_use]
     pub const fn or(self, other: NodeFlags) -> NodeFlags {
         NodeFlags(self.0 | other.0)
@@ -219,7 +219,7 @@ pub struct Node {
     pub refusals: u32,
     /// Attempts in a row that led to no link with this node.
     pub misses: u32,
-    /// Before this time its name is not looked up again.
+    /// The earliest time of the next DNS lookup of its hostname.
     pub look_up_after: MonoTime,
     /// When the node itself last announced its address.
     pub told_address_at: Option<MonoTime>,

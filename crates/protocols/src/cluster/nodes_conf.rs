@@ -281,7 +281,7 @@ impl Cluster {
         if for_file {
             let _ = write!(out, ",tls-port={tls_port}");
             if !node.human_name.is_empty() {
-                // Blanks would end the column.
+                // A space would split the field.
                 let _ = write!(out, ",nodename={}", node.human_name.replace(' ', "_"));
             }
             let _ = write!(out, ",shard-id={}", node.shard_id);

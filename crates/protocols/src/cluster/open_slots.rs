@@ -14,8 +14,8 @@ use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 
-/// A replica's note that its master has accepted a slot. An outbid one outlasts the replica's promotion, until the source
-/// has claimed or released the slot.
+/// A replica's record that its master has accepted a slot. If a claim with a higher epoch has outbid it, the record
+/// survives the replica's promotion, until the source has claimed or released the slot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Assignment {
     /// The shard that the slot comes from.
@@ -203,7 +203,7 @@ impl Cluster {
         if !node.flags.has(NodeFlags::FAIL) || node.slot_count > 0 {
             return None;
         }
-        // The heir has no slots if the shard was importing its first one. A master that it has replaced has a lower epoch.
+        // The successor has no slots if the shard was importing its first slot. The replaced master has a lower epoch.
         let is_newer =
             |other: &Node| other.is_master() && !other.is_suspect() && other.config_epoch > node.config_epoch;
         let is_heir = |other: &Node| other.shard_id == node.shard_id && (other.is_voter() || is_newer(other));

@@ -9,7 +9,7 @@ pub const BUS_PORT_DISTANCE: u16 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub node_timeout_ms: u64,
-    /// Between pings; 0 is half of the node timeout.
+    /// The interval between pings; 0 means half of the node timeout.
     pub ping_interval_ms: u64,
     pub message_gossip_perc: usize,
     pub port: u16,

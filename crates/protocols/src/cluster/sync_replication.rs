@@ -16,9 +16,9 @@ const MODULE_ID: [u8; 8] = *b"russetSR";
 /// The server's knowledge of in-sync sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InSyncFacts {
-    /// The shards that have one.
+    /// The shards that have an in-sync set.
     pub shards: BTreeSet<NodeId>,
-    /// Is this replica in that of its shard? None until its master or a quorum has answered.
+    /// Is this replica in its shard's in-sync set? None until its master or a quorum has answered.
     pub is_member: Option<bool>,
     /// Is this a master outside the set, which a member must replace?
     pub is_excluded: bool,

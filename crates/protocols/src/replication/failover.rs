@@ -14,7 +14,7 @@ pub struct Target {
 /// The state of a failover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Failover {
-    /// There is none.
+    /// No failover is in progress.
     #[default]
     None,
     /// Waiting for a replica to acknowledge all writes.

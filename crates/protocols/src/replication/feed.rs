@@ -16,7 +16,7 @@ struct Shared {
     is_whole: AtomicBool,
 }
 
-/// The link's end.
+/// The sending half, used by the replication link.
 pub struct Feed {
     sender: Sender<Vec<u8>>,
     shared: Arc<Shared>,
@@ -36,7 +36,7 @@ pub struct FeedReader {
 pub struct Completeness(Arc<Shared>);
 
 impl Feed {
-    /// Both ends. `wake` lets the node read from the link again.
+    /// Creates both halves. `wake` lets the node resume reading from the link.
     pub fn new(wake: Wake) -> (Feed, FeedReader) {
         let (sender, receiver) = channel();
         let shared: Arc<Shared> = Arc::default();

@@ -18,7 +18,7 @@ pub use handshake::{ClusterGreeting, Greeting, Offers};
 
 /// The retry delay after a failed attempt, in microseconds.
 const RETRY_US: u64 = 1_000_000;
-/// The same after a master has replied that it is about to be ready.
+/// The retry delay after a master has replied that it is about to be ready.
 const QUICK_RETRY_US: u64 = 50_000;
 /// The first and the longest delay after a wasted full sync. Every attempt costs the master a snapshot.
 const SNAPSHOT_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
@@ -33,7 +33,7 @@ const MARK_BYTES: usize = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     None,
-    /// The replica keeps its data until then.
+    /// The replica keeps its data until this deadline.
     Until(MonoTime),
     /// The next full sync is accepted.
     Waived,
@@ -159,7 +159,7 @@ pub struct Master {
     pub has_pinning_conflict: bool,
     /// Has an operator named this master? Then it may belong to any shard.
     pub is_operators_choice: bool,
-    /// Set if it is the member from which a master recovers: the offset at which the copy is complete.
+    /// Set while a master recovers its data from this in-sync member: the offset at which the copy is complete.
     pub recovers_until: Option<ReplOffset>,
     /// Did the master fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,

@@ -92,7 +92,7 @@ pub struct Replication {
     pub own_expired_to: Option<(u16, Vec<u8>)>,
     /// Is a part of the master's stream applied that the log does not count yet?
     pub is_applying: bool,
-    /// Did what this replica executed since the last turn lead to other commands than the master's?
+    /// Have the commands that this replica propagated since the last turn differed from the master's stream?
     pub has_diverged: bool,
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
     pub has_failed_command: bool,

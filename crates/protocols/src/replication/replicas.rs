@@ -255,10 +255,10 @@ impl Replica {
     pub fn state_name(&self) -> &'static str {
         match &self.stage {
             Stage::Greeting | Stage::Apart | Stage::Waiting => "wait_bgsave",
-            // Redis saves first and sends then, or sends what a child process is saving.
+            // Redis reports `wait_bgsave` until the save is complete, even while it streams the snapshot.
             Stage::Snapshot(transfer) if !transfer.by_length || !transfer.has_begun => "wait_bgsave",
             Stage::Snapshot(_) | Stage::Loading => "send_bulk",
-            // Valkey's name, and Redis's.
+            // Valkey and Redis name this state differently.
             Stage::Parallel if self.version.is_some() => "bg_transfer",
             Stage::Parallel => "send_bulk_and_stream",
             Stage::Online => "online",

@@ -71,7 +71,7 @@ impl Reconf {
 pub enum Reason {
     /// The master is down: sentinels elect a leader.
     Down,
-    /// An operator wants another master. Nobody votes.
+    /// An operator has requested the failover, so there is no election.
     Forced,
     /// Like `Forced`, but the master fails over gracefully: it stops writes and waits until the replica has them all.
     Coordinated,
@@ -491,7 +491,7 @@ impl Sentinel {
         }
     }
 
-    /// Notes a replica that was not known. False if it was.
+    /// Adds a newly discovered replica. False if it was already known.
     pub(super) fn add_replica(&mut self, name: &str, address: &Address) -> bool {
         let names = &self.names;
         let is_known = |master: &Master| {

@@ -93,13 +93,13 @@ impl Sentinel {
         }
     }
 
-    /// Another sentinel has sent a message here.
+    /// Handles a hello message that another sentinel has published directly to this one.
     pub fn handle_hello(&mut self, hello: &Hello) {
         self.take_hello(hello);
         self.settle();
     }
 
-    /// A message of another sentinel, or of this one.
+    /// Handles a hello message, which may be this sentinel's own.
     pub(super) fn take_hello(&mut self, hello: &Hello) {
         let takes = |address: &Address| self.names.takes(address);
         let is_usable = takes(&hello.sentinel)
@@ -136,7 +136,7 @@ impl Sentinel {
         }
     }
 
-    /// Notes where the sender of a message is.
+    /// Records the address of a hello message's sender.
     fn meet_sentinel(&mut self, hello: &Hello) {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(&hello.name) else { return };

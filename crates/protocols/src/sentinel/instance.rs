@@ -42,7 +42,7 @@ pub(super) enum Question {
     IsDown(String),
 }
 
-/// Which of an instance's links.
+/// Selects one of an instance's links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Channel {
     Command,
@@ -93,7 +93,7 @@ pub(super) struct Instance {
     pub(super) info_text: Vec<u8>,
     pub(super) role_reported: Role,
     pub(super) role_since: MonoTime,
-    /// Since when its answers say that it loads its data.
+    /// Since when the server has been replying with LOADING.
     pub(super) loading_since: Option<MonoTime>,
     /// Was SCRIPT KILL sent to the busy server?
     pub(super) is_script_killed: bool,
@@ -139,7 +139,7 @@ impl Instance {
         (self.command.retry_at, self.pubsub.retry_at) = (until, until);
     }
 
-    /// Are all links open that there should be?
+    /// Are all required links open?
     pub(super) fn is_connected(&self) -> bool {
         self.command.is_open && (self.master.is_none() || self.pubsub.is_open)
     }
@@ -150,7 +150,7 @@ impl Instance {
     }
 }
 
-/// Appends a request under the name that the server has for it.
+/// Appends a request, applying the server's `rename-command` mapping.
 fn write_renamed(out: &mut Vec<u8>, renamed: &BTreeMap<String, String>, words: &[&[u8]]) {
     let command = words.first().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).unwrap_or_default();
     match renamed.get(&command) {
@@ -470,7 +470,7 @@ impl Sentinel {
         true
     }
 
-    /// The commands that an instance knows by other names.
+    /// The instance's `rename-command` mapping.
     fn renamed(&self, key: InstanceKey) -> BTreeMap<String, String> {
         let name = self.instances.get(&key).and_then(|instance| instance.master.as_ref());
         name.and_then(|name| self.masters.get(name)).map(|master| master.renamed.clone()).unwrap_or_default()

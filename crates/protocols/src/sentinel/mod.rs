@@ -127,7 +127,7 @@ const PERIODS: [(&str, u64); 13] = [
     ("script-retry-delay", 30_000),
 ];
 
-/// Something for the node to do, in the order in which it is polled.
+/// An action for the node. Actions must be executed in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Open a link to this address.
@@ -192,7 +192,7 @@ pub struct Sentinel {
     /// The last number that an instance or a link got.
     next_number: u64,
     periods_ms: [u64; PERIODS.len()],
-    /// Since when this sentinel does not trust its timers.
+    /// When this sentinel entered TILT mode.
     tilt_since: Option<MonoTime>,
     total_tilt: u64,
     last_cron: MonoTime,
@@ -200,7 +200,7 @@ pub struct Sentinel {
     /// Has input arrived that may advance a failover?
     has_news: bool,
     needs_save: bool,
-    /// Is all that was to be saved on disk?
+    /// Is the current configuration on disk?
     is_saved: bool,
     is_save_failing: bool,
     save_after: MonoTime,

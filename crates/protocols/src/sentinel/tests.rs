@@ -1,4 +1,4 @@
-//! Several sentinels over servers that are little more than their INFO, on a network where everything arrives at once.
+//! Tests of several sentinels against mock servers, on a simulated network without latency.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,7 +13,7 @@ const FIRST_SENTINEL: u16 = 26_000;
 
 #[derive(Clone, Debug)]
 struct Server {
-    /// None: a master.
+    /// None if the server is a master.
     master: Option<u16>,
     priority: u64,
     offset: u64,
@@ -339,7 +339,7 @@ fn a_dead_master_is_replaced_by_the_best_replica() {
     for seed in 0..40 {
         let mut world = World::new(seed, 3, 2, 3);
         world.run(4000);
-        // The one with less data has the smaller run id, the one with the most is never to be promoted.
+        // The replica with less data has the smaller run id. The replica with the most data must never be promoted.
         world.servers.get_mut(&2).expect("a replica").offset = 90;
         world.servers.get_mut(&4).expect("a replica").offset = 200;
         world.servers.get_mut(&4).expect("a replica").priority = 0;
@@ -461,7 +461,7 @@ fn an_epoch_that_nobody_can_have_come_to_is_not_adopted() {
     );
 }
 
-/// The sentinel that starts with what this one has written.
+/// A sentinel restarted from the configuration that this one has written.
 fn restored(sentinel: &Sentinel, now: Now) -> Sentinel {
     let lines = sentinel.config_lines();
     let words: Vec<_> = lines.iter().map(|line| crate::config::words::split_words(line).expect("words")).collect();

@@ -24,7 +24,7 @@ impl MessageFlags {
     /// The sender understands extensions, and may have sent some.
     pub const EXTENSIONS: MessageFlags = MessageFlags(4);
 
-    /// Both together.
+    /// The union of both sets of flags.
     pub const fn or(self, other: MessageFlags) -> MessageFlags {
         MessageFlags(self.0 | other.0)
     }
@@ -74,7 +74,7 @@ pub struct Header {
     pub flags: NodeFlags,
     /// Does it see the cluster as failed?
     pub is_cluster_down: bool,
-    /// About this message.
+    /// The flags of this message.
     pub message_flags: MessageFlags,
     /// What only Russet nodes report.
     pub status: Status,

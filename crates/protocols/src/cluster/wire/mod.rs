@@ -93,7 +93,7 @@ pub enum Body {
         gossip: Vec<GossipEntry>,
         extensions: Vec<Extension>,
     },
-    /// This node has failed.
+    /// The named node has failed.
     Fail(NodeId),
     Publish {
         is_sharded: bool,

@@ -51,7 +51,7 @@ pub struct Offers {
     pub replaces_stale: bool,
     /// This replica has restarted too, or saw the master shut down.
     pub follows_planned_stop: bool,
-    /// It is itself such a master, and asks a member of its in-sync set for the data.
+    /// This server is itself a restarted master, and requests the data from a member of its in-sync set.
     pub is_recovering: bool,
 }
 

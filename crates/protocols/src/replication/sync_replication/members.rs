@@ -31,11 +31,11 @@ struct Peer {
     address: String,
     acknowledged: Option<ReplOffset>,
     lease_until: MonoTime,
-    /// When its last echo arrived that was quick enough to keep up a lease.
+    /// The arrival time of the replica's last heartbeat echo that was fast enough to sustain a lease.
     heard_at: MonoTime,
     /// Does the committed or the proposed record list it?
     is_listed: bool,
-    /// Set from when the master waits for it until it is listed: the offset that was committed without it.
+    /// Set while the replica is awaited but not yet in the record: the offset that was committed without it.
     joins_from: Option<ReplOffset>,
     /// The lag counts from this time on.
     waited_since: MonoTime,
@@ -99,7 +99,7 @@ impl Members {
     pub fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: ReplOffset, address: impl FnOnce() -> String) -> bool {
         let peer = self.peers.entry(ack.copy).or_default();
         let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
-        // Once for each heartbeat: a member can return at another address.
+        // Updated once per heartbeat, because a member can reconnect from another address.
         if lease_until > peer.lease_until {
             (peer.lease_until, peer.address) = (lease_until, address());
         }

@@ -79,7 +79,7 @@ enum Phase {
     },
 }
 
-/// A node's dealings with the voters about its own shard.
+/// The proposer's state for this node's shard.
 #[derive(Debug, Default)]
 pub struct Proposer {
     phase: Phase,
@@ -266,7 +266,7 @@ impl Proposer {
         }
     }
 
-    /// Requests fresh answers until `stop_asking`. Returns the time from which on they count.
+    /// Requests fresh answers until `stop_asking`. Returns the time from which answers count as fresh.
     pub fn begin_asking(&mut self, now: MonoTime) -> MonoTime {
         if self.asking_since.is_none() {
             self.ask_now(now);

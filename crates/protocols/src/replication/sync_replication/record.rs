@@ -123,7 +123,7 @@ impl Register {
         self.record.as_ref().map(|record| record.version)
     }
 
-    /// Takes over whatever is newer in `other`. True if anything was.
+    /// Merges the newer fields of `other`. True if anything changed.
     pub fn merge(&mut self, other: &Register) -> bool {
         let before = (self.promised, self.version());
         if other.version() > self.version() {
