@@ -14,7 +14,7 @@ const STRETCH_MAX: u64 = 50;
 /// The microseconds by which commands have exceeded their budget.
 #[derive(Debug, Default)]
 pub(crate) struct Overrun {
-    /// The figure that the current slices follow.
+    /// The overrun from which the current slices are computed.
     current_us: u64,
     next_us: u64,
 }

@@ -46,7 +46,7 @@ impl Catalog {
         self.entries.len()
     }
 
-    /// Are there none?
+    /// Is the catalog empty?
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

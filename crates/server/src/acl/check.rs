@@ -29,13 +29,13 @@ pub struct Request<'a> {
 /// The reason why an ACL check failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// Use the database that this argument names (0: the selected one, or all).
+    /// The database that this argument names is denied (0: the selected database, or all).
     Database(usize),
-    /// Run the command.
+    /// The command is denied.
     Command,
-    /// Touch this key.
+    /// This key is denied.
     Key(usize),
-    /// Use this channel.
+    /// This channel is denied.
     Channel(usize),
 }
 

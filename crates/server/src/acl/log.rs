@@ -66,9 +66,9 @@ pub struct Refusal {
 pub struct Entry {
     /// What was denied.
     pub refusal: Refusal,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
-    /// Its number.
+    /// The entry's ID.
     pub id: u64,
     /// The times of the first and the last occurrence.
     pub created: UnixMillis,

@@ -28,7 +28,7 @@ pub struct Acl {
     users: BTreeMap<Vec<u8>, User>,
     /// The commands that rules can name.
     pub catalog: Catalog,
-    /// Refusals.
+    /// The log of denials (ACL LOG).
     pub log: Log,
 }
 

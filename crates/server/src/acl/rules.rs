@@ -247,7 +247,7 @@ fn is_time_series(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"@timeseries") || name.to_ascii_lowercase().starts_with(b"ts.")
 }
 
-/// Patterns and first arguments are words: they could not be written to a file otherwise.
+/// Patterns and first arguments must not contain whitespace, or they could not be written to a file.
 fn check_pattern(pattern: &[u8]) -> Result<(), Why> {
     if super::is_name(pattern) { Ok(()) } else { Err(Why::Syntax) }
 }

@@ -26,7 +26,7 @@ pub struct KeyPattern {
     pub access: KeyAccess,
 }
 
-/// Does a rule give or take away?
+/// Whether a rule grants or revokes a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grant {
     Allow,
@@ -72,7 +72,7 @@ impl Selector {
         self.all_commands && self.all_keys && self.all_channels && self.dbs.is_none()
     }
 
-    /// Gives or takes away all commands.
+    /// Grants or revokes all commands.
     pub fn set_all_commands(&mut self, grant: Grant) {
         let allow = grant == Grant::Allow;
         self.allowed.fill(if allow { u64::MAX } else { 0 });
@@ -99,7 +99,7 @@ impl Selector {
         }
     }
 
-    /// Gives or takes away one command (with its subcommands) or one subcommand.
+    /// Grants or revokes one command (with its subcommands) or one subcommand.
     pub fn set_command(&mut self, catalog: &Catalog, number: u16, grant: Grant) {
         self.set_with_subcommands(catalog, number, grant);
         if let Some(entry) = catalog.entry(number) {
@@ -107,7 +107,7 @@ impl Selector {
         }
     }
 
-    /// Gives or takes away all commands of a category.
+    /// Grants or revokes all commands of a category.
     pub fn set_category(&mut self, catalog: &Catalog, category: Categories, name: &str, grant: Grant) {
         for (number, entry) in catalog.iter() {
             if entry.categories.has(category) {

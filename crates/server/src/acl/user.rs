@@ -99,7 +99,7 @@ impl User {
         self.all_selectors().any(|selector| selector.allows_channel(channel, is_pattern))
     }
 
-    /// The words of its flags.
+    /// The names of the user's flags.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
         if self.no_password {
@@ -109,7 +109,7 @@ impl User {
         flags
     }
 
-    /// The rules that make it, as ACL LIST has them after `user `.
+    /// The rules that recreate the user, as ACL LIST shows them after `user `.
     pub fn text(&self) -> Vec<u8> {
         self.text_with(Selector::text)
     }

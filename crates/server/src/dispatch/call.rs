@@ -189,7 +189,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
     let shown = if server.redacted.is_empty() { Vec::new() } else { shown_argv(&mut server.redacted, argv) };
     let argv = if shown.is_empty() { argv } else { &shown };
     if !server.monitors.is_empty() {
-        // `run_script` shows requests that run a script, and the end of the transaction shows EXEC.
+        // Monitors get script requests from `run_script`, and EXEC at the end of the transaction.
         let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued | Called::Again);
         if is_shown && !command.info.flags.has(Flags::ADMIN) {
             let writes = command.info.flags.has(Flags::WRITE);

@@ -70,7 +70,7 @@ pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: u
     }
 }
 
-/// The queued bytes that a full cache with this limit leaves to the job.
+/// The queued bytes that a full cache with this limit tolerates before it compresses inline.
 pub(super) fn backlog_bytes_max(limit: usize) -> usize {
     BACKLOG_BYTES.max(limit / 100)
 }

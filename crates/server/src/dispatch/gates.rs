@@ -294,7 +294,7 @@ fn send_to_master(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[
     }
     let master = server.replication.master.as_ref()?;
     Some(match server.replication.failover {
-        // The successor would send the client back.
+        // The new master would redirect the client back here.
         Failover::InProgress { .. } => Verdict::Postpone,
         _ => Verdict::Redirect(redirect::Refusal::to_master(&master.host, master.port)),
     })
@@ -519,12 +519,12 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
     let info = server.commands.entry(id).info();
     let Some(client) = server.clients.get_at(index) else { return false };
     let in_multi = client.flags.has(ClientFlags::MULTI);
-    // Replicas only acknowledge, and clients in WAIT need to know of it.
+    // Replicas are never paused: they only send acknowledgements, which clients in WAIT need.
     if client.flags.has(ClientFlags::REPLICA) || in_multi && info.name != "exec" {
         return false;
     }
     if !server.pause.writes_only {
-        // Nothing ends such a pause before its time: CLIENT UNPAUSE is held back too.
+        // Such a pause cannot end early, because it blocks CLIENT UNPAUSE too.
         return true;
     }
     if info.name == "publish" && server.is_voters_hello(argv[1]) {

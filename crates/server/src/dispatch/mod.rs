@@ -20,7 +20,7 @@ pub mod transaction;
 pub mod unblock;
 pub(crate) mod unsynced;
 
-// Paths of version 0.1.0.
+// Re-exports that keep the module paths of version 0.1.0 valid.
 #[doc(hidden)]
 pub use crate::service::{replication::master as replicating, replication::replica as following, shutdown as ending};
 
@@ -173,7 +173,7 @@ pub(crate) fn check_arity(server: &Server, id: CommandId, argv: &[&[u8]]) -> Res
 #[cold]
 #[inline(never)]
 fn wrong_arity(entry: &CommandEntry) -> CommandError {
-    // Redis registers the commands of vector sets in capitals, and those of other modules, which have a prefix, not.
+    // Redis registers vector set commands in upper case, but not the prefixed commands of other modules.
     let is_capital = entry.info().flags.has(Flags::MODULE) && !entry.full_name.contains('.');
     let name = if is_capital { entry.full_name.to_ascii_uppercase() } else { entry.full_name.clone() };
     CommandError::Arity(name.into())

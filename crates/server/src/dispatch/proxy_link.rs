@@ -71,7 +71,7 @@ pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandI
         }
         _ => return None,
     };
-    // The position in the script follows the full stop.
+    // The error ends with a period, because the script's source position is appended to it.
     Some(CommandError::err(format!("A script cannot call '{name}' on the proxy port: {reason}.")))
 }
 

@@ -13,7 +13,7 @@ use crate::spec::Flags;
 use super::call::{self, Called};
 use super::{deliver, script, write_error};
 
-/// A client's output is compared with the limits when it reaches the first size, and then in steps of the second.
+/// A client's output is checked against the limits from `CHECKED_OUTPUT_MIN` on, every `CHECKED_OUTPUT_STEP` bytes.
 const CHECKED_OUTPUT_MIN: usize = 2 << 20;
 const CHECKED_OUTPUT_STEP: usize = 256 << 10;
 const REPLIES_TOO_LARGE: &str = "OOM the replies of this transaction exceed the process's memory limit; split it";

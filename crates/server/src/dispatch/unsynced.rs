@@ -15,7 +15,7 @@ use super::{gates, write_error};
 pub(crate) struct Draft {
     /// The offset in the output at which the reply begins.
     pub(crate) position: u64,
-    /// The same point, if an error may replace the reply.
+    /// A mark at the start of the reply, if an error may replace the reply.
     pub(crate) mark: Option<Mark>,
     /// Has the command changed anything, if only by deleting an expired key?
     pub(crate) has_changed: bool,

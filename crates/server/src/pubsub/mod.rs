@@ -20,7 +20,7 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// Does it listen to nothing?
+    /// Does the client have no subscriptions?
     pub fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
@@ -47,7 +47,7 @@ impl Subscriptions {
         }
     }
 
-    /// How many subscriptions count together with this kind: shard channels alone, the others as one.
+    /// The subscription count that replies report: shard channels alone, or channels and patterns together.
     pub fn count_like(&self, kind: Kind) -> usize {
         match kind {
             Kind::Shard => self.shard_channels.len(),

@@ -55,7 +55,7 @@ pub enum WaitReason {
     Search(u64),
 }
 
-/// The released names of the outcomes that wait.
+/// Constructors for `Outcome::Wait`, under the variant names of earlier releases.
 #[doc(hidden)]
 #[expect(non_upper_case_globals, non_snake_case)]
 impl Outcome {

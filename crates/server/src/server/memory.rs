@@ -35,13 +35,13 @@ pub struct Memory {
     pub data_limit: usize,
     /// The lowest of the machine's memory, the cgroup's limit and `process-memory-limit`. Zero if unknown.
     pub process_limit: usize,
-    /// The same without the directive.
+    /// The lower of the machine's memory and the cgroup's limit.
     pub host_limit: usize,
     /// Can the memory gates affect a request? Caches `data_limit > 0 || delays_writers()`.
     pub is_gated: bool,
-    /// The limit of the data while the process is near its own.
+    /// A reduced data limit, set while the process is near its memory limit.
     pub(crate) data_cap: Option<usize>,
-    /// The most data that the resident memory has held since it came near that limit.
+    /// The peak size of the data since the process came near its memory limit.
     pub(crate) resident_data: usize,
     /// The allocator's total at which the process would come near its limit. None if unknown.
     pub(crate) allocatable: Option<usize>,
@@ -52,12 +52,12 @@ pub struct Memory {
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
     pub(crate) stalled: StalledClients,
-    /// Has a waiting write ended a pause, so that no pause bounds the unread replies?
+    /// Has a waiting write ended a client's output pause, so that unread replies can grow without bound?
     pub(crate) has_unbounded_replies: bool,
     /// The socket buffers that count toward the process's limit, and when to read them again.
     pub(crate) socket_bytes: usize,
     pub(crate) socket_read_due: MonoTime,
-    /// The value of `total_net_output_bytes` above which they are read before the next run of cron.
+    /// The `total_net_output_bytes` above which socket buffers are measured without waiting for cron.
     pub(crate) probe_above_sent: u64,
     /// Clients that are closed to free their socket buffers. That takes a reset: a plain close keeps unsent bytes.
     pub(crate) resets: std::collections::BTreeSet<ClientId>,
@@ -85,11 +85,11 @@ pub struct Backlog {
 /// When the process's resident memory is next read, and the result of earlier readings.
 #[derive(Debug, Default)]
 pub struct Probe {
-    /// The allocator's total above which it is read before the next run of cron.
+    /// The allocated bytes above which the resident memory is read without waiting for cron.
     pub above: usize,
     pub limit_read_at: MonoTime,
     pub purged_at: MonoTime,
-    /// The resident memory for which memory has been released already. Zero below the high-water mark.
+    /// The resident size at which memory was last released. Zero below the high-water mark.
     pub relieved_bytes: usize,
 }
 
@@ -109,13 +109,13 @@ pub struct Budget {
     pub usage: Usage,
     /// For all accounts together, without the replication backlog.
     pub bytes: usize,
-    /// The operator has asked for the replication backlog, so it does not take the place of other working memory.
+    /// The replication backlog is configured explicitly, so it does not reduce the budget of other working memory.
     pub backlog_bytes: usize,
     /// The working memory that the process could hold, whatever `maxmemory` is.
     process_bytes: usize,
     /// `bytes` without the unused part of `maxmemory`, which the data may claim at any time.
     firm_bytes: usize,
-    /// The part of the budget that is kept for what cannot wait.
+    /// The part of the budget that is reserved for allocations that cannot be delayed.
     slack_bytes: usize,
 }
 
@@ -180,8 +180,8 @@ impl Budget {
         self.usage.of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
     }
 
-    /// Must a client with `own_bytes` of unread replies pause, given the length of all unread replies? That costs it
-    /// nothing, so it begins at half of the budget. Each client has a share that no other client's backlog can take.
+    /// Must a client with `own_bytes` of unread replies pause, given the length of all unread replies? Pausing is
+    /// harmless, so it begins at half of the budget. Each client has a share that no other client's backlog can take.
     pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
         unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit && own_bytes >= limit / 4 / client_count
@@ -251,8 +251,8 @@ impl Server {
         }
     }
 
-    /// The part of the working memory that displaces data, as in Redis: the excess over `working-memory` of everything
-    /// that clients have caused and that cannot wait. The threshold is lower when the process has little room.
+    /// The working memory that causes eviction, as in Redis: client buffers that pausing cannot bound, in excess of
+    /// `working-memory`. The threshold is lower when the process has little free memory.
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
@@ -273,7 +273,7 @@ impl Server {
         }
         // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
         let spare = self.memory.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(usage.data + usage.working));
-        // Replies that no pause bounds must leave room for the next large request and its copies.
+        // Unbounded replies must leave free memory for the next large request and its copies.
         let exempt = if self.memory.has_unbounded_replies { spare.saturating_sub(allowance) } else { spare };
         bytes.saturating_sub(allowance.min(exempt / 2))
     }

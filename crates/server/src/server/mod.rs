@@ -32,7 +32,7 @@ pub use client::{Client, ClientFlags, ClientId, ClientIndex, Clients};
 pub use command::{Command, CommandResult, Handler, Outcome, WaitReason};
 pub use context::{DataContext, ServerContext};
 pub use propagation::Propagation;
-// The path of version 0.1.0.
+// A re-export that keeps the module path of version 0.1.0 valid.
 pub use metrics::stats::Stats;
 #[doc(hidden)]
 pub use slot_migration as slot_moves;

@@ -266,7 +266,7 @@ pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
     let mut lost = Vec::new();
     for id in server.clients.ids() {
         let Some(client) = server.clients.get_mut(id).filter(|client| !client.flags.has(ClientFlags::MASTER)) else {
-            // The master's stream is executed whatever users may do.
+            // The master's stream is exempt from ACL rules.
             continue;
         };
         let Some(user) = server.acl.user(&client.user) else {

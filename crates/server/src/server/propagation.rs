@@ -20,7 +20,7 @@ pub enum Listeners {
     Replicas,
     /// The append-only file only.
     AppendOnlyFile,
-    /// Neither: a script asked for that.
+    /// Neither the AOF nor replicas, as requested by a script's `set_repl`.
     Nobody,
 }
 

@@ -56,7 +56,7 @@ pub struct ClientBefore {
     pub out: Output,
 }
 
-/// What is known at the beginning of a command and needed at its end.
+/// The state saved at the start of a command, for completing it.
 #[derive(Clone, Debug)]
 pub struct CallBefore {
     pub id: CommandId,

@@ -19,7 +19,7 @@ pub trait Task {
     /// Runs one step. A task that fails has written nothing.
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError>;
 
-    /// Is the memory that its steps allocate its own? The steps of other tasks change data.
+    /// Is the memory that its steps allocate charged to the task? False for tasks that change data.
     fn is_query(&self) -> bool {
         false
     }

@@ -31,7 +31,7 @@ pub(crate) fn shard_of(cluster: Option<&Cluster>, node: &NodeId) -> Option<Strin
     Some(nodes.get(nodes.find(node)?)?.shard_id.to_string())
 }
 
-/// Is this shard between two owners of some slots?
+/// Is a transfer of slot ownership in progress for this shard?
 pub fn is_pending(sync_replication: Option<&SyncReplication>) -> bool {
     entries(sync_replication).next().is_some()
         || sync_replication.is_some_and(|sync| !sync.transfers.finishing.is_empty())
@@ -72,7 +72,7 @@ pub(crate) fn union<'a>(transfers: impl Iterator<Item = &'a Transfer>) -> Option
     (!slots.is_empty()).then(|| slots.into_iter().collect())
 }
 
-/// The entries of every record of this shard that may be the stored one.
+/// The transfers in every record of this shard that a quorum may have stored.
 fn entries(sync: Option<&SyncReplication>) -> impl Iterator<Item = &Transfer> {
     let records =
         sync.into_iter().flat_map(|sync| sync.proposer.committed().into_iter().chain(sync.stored.own().active()));

@@ -69,11 +69,11 @@ pub struct SyncReplication {
 pub struct Saving {
     pub file: StateFile,
     pub(crate) is_needed: bool,
-    /// The number of the text with the newest registers.
+    /// The number of the state file version that has the newest registers.
     pub(crate) registers_number: u64,
     /// For each version of the state file that may be on disk: its number, and its claim about this node's data.
     pub(crate) claims: VecDeque<(u64, DataClaim)>,
-    /// Messages, each with the number of the text that it waits for.
+    /// Messages, each with the state file version that must be written before it is sent.
     pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
     /// A point of the AOF that becomes the proof once this epoch is fsynced.
     pub(crate) next_mark: Option<(CommitEpoch, AofMark)>,
@@ -104,9 +104,9 @@ pub enum Recipient {
 /// Which requests for data this master executes now.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// Does any of this apply?
+    /// Does synchronous replication restrict requests?
     pub(crate) is_limited: bool,
-    /// Does it hold the record, or run without one?
+    /// Is this master free to serve, because it holds its shard's record or needs none?
     pub(crate) is_open: bool,
     /// Requests wait from this time on, unless their connection has opted out.
     pub(crate) lease_until: MonoTime,
@@ -132,7 +132,7 @@ pub enum State {
     Off,
     /// The directive is set, but replication is asynchronous.
     Inactive,
-    /// A master that gives the guarantee.
+    /// A master that is replicating synchronously.
     Active,
     /// A master that waits for its replicas, in a cluster or group that has a voter without synchronous replication.
     Unguaranteed,
@@ -142,7 +142,7 @@ pub enum State {
     Down,
     /// A replica that may be promoted.
     InSync,
-    /// A replica that may not.
+    /// A replica that may not be promoted.
     OutOfSync,
 }
 
@@ -288,7 +288,7 @@ impl Server {
         self.sync_replication.as_deref().is_some_and(SyncReplication::is_fenced)
     }
 
-    /// Do the in-sync replicas have the writes of this epoch, which has some?
+    /// Do the in-sync replicas have the writes of this epoch? The epoch must contain writes.
     pub(crate) fn is_committed_past(&self, epoch: CommitEpoch) -> bool {
         self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch).is_none_or(|committed| committed >= epoch)
     }

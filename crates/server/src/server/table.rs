@@ -30,7 +30,7 @@ pub enum KeyPlace {
     Nowhere,
     /// The first argument is its only key.
     First,
-    /// Anything else.
+    /// Any other layout of keys.
     Elsewhere,
 }
 

@@ -14,7 +14,7 @@ use crate::storage::vectors::Site;
 
 use super::client::ClientId;
 
-/// The most threads.
+/// The maximum number of worker threads.
 const WORKERS_MAX: usize = 8;
 
 /// The cell in which a worker thread stores its result for the second run of a request (`Outcome::Prepare`).

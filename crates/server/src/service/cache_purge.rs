@@ -39,7 +39,7 @@ struct Rounds {
     left: SlotSet,
     /// The requests of the running round.
     calls: Option<Calls>,
-    /// The end of the first round after the last one that has completed a slot.
+    /// When the first round without progress ended, counted from the last round that completed a slot.
     stalled_at: Option<MonoTime>,
     deleted: u64,
     _charge: Charge,
@@ -121,7 +121,7 @@ impl Rounds {
         }
     }
 
-    /// Is done with the number of deleted keys. If slots were migrating, the next round asks their targets.
+    /// Completes with the number of deleted keys. If slots were migrating, the next round asks their targets.
     fn end_round(&mut self, cx: &mut SearchContext<'_>, results: Results) -> Result<Step<u64>, CommandError> {
         self.calls = None;
         let (left_before, mut cause) = (self.left.len(), None);

@@ -54,7 +54,7 @@ pub fn wait_for_quick_sync(server: &mut Server) {
 pub fn step_sync_replication(server: &mut Server) {
     let now = MonoTime(server.host.mono_us());
     sync_replication::step(server, now);
-    // The end of a copy changes the role, which requests another step.
+    // Completing a recovery sync changes the role, which requests another step.
     recovery::step(server, now);
 }
 

@@ -12,7 +12,7 @@ pub fn activate(server: &mut Server) {
     if server.replication.is_active {
         return;
     }
-    // Earlier writes are in no log.
+    // Earlier writes do not belong in the new log.
     aof::write_now(server);
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "the log starts between epochs");
     let start = server.repl_offset().max(server.replication.offset());

@@ -190,7 +190,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None
             }
             Loaded::End(report) => {
-                // Only a master's snapshot shows that it is Redis 8. A replica's snapshots pass that on.
+                // Only the master's snapshot reveals that it runs Redis 8. A replica records that in its own snapshots.
                 let is_redis_8 = state.from == LoadedFrom::Master
                     && !report.has_aux(full_sync::BEGAN_EMPTY)
                     && !report.predates_redis_8();

@@ -123,6 +123,6 @@ pub fn refuse_script(host: &mut dyn Host, option: &str, path: &str) -> Option<&'
     })
 }
 
-// Released names.
+// Aliases kept for compatibility with earlier releases.
 #[doc(hidden)]
 pub use self::apply_outputs as carry_out;

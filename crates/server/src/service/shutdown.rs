@@ -373,6 +373,6 @@ fn is_aof_incomplete(server: &Server) -> bool {
     server.config.appendonly && (aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_)))
 }
 
-// Released names.
+// Aliases kept for compatibility with earlier releases.
 #[doc(hidden)]
 pub use self::resume as go_on;

@@ -30,7 +30,7 @@ use crate::storage::module::Fidelity;
 use super::event::Event;
 use super::{epoch, progress, workers};
 
-// The paths of version 0.2.0.
+// Re-exports that keep the module paths of version 0.2.0 valid.
 #[doc(hidden)]
 pub use super::snapshot_queue::{save_now, settle};
 

@@ -69,7 +69,7 @@ fn start(
         breathe.iter().for_each(|breathe| breathe());
     });
     let (workers, mut jobs) = Workers::new(count, urgency, cpu_list, after_task);
-    // The work is done with any number of them.
+    // The job completes with any number of workers.
     let _ = jobs.try_for_each(|job| host.spawn("rdb-worker", job));
     Some(workers)
 }

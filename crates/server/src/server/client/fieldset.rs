@@ -12,7 +12,7 @@ pub type Fieldsets = BTreeMap<Vec<u8>, Shared<Fieldset>>;
 #[derive(Debug)]
 pub struct Fieldset {
     fields: Vec<(Box<[u8]>, u32)>,
-    /// Bytes that it takes.
+    /// The memory usage, in bytes.
     pub memory_bytes: usize,
 }
 

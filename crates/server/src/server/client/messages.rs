@@ -17,7 +17,7 @@ use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Se
 pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
 /// The account of pushes is checked after this many bytes for clients with a backlog.
 const PUSH_CHECK_BYTES: usize = 256 * 1024;
-/// The memory that sharing a message takes: for each recipient, and once.
+/// The memory overhead of sharing a message: per recipient, and per message.
 const REFERENCE_BYTES: usize = 32;
 const SHARED_BYTES: usize = 128;
 

@@ -145,7 +145,7 @@ pub struct MultiState {
     pub queue: Vec<QueuedCommand>,
     /// Bytes of their arguments.
     pub bytes: usize,
-    /// The same, as the allocator counts them.
+    /// The allocated size of the arguments.
     pub allocated: usize,
 }
 

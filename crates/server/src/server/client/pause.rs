@@ -44,7 +44,7 @@ impl Pause {
         }
     }
 
-    /// The cause that counts, as INFO names it.
+    /// The effective cause of the pause, as INFO names it.
     pub fn reason(&self, now: MonoTime) -> &'static str {
         let active = |at: &usize| self.causes[*at].is_some_and(|(until, _)| until > now);
         (0..CAUSES.len()).rev().find(active).map_or("none", |at| CAUSES[at].1)
@@ -71,7 +71,7 @@ fn place_of(cause: PauseCause) -> usize {
 }
 
 impl Server {
-    /// Holds requests back. A pause of the same cause that is in force is only ever made stronger.
+    /// Pauses requests. An active pause with the same cause can only become longer or stricter.
     pub fn pause(&mut self, cause: PauseCause, until: MonoTime, writes_only: bool) {
         let now = self.now.mono;
         let place = &mut self.pause.causes[place_of(cause)];

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::{Client, ClientFlags, ClientId, Clients};
 
-/// A stall is counted in runs of cron, because a client cannot read during a slow command. It takes a second's runs, and
-/// at least this many.
+/// Stalls are measured in cron runs, because a client cannot read during a slow command. A stall lasts one second's
+/// worth of runs, and at least this many.
 const RUNS_MIN: u32 = 3;
 
 /// For each client with unsent output: the bytes that it has taken, and the runs of cron until it counts as stalled.

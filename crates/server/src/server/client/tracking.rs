@@ -214,7 +214,7 @@ fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
                 reply.array(keys.len());
                 keys.iter().for_each(|key| reply.bulk(key));
             }
-            // Redis writes the null of strings here, in RESP2 as well.
+            // Redis writes a null bulk string here, also in RESP2.
             None => reply.null(),
         }
     });

@@ -4,11 +4,11 @@ use super::{Client, ClientFlags};
 
 /// An estimate of a connection's memory outside `Client`: its addresses and table entries.
 const CONNECTION_BYTES: usize = 256;
-/// The same for a TLS session with its read buffer.
+/// The estimated memory of a TLS session with its read buffer.
 const TLS_SESSION_BYTES: usize = 12 * 1024;
-/// The same for a watched key, here and in the table of all watches.
+/// The estimated memory of a watched key, here and in the table of all watches.
 const WATCH_BYTES: usize = 288;
-/// The same for a client's position in the scheduler.
+/// The estimated memory of a client's entry in the scheduler.
 const QUEUED_BYTES: usize = 256;
 /// The most that one client's unwritten replies count as unread, so that sums do not overflow.
 const UNWRITTEN_MAX: u64 = 1 << 30;
@@ -26,7 +26,7 @@ pub struct ClientUsage {
     pub queued: usize,
     /// The memory of unsent replies, without the strings that they share.
     pub replies: usize,
-    /// The same for pushes.
+    /// The memory of unsent pushes, without the strings that they share.
     pub pushes: usize,
     /// The output of a replica or another node.
     pub peer: usize,

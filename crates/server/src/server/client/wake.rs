@@ -85,7 +85,7 @@ impl ReplicaWait {
     }
 }
 
-/// What follows when a client stops waiting: its output is sent, its further requests are executed.
+/// Resumes an unblocked client: schedules its output and its remaining requests.
 pub fn woken(server: &mut Server, id: ClientId) {
     note_listeners(server);
     note_output(server, id);
@@ -377,7 +377,7 @@ pub fn note_listeners(server: &mut Server) {
     tracking::follow(server);
 }
 
-// Released names.
+// Aliases kept for compatibility with earlier releases.
 #[doc(hidden)]
 pub use self::{
     offload as work_long, refuse_aof_waiter as refuse_carried_out, refuse_aof_waiters as refuse_all_carried_out,

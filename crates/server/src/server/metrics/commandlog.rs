@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::storage::alloc::good_size;
 
-/// Which log.
+/// The kind of command log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
     Slow,

@@ -111,7 +111,7 @@ impl Sketch {
 /// The options of HOTKEYS START.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionOptions {
-    /// Count microseconds, count bytes?
+    /// Whether to track CPU time, and whether to track network bytes.
     pub cpu: bool,
     pub net: bool,
     /// The number of keys to report.
@@ -137,7 +137,7 @@ pub struct Session {
     /// Processor time of this process at its start and its end, in milliseconds: user and system.
     pub cpu_ms: [[u64; 2]; 2],
     pub keys: Sketch,
-    /// All requests with keys, those for the chosen slots, and those of them that were counted.
+    /// The cost of all requests with keys, of those for the selected slots, and of the sampled ones among these.
     pub all: Cost,
     pub selected: Cost,
     pub sampled: Cost,
@@ -151,7 +151,7 @@ impl Session {
         self.ended.or(due.filter(|due| now >= *due))
     }
 
-    /// Ends it. False if it has ended already.
+    /// Stops the session. False if it has already stopped.
     pub fn stop(&mut self, now: MonoTime) -> bool {
         let is_running = self.end(now).is_none();
         self.ended = self.end(now).or(Some(now));

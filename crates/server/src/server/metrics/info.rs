@@ -45,7 +45,7 @@ enum Shown {
     WithSession,
     /// Requests for `all` or `everything`.
     All,
-    /// No others.
+    /// Only requests that name the section.
     Named,
 }
 
@@ -148,7 +148,7 @@ macro_rules! fields {
 }
 pub use fields;
 
-/// A number of bytes in a form for people, such as `1.50K`.
+/// A human-readable size, such as `1.50K`.
 pub fn human(bytes: u64) -> String {
     if bytes < 1024 {
         return format!("{bytes}B");

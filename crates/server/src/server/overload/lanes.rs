@@ -7,12 +7,12 @@ use crate::server::ClientIndex;
 
 /// One abandoned request outweighs this many served ones.
 const ABANDONED_WEIGHT: u32 = 100;
-/// The score at which clients evidently time out. A few crashed clients do not reach it.
+/// The score from which clients are considered to be timing out. A few crashed clients do not reach it.
 const TIMEOUT_SCORE: u32 = 5 * ABANDONED_WEIGHT;
-/// The newest reads go first for this long after that evidence.
+/// Reads are served newest first for this long after timeouts were detected.
 const NEWEST_FIRST_US: u64 = 1_000_000;
-/// Meanwhile, one read in this many is the oldest, if it has been so for the whole period. A read that has only just
-/// become the oldest is about to time out, as the one before it did.
+/// In newest-first mode, every Nth read served is the oldest, provided it was the oldest for the whole period. A read
+/// that has only just become the oldest is about to time out, like its predecessor.
 const OLDEST_PERIOD: u32 = 20;
 /// Ordered requests may take this multiple of the reads' time. They execute even after a timeout, so delaying them
 /// saves nothing.

@@ -153,7 +153,7 @@ impl Users {
         self.connected_count > 1
     }
 
-    /// A position behind all earlier ones.
+    /// Allocates the next position in arrival order.
     pub fn arrive(&mut self, now: MonoTime) -> Arrival {
         self.last_serial += 1;
         Arrival { serial: self.last_serial, at: now }

@@ -46,7 +46,7 @@ impl Scanner {
         }
     }
 
-    /// After None for `len` bytes: how many of these the next call of `scan` must omit.
+    /// After `scan` has returned None for `len` bytes: the number of them to omit from the next call.
     pub fn consume(&mut self, len: usize) -> usize {
         let consumed = self.offset.min(len);
         self.offset -= consumed;

@@ -1,4 +1,4 @@
-//! Makes each attempt of a blocking command mean what the first one meant: it ends at the same time, and XREAD begins
+//! Keeps the retries of a blocking command equivalent to its first attempt: the deadline is the same, and XREAD starts
 //! after the same entry.
 
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ pub(super) fn last_entries_request<'a>(argv: &[&'a [u8]]) -> Option<Vec<&'a [u8]
     (!keys.is_empty()).then(|| [&[argv[0], b"STREAMS"], &keys[..], &vec![&b"+"[..]; keys.len()]].concat())
 }
 
-/// Replaces each `$` according to the reply to `last_entries_request`. After an error, the request will get its own.
+/// Replaces each `$` according to the reply to `last_entries_request`. If that is an error, the XREAD will fail too.
 pub(super) fn resolve(request: &[u8], reply: &[u8]) -> Vec<u8> {
     let streams: Vec<_> =
         if reply.starts_with(b"%") { elements(reply).collect() } else { elements(reply).flat_map(elements).collect() };

@@ -51,7 +51,8 @@ pub fn migrated_keys(server: &Server, db: DbIndex) -> usize {
     migrated.iter().map(|slot| server.keyspace.count_in_slot(db, slot)).sum()
 }
 
-/// This node's share of a channel's subscribers. A subscription that is repeated on all masters counts at its client.
+/// This node's share of a channel's subscriber count. A subscription that is relayed to all masters counts only on its
+/// client's node.
 pub fn subscriber_count(server: &Server, kind: Kind, name: &[u8]) -> usize {
     let listeners = server.pubsub.listeners(kind, name);
     if kind == Kind::Shard || !is_relayed(kind, name) {

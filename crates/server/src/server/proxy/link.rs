@@ -312,7 +312,7 @@ impl Link {
     }
 
     pub fn handle_sent(&mut self, bytes: usize) {
-        // The socket of a frozen master still takes short requests.
+        // The socket of a frozen master still accepts short requests.
         if bytes >= PROGRESS_BYTES_MIN {
             self.silent_us = 0;
         }
@@ -341,7 +341,7 @@ impl Link {
                 self.recount();
                 return Ok(());
             };
-            // A long reply keeps its buffer up to the client's socket.
+            // A long reply's buffer is passed on to the client's socket without copying.
             let mut reply = std::mem::take(&mut self.input);
             reply.truncate(len);
             reply.shrink_to_fit();

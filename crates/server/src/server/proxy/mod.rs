@@ -66,7 +66,7 @@ const GATHER_US_MAX: u64 = 250;
 pub struct Proxy {
     /// The links of other nodes to this one that have a fence or a condition, as `ClientFlags::PROXY_GUARDED` caches.
     pub guards: BTreeMap<ClientId, Guard>,
-    /// Is the account near its budget? Then all windows are narrow.
+    /// Is the proxy's memory account near its budget? If so, all pipeline windows are reduced.
     pub is_short_of_memory: bool,
     /// The links of other nodes that publish the messages of their scripts themselves.
     pub(crate) returning_links: BTreeSet<ClientId>,
@@ -543,8 +543,8 @@ impl Proxy {
         largest.filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)
     }
 
-    /// The client to close once the account takes half of the free memory. Until that `is_exhausted`, only a reply that
-    /// must be copied is a danger. If a link holds that reply, this closes the link.
+    /// The client to close once the account takes half of the free memory. Unless `is_exhausted`, only replies that
+    /// must be copied count. If a link holds that reply, this closes the link.
     pub(crate) fn abort_largest(
         &mut self,
         view: View<'_>,

@@ -47,9 +47,9 @@ pub(super) struct Options {
     pub node: Option<NodeKey>,
     /// The scripts that the commands call by digest.
     pub scripts: Vec<Sha>,
-    /// The CACHE.GET that waits, if this one finds the lease taken.
+    /// The blocking CACHE.GET to send if this attempt finds the lease taken.
     pub lease_wait: Option<Vec<u8>>,
-    /// The XREAD that waits, after this one has resolved its `$`.
+    /// The blocking XREAD to send once this part has resolved its `$`.
     pub stream_wait: Option<Vec<u8>>,
     pub timeout: Option<Timeout>,
     /// Is it a transaction whose scripts return their messages within the reply to EXEC?
@@ -76,9 +76,9 @@ pub(super) enum Lane {
     Shared,
     /// A link of its own, because the part may take long.
     Exclusive,
-    /// The same, for a wait that ends when the client disconnects.
+    /// A dedicated link, for a wait that ends when the client disconnects.
     Blocking,
-    /// The same, and the client keeps the link for its EXEC.
+    /// A dedicated link, which the client keeps for its EXEC.
     Watch,
 }
 
@@ -137,7 +137,7 @@ impl Part {
         let _ = write!(self.bytes, "*{}\r\n", argv.len());
         for &arg in argv {
             let _ = write!(self.bytes, "${}\r\n", arg.len());
-            // The share of a split command has other indexes, but the same order.
+            // A part of a split command has different argument indexes, but the same argument order.
             match (arg.len() >= CHUNK_BYTES).then(|| bigs.find(|big| std::ptr::eq(&big[..], arg))).flatten() {
                 Some(big) => self.seal().push_shared(big.clone()),
                 None => self.bytes.extend_from_slice(arg),

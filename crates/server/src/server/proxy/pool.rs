@@ -16,7 +16,8 @@ use crate::server::{Action, peer};
 /// An unused link frees its buffers, and is closed, after this many microseconds.
 const SHRINK_US: u64 = 1_000_000;
 const IDLE_US: u64 = 60_000_000;
-/// The time in which a replaced or failing master may still answer, and so save its writers from a disconnection.
+/// The grace period for replies from a replaced or failing master. Clients with unanswered writes are disconnected
+/// after it.
 const GRACE_US: u64 = 1_000_000;
 const HANDSHAKE_US: u64 = 5_000_000;
 /// A longer time between two checks may be a pause of this node, and does not count as silence of a master.

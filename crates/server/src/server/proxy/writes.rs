@@ -9,7 +9,7 @@ use crate::cluster::node::{NodeKey, Nodes};
 pub(super) struct Failures {
     /// When each node was last unreachable or no master. It may have lost the writes before that time.
     latest: BTreeMap<NodeKey, MonoTime>,
-    /// The same, up to the moment at which another node of its shard replaced it.
+    /// Like `latest`, but only up to the node's replacement by another node of its shard.
     before_replacement: BTreeMap<NodeKey, MonoTime>,
 }
 

@@ -15,14 +15,14 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 /// This node's nodes.conf.
 pub struct NodesConf {
     pub file: StateFile,
-    /// Packets to send, in order. The number says how many texts must be written before.
+    /// Packets to send, in order, each with the version of the file that must be written first.
     held: VecDeque<(u64, LinkId, Vec<u8>)>,
     held_bytes: usize,
-    /// Number of the text with this node's newest claim.
+    /// The version of the file that holds this node's newest claim.
     claim: u64,
-    /// Are writes paused until that text is written?
+    /// Are writes paused until that version is written?
     pub pauses_writes: bool,
-    /// Number of the text with the latest change of an open slot that synchronous replication waits for.
+    /// The version of the file with the latest change of an open slot that synchronous replication waits for.
     pub open_slots: u64,
     _lock: Option<FileLock>,
 }
@@ -56,7 +56,7 @@ impl NodesConf {
         })
     }
 
-    /// Notes that the last text holds a new claim.
+    /// Records that the latest version of the file holds a new claim.
     pub fn note_claim(&mut self) {
         self.claim = self.file.ordered();
     }
@@ -65,7 +65,8 @@ impl NodesConf {
         self.file.is_written(self.claim) == Some(true)
     }
 
-    /// Keeps a packet until the newest claim is written, or all texts so far if `after_save`. Returns the packet if it can leave.
+    /// Holds a packet until the newest claim is on disk, or the latest version of the file if `after_save`. Returns the
+    /// packet if it can be sent now.
     pub fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
         let (written, needed) = (self.file.written(), if after_save { self.file.ordered() } else { self.claim });
         // A packet does not overtake those that are about to be released.
@@ -80,7 +81,7 @@ impl NodesConf {
         None
     }
 
-    /// The next packet whose texts are written.
+    /// The next packet whose version of the file is on disk.
     pub fn release(&mut self) -> Option<(LinkId, Vec<u8>)> {
         let written = self.file.written();
         let (_, link, bytes) = self.held.pop_front_if(|(texts, ..)| *texts <= written)?;

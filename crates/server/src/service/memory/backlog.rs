@@ -14,7 +14,7 @@ use crate::service::{PersistenceContext, commit, snapshot};
 
 /// Writers resume once a backlog is this far below its limit, or a quarter of the limit if that is less.
 const DRAIN_BYTES: usize = 2 << 20;
-/// A consumer that needs longer for that is slow.
+/// A consumer that takes longer than this to drain its backlog that far counts as slow.
 const PATIENCE_US: u64 = 200_000;
 /// The first overdraft of a slow consumer. Each further one is four times as large.
 const OVERDRAFT_MIN: usize = 8 << 20;

@@ -154,8 +154,8 @@ fn freed_but_resident_bytes() -> usize {
     stats.active.saturating_sub(stats.allocated)
 }
 
-/// The allocator keeps unused pages for ten seconds. Has the lazy-free thread return them now if they are many, and take
-/// the process beyond `maxmemory` and `working-memory`.
+/// The allocator keeps unused pages for ten seconds. Purges them now, on the lazy-free thread, if they are many and
+/// take the process beyond `maxmemory` plus `working-memory`.
 fn purge_beyond_budget(memory: &mut Memory, keyspace: &mut Keyspace, now: MonoTime, allowance: usize, resident: usize) {
     struct Purge;
     impl Drop for Purge {
@@ -177,7 +177,7 @@ fn purge_beyond_budget(memory: &mut Memory, keyspace: &mut Keyspace, now: MonoTi
 
 /// The cap on the data that releases `excess` bytes of the resident memory, which may still grow by `spare` bytes.
 fn lowered_cap(server: &Server, excess: usize, spare: usize, sockets: usize) -> usize {
-    // These drain by themselves, since their budget has shrunk.
+    // These buffers shrink without eviction, since their budget has been reduced.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();

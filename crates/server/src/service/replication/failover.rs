@@ -130,6 +130,6 @@ pub fn abort(server: &mut Server, why: &str) {
     server.end_pause_of(PauseCause::Failover);
 }
 
-// Released names.
+// Aliases kept for compatibility with earlier releases.
 #[doc(hidden)]
 pub use self::resume as go_on;

@@ -66,10 +66,10 @@ fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: O
         return false;
     };
     if cx.persistence.last_run.former_master().is_some() {
-        // The history may have been renamed any number of times since that snapshot, but offsets continue.
+        // The replication ID may have changed any number of times since that snapshot, but offsets are continuous.
         return offset.0 as i64 >= cx.replication.second_repl_offset;
     }
-    // The history gets a new name at a promotion or a restart.
+    // The replication ID changes at a promotion or a restart.
     let is_rdb_from_before_rename = *last != cx.replication.replid2 && !cx.config.appendonly;
     // A restored copy of the whole directory looks like a crash too, but its RDB file was normally saved for that copy.
     if offers.follows_planned_stop && !is_rdb_from_before_rename {

@@ -20,7 +20,7 @@ use super::{links, writes};
 const CHECK_US: u64 = 100_000;
 /// For how long a command is tried again while a shard is unavailable. It covers a fast failover.
 const RETRY_US_MAX: u64 = 2_000_000;
-/// Follows the name of a node that lacks a feature.
+/// The error text that follows the name of a node that lacks a feature.
 const OLDER_VERSION: &str = ", which runs an older version; upgrade every master";
 
 /// Requests in flight.
@@ -61,7 +61,7 @@ impl Calls {
         }
     }
 
-    /// Is done when every request has a result. After `deadline`, the missing ones fail.
+    /// Completes when every request has a result. After `deadline`, the missing ones fail.
     pub(crate) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
         let (now, mut state) = (server.now.mono, Step::Done(()));
         // No reply wakes the task when a postponed local write can continue.

@@ -223,7 +223,8 @@ pub(super) fn cron(cx: &mut SearchContext<'_>) {
 }
 
 fn spare_masters(server: &Server) -> Result<Vec<NodeId>, Failure> {
-    // Any process can join an open bus, and must not get `masterauth` for that. A master then learns the catalog with its first slot.
+    // Any process can join an unauthenticated bus, and must not receive `masterauth` just for joining. On such a bus, a
+    // master gets the catalog with its first slot.
     if !server.config.masterauth.is_empty() && !server.config.is_bus_authenticated() {
         return Ok(Vec::new());
     }

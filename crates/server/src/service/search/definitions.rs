@@ -78,7 +78,7 @@ pub fn forget(cx: &mut SearchContext<'_>) {
     install(cx, Arc::default(), Origin::Copy, Framing::Together);
 }
 
-/// Returns the commands that do the same.
+/// Returns the equivalent commands, for propagation.
 fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
     let old = cx.keyspace.indexes.catalog();
     let mut commands = catalog.commands_since(old);
@@ -102,7 +102,7 @@ fn documents_of(keyspace: &mut Keyspace, index: &[u8]) -> Vec<Vec<u8>> {
     keyspace.documents_of(index)
 }
 
-/// Returns the command that does the same.
+/// Returns the equivalent command, for propagation.
 pub(super) fn delete_document(keyspace: &mut Keyspace, key: Vec<u8>) -> Words {
     let mut db = keyspace.db(INDEXED_DB);
     db.delete_by(&key, Freeing::Lazy);

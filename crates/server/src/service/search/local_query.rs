@@ -19,7 +19,7 @@ const NEW_INDEX_WAIT_US: u64 = 100_000;
 /// The keys of a cluster node that a query covers.
 pub(super) struct Coverage<'a> {
     pub slots: &'a SlotSet,
-    /// In order.
+    /// The keys to exclude, sorted.
     pub except: &'a [Vec<u8>],
 }
 

@@ -52,6 +52,6 @@ pub fn cron(server: &mut Server) {
     catalog_sync::cron(&mut SearchContext::of(server));
 }
 
-// Released names.
+// Aliases kept for compatibility with earlier releases.
 #[doc(hidden)]
 pub use super::cache_purge;

@@ -232,7 +232,7 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     }
 }
 
-/// The last reply but one answers FUNCTION RESTORE or, without functions, AUTH. Only AUTH must succeed.
+/// The second-to-last reply answers FUNCTION RESTORE or, without functions, AUTH. Only AUTH must succeed.
 fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
     let is_tolerated = due == 2
         && !["-WRONGPASS", "-ERR AUTH", "-ERR max number", "-DENIED"].iter().any(|start| reply.starts_with(start));

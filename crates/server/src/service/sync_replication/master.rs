@@ -76,7 +76,7 @@ fn pursue_record(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) 
     }
 }
 
-/// Has the operator turned the guarantee off, while no member of the set turns up that could take over and retire it?
+/// Has the operator disabled synchronous replication, with no member available to take over and retire the set?
 fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let is_quiet =
         |sync: &SyncReplication| now.since(sync.began_at.max(sync.timers.member_seen_at)) >= patience_us(cx.config);
@@ -153,7 +153,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
 
-/// Waits for the members of every record that may be the stored one.
+/// Makes commits wait for the members of every record that a quorum may have stored.
 fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     let stores_first = cx.debug.keeps(Rule::StoreBeforeDrop);
     let Some(SyncReplication { proposer, members, follower, stored, .. }) = cx.sync_replication.as_deref_mut() else {

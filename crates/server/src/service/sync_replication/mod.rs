@@ -80,7 +80,7 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.wake();
     if !server.config.sync_replication && server.cluster.is_none() && sync.stored.own().record.is_none() {
-        // Forgets that a replica has named a set.
+        // Forgets that a replica has reported an in-sync set.
         sync.saving.is_needed |= sync.stored.registers.remove(&sync.stored.shard).is_some();
     }
     if is_switched && !sync.is_leading {

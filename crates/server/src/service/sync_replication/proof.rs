@@ -33,7 +33,7 @@ pub(super) fn fsyncs(aof: &Aof, config: &Config) -> bool {
     is_always(config) && aof.state == AofState::On
 }
 
-/// Would a restart draw the right conclusion about a write that this node acknowledges now?
+/// Would the state file still be correct after a restart, if this node acknowledged a write now?
 pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
     let Some(sync) = sync else { return false };
     let expected = if fsyncs(aof, config) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };

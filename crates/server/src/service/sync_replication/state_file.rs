@@ -17,7 +17,7 @@ use crate::service::sync_replication::SyncContext;
 use super::proof;
 
 impl Saving {
-    /// Has a text been written since the last step?
+    /// Has a version of the state file been written since the last step?
     pub(super) fn has_news(&self) -> bool {
         self.claims.get(1).is_some_and(|(number, _)| self.file.written() >= *number)
     }
@@ -134,7 +134,7 @@ fn claim_of(stored: &Stored) -> DataClaim {
     }
 }
 
-/// Notes which texts have been written, and repeats a write that has failed.
+/// Records which versions of the state file have been written, and retries a failed write.
 pub(super) fn settle(cx: &mut SyncContext<'_>) {
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let saving = &mut sync.saving;
@@ -151,7 +151,7 @@ pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
     }
     saving.file.save(stored.emit());
     let (number, claim) = (saving.file.ordered(), claim_of(stored));
-    // While the disk is full, texts with the same claim share an entry.
+    // While the disk is full, versions with the same claim share an entry.
     if saving.claims.len() > 8 && saving.claims.back().is_some_and(|(_, last)| *last == claim) {
         saving.claims.pop_back();
     }

@@ -84,7 +84,7 @@ pub struct Session {
     /// The first part's lane, if the only request must complete before the next one begins.
     alone: Option<Lane>,
     broadcast: Option<Box<Part>>,
-    /// Is a part in flight on a silent link, without a reply for any other since that was noticed?
+    /// Is a part in flight on an unresponsive link, with no reply to any other part since that was detected?
     pub(super) awaits_silent_link: bool,
     parked: usize,
     /// If the only request is paced, the first part that may be parked.
@@ -608,8 +608,8 @@ impl Session {
         (self.parts[at].state, self.unsent, self.parked) = (State::Parked, self.unsent - 1, self.parked + 1);
     }
 
-    /// Must a reply be dropped? A shared link cannot pause, but a read that only reads follow can be repeated later. Those
-    /// are then repeated too, or they could return older values.
+    /// Must a reply be dropped? A shared link cannot pause, but a read can be repeated later if only reads follow it.
+    /// Those reads are then repeated too, or they could return older values.
     #[inline]
     fn must_reread(&self, at: usize, reply_bytes: usize, origin: Origin) -> bool {
         let is_excess = origin.is_short_of_memory
