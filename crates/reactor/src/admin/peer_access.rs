@@ -20,7 +20,7 @@ pub fn obstacles(all: &[&Settings<'_>]) -> Vec<String> {
         settings.node.member.master_id.clone().unwrap_or_else(|| settings.node.id().to_owned())
     };
     let mut found = Vec::new();
-    // Nodes with equal credentials fare alike. Two of them cover every target, including each other.
+    // Nodes with equal credentials get the same result. Two of them cover every target, including each other.
     let mut proxies: Vec<&Settings<'_>> = Vec::new();
     for from in all {
         let peers = || all.iter().filter(|to| to.node.id() != from.node.id());

@@ -42,7 +42,7 @@ impl Throttle {
     }
 }
 
-/// One address for all those that a single machine can choose from.
+/// Maps all addresses that a single machine can choose from to one address.
 pub(super) fn network_of(ip: IpAddr) -> IpAddr {
     match ip {
         _ if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),

@@ -118,7 +118,8 @@ impl Clock {
     }
 }
 
-/// Never too low, so the counted time does not run ahead of the system's clock. A preemption only raises one sample.
+/// The measured rate is never too low, so counted time does not run ahead of the system clock. A preemption only raises
+/// one sample.
 fn measure_cycles_per_us() -> u64 {
     let sample = |_| {
         let (first, start) = (sys::cycles(), Instant::now());

@@ -332,7 +332,7 @@ fn warn_of_unwritable_dir(config: &Config) {
         (syncs_to_disk, dir, "A full sync from the master needs it"),
     ];
     for (_, dir, effect) in uses.into_iter().filter(|(is_used, ..)| *is_used) {
-        // Only an attempt covers modes, read-only mounts and security modules alike.
+        // Only an actual write detects all of file modes, read-only mounts and security modules.
         let probe = dir.join(format!("temp-{}.probe", std::process::id()));
         if let Err(error) = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe)) {
             let (dir, why, user) = (dir.display(), reason(&error), sys::user_id());
@@ -374,7 +374,7 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
     let new = permission::new_channels(&server.config);
     for entry in users {
         let [_, name, rules @ ..] = entry.words.as_slice() else { continue };
-        // A whole rule in quotes would be one long name, and would leave the default user open.
+        // A quoted rule list would be parsed as one user name, leaving the default user unprotected.
         if !acl::is_name(name) {
             log::warning("Spaces not allowed in ACL usernames");
             return Err(StartError::logged("Critical error while loading ACLs. Exiting."));

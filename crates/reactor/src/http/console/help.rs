@@ -58,7 +58,7 @@ const DESTRUCTIVE: &[&str] = &[
     "arring",
 ];
 
-/// Overwriting is the evident purpose of these.
+/// Commands whose evident purpose is to overwrite a value.
 const ASSIGNMENTS: &[&str] = &["set", "setex", "psetex", "setnx", "mset", "msetex", "msetnx", "cache.set"];
 
 #[derive(Serialize)]

@@ -119,7 +119,7 @@ async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: 
     json(&json!({ "token": lock(&shared.console.sessions).open(dialer)? }))
 }
 
-/// What the page needs at all times. This needs nothing from the event loop.
+/// The state that the page always needs. Serving it does not involve the event loop.
 fn describe(state: &State, session: &Session, user: &User) -> Result<Response> {
     let sees_topology =
         state.permits(user, if state.mode == "cluster" { Permission::ClusterNodes } else { Permission::Info });

@@ -11,9 +11,9 @@ use super::connection::Socket;
 use super::line::Line;
 use crate::reactor::bus_auth::{Nonce, Policy, RECORD_BYTES_MAX, Session};
 
-/// Between two counts of unauthenticated links.
+/// The interval between counts of unauthenticated links.
 const COUNT_US: u64 = 100_000;
-/// Between two warnings: a rejected node retries ten times a second.
+/// The minimum interval between warnings, since a rejected node retries ten times a second.
 const WARNING_US: u64 = 10_000_000;
 
 /// The event loop's state of bus authentication.

@@ -17,7 +17,7 @@ use crate::reactor::tls::stream::TlsStream;
 use crate::server::ClientId;
 use crate::storage::{Incoming, Shared};
 
-/// Enough for a command and its key.
+/// Enough bytes for a command name and its key.
 const HEAD_BYTES: usize = 512;
 
 /// A socket of any kind.
@@ -206,7 +206,7 @@ impl Connection {
         }
     }
 
-    /// As `Socket::handshake`, but signs nothing for a peer that has left.
+    /// Like `Socket::handshake`, but skips the expensive signature if the peer has disconnected.
     pub(super) fn handshake(&mut self) -> io::Result<Peer> {
         if self.ended && !self.socket.has_answered_hello() {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -11,7 +11,7 @@ use super::connection::{Connection, ReadEnd, Socket};
 use crate::reactor::sys;
 use crate::server::{ClientId, ClientIndex};
 
-/// Fewer bytes arrive in too few segments to pay for two system calls.
+/// Below this size, the wake-ups saved are not worth two system calls.
 const BYTES_MIN: usize = 64 * 1024;
 const BYTES_MAX: usize = 1024 * 1024;
 const LIFETIME_US: u64 = 100_000;

@@ -91,7 +91,7 @@ pub(super) struct MainLoop {
     reload: Reload,
     signals: UnixStream,
     freeing: Freeing,
-    /// For links; empty until the first is read.
+    /// The read buffer for links, allocated on first use.
     read_buffer: Vec<u8>,
     /// Reads of clients that have not been executed yet. None only during their execution.
     gathered: Option<Box<ReadBatch>>,

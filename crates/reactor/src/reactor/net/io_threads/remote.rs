@@ -13,7 +13,8 @@ use crate::time_share;
 
 /// No further output is passed to a thread while it holds this much of a client's.
 const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
-/// Short pieces are copied into the batch, shared messages too. Beyond this many, each client adds only one slice.
+/// Short pieces, including shared messages, are copied into the batch. Beyond this many copied bytes, each client adds
+/// only one slice.
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -163,7 +164,7 @@ impl MainLoop {
                 continue;
             };
             client.bytes_in_flight -= bytes;
-            // Fewer bytes may have been written long ago, and be reported only now with the client's close.
+            // A smaller count may be from an old write, reported only now because the client has closed.
             if bytes > UNREPORTED_BYTES_MAX {
                 client.last_interaction = server.now.mono;
             }

@@ -59,7 +59,7 @@ pub(super) struct Worker {
 /// A connection that this thread serves.
 struct Owned {
     connection: Connection,
-    /// May a read find something?
+    /// Might the socket have unread input?
     is_readable: bool,
     /// Has the main thread yet to ask for more input?
     is_paused: bool,
