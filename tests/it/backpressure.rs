@@ -219,14 +219,15 @@ fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
 
 #[test]
 fn the_reads_of_a_transaction_fail_only_if_their_replies_would_kill_the_process() {
-    for (reads, fails) in [(8000, false), (16_000, true)] {
+    for (reads, last, fails) in [(8000, "GET", false), (16_000, "GET", true), (16_000, "DEL", false)] {
         let mut node = full_cache(&[("process-memory-limit", "64mb")]);
-        let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}INCR n\r\n", "GET v\r\n".repeat(reads)));
+        let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}{last} v\r\n", "GET v\r\n".repeat(reads)));
         node.host.resident_overhead.set(Some(54 * MB - alloc::used_memory()));
         node.advance_ms(200);
         node.node.receive(index, b"EXEC\r\n");
         let out = String::from_utf8(node.node.server.clients.at(index).expect("a client").out.to_vec()).unwrap();
-        assert_eq!((out.contains("-OOM"), out.ends_with(":1\r\n"), out.len() < 12 * MB), (fails, true, true));
+        assert_eq!(out.contains("-OOM"), fails, "{reads} reads, then {last}");
+        assert!(!fails || out.len() < 12 * MB);
     }
 }
 

@@ -16,7 +16,7 @@ use super::{deliver, script, write_error};
 /// A client's output is checked against the limits from `CHECKED_OUTPUT_MIN` on, every `CHECKED_OUTPUT_STEP` bytes.
 const CHECKED_OUTPUT_MIN: usize = 2 << 20;
 const CHECKED_OUTPUT_STEP: usize = 256 << 10;
-const REPLIES_TOO_LARGE: &str = "OOM the replies of this transaction exceed the process's memory limit; split it";
+const REPLIES_TOO_LARGE: &str = "OOM no memory is left for this reply; the transaction's writes have executed";
 
 /// Runs the commands that MULTI queued, after EXEC's handler has checked that they may run. False if a script among
 /// them is parked; the rest then waits for its end.
@@ -58,19 +58,24 @@ fn run_commands(
     index: ClientIndex,
     queue: &mut std::collections::VecDeque<QueuedCommand>,
 ) -> bool {
-    let (mut checked_above, mut refuses_reads) = (CHECKED_OUTPUT_MIN, false);
+    let output_bytes = |server: &Server| server.clients.get_at(index).map_or(0, |client| client.out.len());
+    let (mut checked_above, mut refused_count) = (output_bytes(server) + CHECKED_OUTPUT_MIN, None);
     while let Some(queued) = queue.pop_front() {
-        let output_bytes = server.clients.at(index).map_or(0, |client| client.out.len());
-        if output_bytes > checked_above {
-            checked_above = output_bytes + CHECKED_OUTPUT_STEP;
+        if output_bytes(server) > checked_above {
+            checked_above = output_bytes(server) + CHECKED_OUTPUT_STEP;
             messages::check_output_limit(server, index);
-            if let Some(client) = server.clients.at(index).filter(|client| client.is_gone()) {
-                client.flags = client.flags.or(ClientFlags::REPLY_OFF);
+            if let Some(client) = server.clients.at(index) {
+                if client.is_gone() {
+                    client.flags = client.flags.or(ClientFlags::REPLY_OFF);
+                } else if refused_count.is_none()
+                    && client.out.owned_bytes() >= CHECKED_OUTPUT_MIN
+                    && server.memory.is_process_full(&mut *server.host)
+                {
+                    refused_count = Some(final_read_count(server, queue));
+                }
             }
-            refuses_reads = server.memory.is_process_full(&mut *server.host);
         }
-        // A transaction can neither pause nor evict. Its writes do not depend on its reads, and still execute.
-        if refuses_reads && server.commands.entry(queued.id).info().flags.has(Flags::READONLY) {
+        if refused_count.is_some_and(|count| queue.len() < count) {
             write_error(server, index, REPLIES_TOO_LARGE);
             continue;
         }
@@ -88,6 +93,12 @@ fn run_commands(
         }
     }
     true
+}
+
+/// The number of reads after the last write. A transaction can neither pause nor evict, so at the process's limit these
+/// fail. An earlier read must not: the write may delete what the client would have read.
+fn final_read_count(server: &Server, queue: &std::collections::VecDeque<QueuedCommand>) -> usize {
+    queue.iter().rev().take_while(|queued| server.commands.entry(queued.id).info().flags.has(Flags::READONLY)).count()
 }
 
 /// Ends the transaction. Its reply begins at `position`, its commands began at `begun_us`.

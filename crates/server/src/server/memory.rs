@@ -139,7 +139,9 @@ impl Memory {
     /// Is the kernel about to kill the process? For work that allocates without reaching the end of a turn.
     pub(crate) fn is_process_full(&self, host: &mut dyn Host) -> bool {
         let reserve = (self.process_limit / 128).max(1 << 20);
-        self.allocatable.is_some_and(|bytes| alloc::used_memory() > bytes)
+        // A limit that the process has already exceeded is evidently not fatal.
+        self.probe.relieved_bytes <= self.process_limit
+            && self.allocatable.is_some_and(|bytes| alloc::used_memory() > bytes)
             && host.anonymous_memory() + self.socket_bytes + reserve > self.process_limit
     }
 
