@@ -1,6 +1,6 @@
 //! Operations for the other crates that are not part of the `russet` library.
 
-use crate::server::{ClientIndex, Clients};
+use crate::server::{ClientFlags, ClientIndex, Clients, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
 pub use crate::service::progress::log_progress;
@@ -15,10 +15,15 @@ pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::Cli
     memory.resets.contains(&id)
 }
 
-/// The `total_net_output_bytes` at which a turn stops writing, because socket buffers could fill the container.
+/// Must a paused client's output wait until the next turn has measured the socket buffers, which could fill the
+/// container?
+/// `sent_before` is `total_net_output_bytes` before this turn's writes.
 #[inline]
-pub fn sent_bytes_max(server: &crate::server::Server) -> u64 {
-    server.memory.probe_above_sent.max(server.stats.total_net_output_bytes + (1 << 20))
+pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> bool {
+    let sent = server.stats.total_net_output_bytes;
+    sent > server.memory.probe_above_sent
+        && sent - sent_before > crate::time_share::stretch(server) << 20
+        && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
 }
 
 /// The boundaries of replies from other nodes.

@@ -280,20 +280,20 @@ impl MainLoop {
                 self.node.server.clients.at(index).is_some_and(|client| client.is_subscriber())
             });
         }
-        let sent_max = russet_server::internal::sent_bytes_max(&self.node.server);
-        let mut rest = pending.iter();
-        while let Some(&index) = rest.next() {
+        let (sent_before, mut deferred) = (self.node.server.stats.total_net_output_bytes, 0);
+        for &index in &pending {
+            if russet_server::internal::defers_send(&self.node.server, index, sent_before) {
+                // The next turn begins with these clients.
+                self.node.server.pending_writes.insert(deferred, index);
+                deferred += 1;
+                continue;
+            }
             if let Some(client) = self.node.server.clients.at(index) {
                 client.pending_write = false;
             }
             let mut writes = 1;
             while self.write(index) && writes < time_share::stretch(&self.node.server) {
                 writes += 1;
-            }
-            if self.node.server.stats.total_net_output_bytes > sent_max {
-                // The next turn measures the socket buffers, and then begins with the remaining clients.
-                self.node.server.pending_writes.splice(..0, rest.copied());
-                break;
             }
         }
         if self.node.server.pending_writes.is_empty() {
