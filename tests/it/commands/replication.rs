@@ -204,6 +204,20 @@ fn add_stalled_replica(node: &mut TestNode) {
 }
 
 #[test]
+fn a_master_sleeps_while_a_replica_does_not_read_its_snapshot() {
+    let mut node =
+        TestNode::new(&[("repl-diskless-sync-delay", "0"), ("rdbcompression", "no"), ("enable-debug-command", "yes")]);
+    assert_eq!(node.ask("DEBUG POPULATE 200 key 10000"), "OK");
+    add_stalled_replica(&mut node);
+    let server = &mut node.node.server;
+    for id in server.clients.ids() {
+        server.clients.get_mut(id).expect("a client").pending_write = false;
+    }
+    node.node.work_on_files();
+    assert!(node.node.server.sharing.is_some() && node.node.server.pending_writes.is_empty());
+}
+
+#[test]
 fn save_aborts_a_full_sync_only_if_its_snapshot_cannot_spill() {
     for (is_disk_full, replicas) in [(false, "connected_slaves:1"), (true, "connected_slaves:0")] {
         let mut node = TestNode::new(&[

@@ -72,6 +72,7 @@ pub fn route(server: &mut Server, event: Option<Event>) {
                 master::snapshot_ended(&mut ReplicationContext::of(server), &end);
                 if matches!(end, SnapshotEnd::Written(_)) {
                     master::share(server);
+                    master::wake_replicas(server);
                 }
             }
             Purpose::SafetyCopy => safety_copy::finish(&mut ReplicationContext::of(server), &end),

@@ -841,13 +841,17 @@ fn began_empty(server: &Server) -> String {
 /// Collects the snapshot job's new output and passes it to the replicas.
 pub fn share(server: &mut Server) {
     let Server { sharing: Some(sharing), replication, .. } = server else { return };
+    let len_before = sharing.spool.len;
     sharing.spool.receive();
     let readers = replication.replicas.iter().filter_map(|(_, replica)| match &replica.stage {
         Stage::Snapshot(transfer) => Some(&transfer.reader),
         _ => None,
     });
     sharing.spool.forget_read(readers);
-    wake_replicas(server);
+    // This runs after the turn's writes, so a scheduled write keeps the event loop from sleeping.
+    if sharing.spool.len > len_before {
+        wake_replicas(server);
+    }
 }
 
 /// Handles the completion or failure of the snapshot job.
