@@ -370,7 +370,7 @@ fn the_table_of_directives_tells_which_are_read_by_nothing() {
     }
     let is_read = |directive: &Directive| {
         let field = directive.name().replace('-', "_");
-        ["config.", "config()."].iter().any(|owner| {
+        ["config.", "config().", "extensions."].iter().any(|owner| {
             readers.match_indices(&format!("{owner}{field}")).any(|(at, found)| {
                 let after = readers[at + found.len()..].chars().next();
                 !after.is_some_and(|c| c.is_alphanumeric() || c == '_')

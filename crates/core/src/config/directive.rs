@@ -145,14 +145,20 @@ impl Directive {
 }
 
 /// The table: sections of rows `"name" | "alias" => field: Type = default, FLAGS, shape;`. The shape may be left out
-/// where the type says it all.
+/// where the type says it all. A final `=> function` adapts the row. Rows in a section's `extensions` block become fields
+/// of `Extensions` instead of `Config`.
 macro_rules! directives {
     ($(
         section $section:literal {
             $(
                 #[doc = $doc:literal]
-                $name:literal $(| $alias:literal)* => $field:ident: $type:ty = $default:expr, $flags:expr $(, $shape:expr)?;
+                $name:literal $(| $alias:literal)* => $field:ident: $type:ty = $default:expr, $flags:expr $(, $shape:expr)?
+                    $(=> $adapt:path)?;
             )*
+            $(extensions {$(
+                #[doc = $x_doc:literal]
+                $x_name:literal => $x_field:ident: $x_type:ty = $x_default:expr, $x_flags:expr $(, $x_shape:expr)?;
+            )*})?
         }
     )*) => {
         /// The configuration of a server: one field for each directive, named after it with underscores.
@@ -172,10 +178,33 @@ macro_rules! directives {
             }
         }
 
+        /// The values of the directives that have no field in `Config`.
+        #[derive(Clone, Debug, PartialEq)]
+        pub struct Extensions {
+            $($($(
+                #[doc = $x_doc]
+                pub $x_field: $x_type,
+            )*)?)*
+        }
+
+        impl Extensions {
+            /// Parses the values, so call it only when the configuration changes.
+            pub fn of(config: &Config) -> Extensions {
+                Extensions {$($($(
+                    $x_field: extension::load(
+                        config,
+                        $x_name,
+                        $x_default,
+                        &shape_or(<$x_type as Setting>::SHAPE, &[$($x_shape)?]),
+                    ),
+                )*)?)*}
+            }
+        }
+
         /// Every directive, section by section.
         pub static DIRECTIVES: &[Directive] = &[
             $($(
-                Directive {
+                $($adapt)?(Directive {
                     names: &[$name $(, $alias)*],
                     doc: $doc.trim_ascii_start(),
                     section: $section,
@@ -186,8 +215,20 @@ macro_rules! directives {
                     show: |config, shape| config.$field.show(shape),
                     lines: |config, default, shape| config.$field.lines(&default.$field, shape),
                     is_equal: |one, other| one.$field == other.$field,
-                },
-            )*)*
+                }),
+            )* $($(
+                extension::carried!(
+                    $x_name,
+                    $x_type,
+                    $x_default,
+                    names: &[$x_name],
+                    doc: $x_doc.trim_ascii_start(),
+                    section: $section,
+                    flags: $x_flags,
+                    shape: shape_or(<$x_type as Setting>::SHAPE, &[$($x_shape)?]),
+                    is_list: <$x_type as Setting>::IS_LIST,
+                ),
+            )*)?)*
         ];
     };
 }

@@ -6,6 +6,7 @@
 mod choice;
 mod databases;
 mod directive;
+pub(crate) mod extension;
 pub mod file;
 pub mod modules;
 mod overload;
@@ -14,7 +15,7 @@ pub mod samples;
 pub mod set;
 mod setting;
 mod special;
-mod table;
+pub(crate) mod table;
 pub mod toml;
 pub mod words;
 

@@ -9,6 +9,7 @@ use crate::base::pinned::PinnedDatabases;
 use super::choice::*;
 use super::databases::Databases;
 use super::directive::{Directive, Flags, directives, shape_or};
+use super::extension;
 use super::overload::{Subnets, UserLimits};
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
@@ -73,7 +74,7 @@ directives! {
         /// Replicate over multipath TCP.
         "repl-mptcp" => repl_mptcp: bool = false, IMMUTABLE.or(HIDDEN).or(ABSENT);
         /// Addresses for RDMA.
-        "rdma-bind" => rdma_bind: Addresses = Addresses::default(), ABSENT;
+        "rdma-bind" => rdma_bind: Addresses = Addresses::default(), ABSENT => extension::as_carrier;
         /// Port for RDMA.
         "rdma-port" => rdma_port: u16 = 0, ABSENT, int(0, 65_535);
         /// Receive buffer of RDMA in bytes.
@@ -243,7 +244,7 @@ directives! {
         /// Limit of the whole process, if it is lower than that of the machine and the cgroup (0 is no further limit).
         "process-memory-limit" => process_memory_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// Eviction policy at the memory limit.
-        "maxmemory-policy" => maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, MODIFIABLE;
+        "maxmemory-policy" => maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, MODIFIABLE => extension::with_adaptive;
         /// Databases whose keys are never evicted. They still count toward maxmemory.
         "maxmemory-exempt-databases" => maxmemory_exempt_databases: Databases = Databases::default(), MODIFIABLE;
         /// Number of keys sampled for each eviction.
