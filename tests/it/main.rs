@@ -11,6 +11,7 @@ mod commands;
 mod compression;
 #[path = "../support/environment.rs"]
 mod environment;
+mod eviction;
 mod fuzz_smoke;
 mod hits;
 mod keyspace;

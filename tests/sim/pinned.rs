@@ -234,7 +234,8 @@ fn slots_do_not_migrate_between_nodes_that_disagree() {
 #[test]
 fn no_policy_evicts_an_exempt_database() {
     let fill: Vec<String> = (0..100).map(|key| format!("SET {key} value EX 1000")).collect();
-    for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "allkeys-s3fifo", "volatile-lru", "volatile-ttl"] {
+    let allkeys = ["allkeys-lru", "allkeys-lfu", "allkeys-random", "allkeys-s3fifo", "allkeys-adaptive"];
+    for policy in allkeys.into_iter().chain(["volatile-lru", "volatile-ttl"]) {
         let world = &mut World::new(8, 1, &[("maxmemory-policy", policy), ("maxmemory-exempt-databases", "1")]);
         (0..3).for_each(|db| expect(world, 0, db, &fill.join("; "), "+OK"));
         expect(world, 0, 0, "CONFIG SET maxmemory 1", "+OK");

@@ -779,3 +779,18 @@ fn a_replica_that_is_promoted_in_the_turn_of_a_write_does_not_log_that_write_aga
     let replication = &world.node(1).expect("it runs").server.replication;
     assert_eq!(replication.offset().0 as i64 + 1, replication.second_repl_offset);
 }
+
+#[test]
+fn a_promoted_replica_has_the_adaptive_classes_of_its_full_sync() {
+    let mut world = World::new(14, 2, &[CONFIG, &[("maxmemory-policy", "allkeys-adaptive")]].concat());
+    for key in 0..100 {
+        ask(&mut world, 0, &["SET", &key.to_string(), "1"]);
+    }
+    ask(&mut world, 0, &["GET", "0"]);
+    ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
+    assert!(answers(&mut world, 1, &["DBSIZE"], ":100"));
+    ask(&mut world, 1, &["REPLICAOF", "NO", "ONE"]);
+    assert_eq!(ask(&mut world, 1, &["OBJECT", "FREQ", "0"]).as_deref(), Some(":7"));
+    ask(&mut world, 1, &["CONFIG", "SET", "maxmemory", "1"]);
+    assert!(answers(&mut world, 1, &["DBSIZE"], ":0"));
+}

@@ -5,6 +5,7 @@ use crate::persistence::aof::loader::AofSource;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::writer::RdbWriter;
 
+pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits, set_adaptive};
 pub use crate::persistence::workers::Workers;
 
 /// Lets `workers` encode the pieces of a snapshot. Their buffers are charged to `ledger`.

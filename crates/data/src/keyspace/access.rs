@@ -47,7 +47,7 @@ impl Keyspace {
         };
         let mut keys = Vec::new();
         let next = state.table().scan(cursor, |entry| keys.push(entry.key().to_vec()));
-        let bits = lru::initial(&self.policy, self.now);
+        let bits = self.adaptive.as_ref().map_or(lru::initial(&self.policy, self.now), |adaptive| adaptive.unknown());
         for key in keys {
             let hash = state.table().hash(&key);
             if let Some(mut found) = state.get_mut(hash, &key) {

@@ -192,6 +192,7 @@ impl Db<'_> {
             leases,
             indexes,
             compression,
+            adaptive,
             ..
         } = &mut *self.keyspace;
         let count = matches!(purpose, Purpose::Read | Purpose::Look | Purpose::Inspect);
@@ -207,7 +208,10 @@ impl Db<'_> {
             }
             if touch {
                 let old = read.lru();
-                let new = lru::accessed(old, policy, *now, rng);
+                let new = match adaptive {
+                    Some(adaptive) => adaptive.used(index, old),
+                    None => lru::accessed(old, policy, *now, rng),
+                };
                 if new != old {
                     entry.set_lru(new);
                 }
@@ -225,6 +229,11 @@ impl Db<'_> {
                 Some(found)
             }
             Lookup::Absent(_) => {
+                if let Some(adaptive) = adaptive
+                    && touch
+                {
+                    adaptive.missed(index, hash);
+                }
                 if count {
                     count_miss(stats, events, index, key, purpose);
                 }
@@ -305,9 +314,12 @@ impl Db<'_> {
         if self.keyspace.compression.is_enabled() {
             self.keyspace.queue_for_compression(index, hash, type_, &value);
         }
-        let Keyspace { dbs, now, policy, events, queues, .. } = &mut *self.keyspace;
+        let Keyspace { dbs, now, policy, events, queues, adaptive, .. } = &mut *self.keyspace;
         announce_new(events, index, key, type_);
-        let bits = queues.bits_of_new(policy, *now, hash);
+        let bits = match adaptive {
+            Some(adaptive) => adaptive.inserted(index, hash),
+            None => queues.bits_of_new(policy, *now, hash),
+        };
         dbs[usize::from(index.0)].keys().insert(hash, key, value, type_, expire, bits)
     }
 
@@ -327,7 +339,7 @@ impl Db<'_> {
         if self.keyspace.compression.is_enabled() {
             self.keyspace.queue_for_compression(index, hash, type_, &value);
         }
-        let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, .. } = &mut *self.keyspace;
+        let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, adaptive, .. } = &mut *self.keyspace;
         let may_overwrite =
             |entry: &mut EntryMut<'_>| policy.on_due != OnDue::Delete || !is_due(entry.read().expire_at(), now.0);
         let mut found = match dbs[usize::from(index.0)].lookup(hash, key, may_overwrite) {
@@ -340,7 +352,11 @@ impl Db<'_> {
             Lookup::Absent(keys) => {
                 let expire = if let KeepTtl::At(at) = ttl { Some(at) } else { None };
                 announce_new(events, index, key, type_);
-                keys.insert(hash, key, value, type_, expire, queues.bits_of_new(policy, *now, hash));
+                let bits = match adaptive {
+                    Some(adaptive) => adaptive.inserted(index, hash),
+                    None => queues.bits_of_new(policy, *now, hash),
+                };
+                keys.insert(hash, key, value, type_, expire, bits);
                 return;
             }
         };
@@ -353,13 +369,11 @@ impl Db<'_> {
             }
         }
         if !*no_touch {
-            let clock = match policy.access {
-                lru::AccessPolicy::Lfu | lru::AccessPolicy::Queues => {
-                    lru::accessed(entry.read().lru(), policy, *now, rng)
-                }
-                lru::AccessPolicy::Lru | lru::AccessPolicy::Lrm => lru::lru_clock(*now),
-            };
-            entry.set_lru(clock);
+            let old = entry.read().lru();
+            entry.set_lru(match adaptive {
+                Some(adaptive) => adaptive.overwritten(old),
+                None => lru::overwritten(old, policy, *now, rng),
+            });
         }
         match ttl {
             KeepTtl::Keep => {}

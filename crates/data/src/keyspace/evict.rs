@@ -11,7 +11,7 @@ use crate::storage::{EntryRef, Table};
 const POOL_SIZE: usize = 32;
 /// The samples for this many victims are taken at once. They are neighbours in the table and may share a hash tag, so the
 /// pool must outlast several batches.
-const VICTIMS_PER_BATCH: usize = 4;
+pub(super) const VICTIMS_PER_BATCH: usize = 4;
 /// A pass over this many records of the expiry index costs about as much as one batch of samples from the table.
 const RECORDS_PER_BATCH: usize = 8192;
 
@@ -53,9 +53,9 @@ pub(super) struct Candidate {
 /// The best candidates so far, the best last.
 #[derive(Debug, Default)]
 pub struct Pool {
-    candidates: Vec<Candidate>,
+    pub(super) candidates: Vec<Candidate>,
     /// Victims that may still be chosen before the next batch of samples.
-    victims_left: usize,
+    pub(super) victims_left: usize,
     /// The next two sampling positions of each database, chosen in advance so that they can be prefetched.
     places: Vec<[u64; 2]>,
     /// The victim's key, in a reused buffer.
@@ -127,6 +127,7 @@ impl Keyspace {
         match policy.order {
             VictimOrder::Random => return self.evict_random(policy.volatile_only),
             VictimOrder::Queues => return self.evict_from_queues(policy.samples),
+            VictimOrder::Lfu if self.is_adaptive() => return self.evict_adaptively(policy.samples),
             VictimOrder::Lru | VictimOrder::Lfu | VictimOrder::Ttl => {}
         }
         // A pool full of deleted keys admits no others, but is empty in the next round.
@@ -236,6 +237,9 @@ impl Keyspace {
     /// Sets the databases whose keys are never evicted, and forgets all candidates.
     pub fn exempt_from_eviction(&mut self, dbs: impl Iterator<Item = DbIndex>) {
         self.exempt = dbs.collect();
+        if let Some(adaptive) = &mut self.adaptive {
+            adaptive.exempt.clone_from(&self.exempt);
+        }
         self.reset_eviction_pool();
     }
 

@@ -123,7 +123,11 @@ impl Keyspace {
         on_existing: OnExisting,
         unindexed: &mut Vec<(i64, u64)>,
     ) -> Result<(), Vec<u8>> {
-        let LoadedKey { db, hash, mut expiries, entry } = key;
+        let LoadedKey { db, hash, mut expiries, mut entry } = key;
+        if let Some(adaptive) = &mut self.adaptive {
+            let bits = adaptive.loaded(db, entry.read().lru());
+            entry.edit().set_lru(bits);
+        }
         let hash = self.hash_in(db, hash);
         self.note_type(&entry);
         if let Some(state) = self.arrivals.db_for(hash, db) {

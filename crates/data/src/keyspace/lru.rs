@@ -14,7 +14,7 @@ use super::{KeyspacePolicy, s3fifo};
 
 const CLOCK_MAX: u32 = (1 << 24) - 1;
 const MINUTES_MAX: u32 = (1 << 16) - 1;
-const LFU_INIT: u32 = 5;
+pub(super) const LFU_INIT: u32 = 5;
 /// The most seconds by which the clock may be set back.
 const BACK_SECONDS_MAX: u32 = 24 * 60 * 60;
 
@@ -115,6 +115,15 @@ pub fn accessed(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rn
             let counter = if counter < 255 && rng.unit() < chance { counter + 1 } else { counter };
             lfu_of_counter(counter, now)
         }
+    }
+}
+
+/// The bits after the value is replaced.
+#[inline]
+pub(super) fn overwritten(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rng) -> u32 {
+    match policy.access {
+        AccessPolicy::Lfu | AccessPolicy::Queues => accessed(lru, policy, now, rng),
+        AccessPolicy::Lru | AccessPolicy::Lrm => lru_clock(now),
     }
 }
 

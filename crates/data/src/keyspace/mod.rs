@@ -9,6 +9,7 @@
 //! Deliberately absent: what values mean (`types`), commands, clients. Called by `commands` and `dispatch`.
 
 mod access;
+pub(crate) mod adaptive;
 pub mod compression;
 pub mod db;
 pub mod defrag;
@@ -16,6 +17,7 @@ pub mod event;
 pub mod evict;
 pub mod expire;
 pub mod fields;
+mod footprint;
 pub mod indexes;
 mod key_scan;
 pub mod lazyfree;
@@ -28,6 +30,7 @@ mod pinned;
 mod released;
 pub mod retention;
 pub mod s3fifo;
+pub(crate) mod sizing;
 mod slot_export;
 mod slot_import;
 pub mod slots;
@@ -163,6 +166,8 @@ pub struct Keyspace {
     /// `maxmemory-exempt-databases`.
     exempt: Vec<DbIndex>,
     queues: s3fifo::Queues,
+    /// Present under `allkeys-adaptive`.
+    adaptive: Option<Box<adaptive::Adaptive>>,
     /// The progress of moving entries out of nearly empty pages.
     pub defrag: defrag::Defrag,
     /// The queues and dictionaries of `value-compression`.
@@ -217,6 +222,7 @@ impl Keyspace {
             evict_pool: evict::Pool::default(),
             exempt: Vec::new(),
             queues: s3fifo::Queues::default(),
+            adaptive: None,
             defrag: defrag::Defrag::default(),
             compression: compression::Compression::new(ledger),
             snapshot: None,
@@ -365,6 +371,9 @@ impl Keyspace {
         if which.is_none() {
             // No keys are left to convert: new keys get access bits of the current policy.
             self.access_walk = None;
+            if let Some(adaptive) = &mut self.adaptive {
+                self.garbage.push_other(adaptive.take_model(), 0);
+            }
         }
         self.events.flushing();
         for index in 0..self.dbs.len() {
@@ -424,7 +433,8 @@ impl Keyspace {
 
     /// Bytes of tables and indexes, without entries: what INFO calls overhead.
     pub fn overhead_bytes(&self) -> usize {
-        self.dbs.iter().map(|db| db.table().capacity().1 + db.index_bytes()).sum()
+        let tables: usize = self.dbs.iter().map(|db| db.table().capacity().1 + db.index_bytes()).sum();
+        tables + self.adaptive.as_ref().map_or(0, |adaptive| adaptive.memory_bytes())
     }
 
     /// Slots and bytes of one database's table, and bytes of its expiry index.

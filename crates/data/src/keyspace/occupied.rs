@@ -44,6 +44,11 @@ impl Occupied {
     ) -> impl Iterator<Item = (usize, &'a DbState)> {
         self.of(dbs).filter(|(index, _)| !exempt.contains(&DbIndex(*index as u16)))
     }
+
+    #[inline]
+    pub(super) fn evictable_keys(&self, dbs: &[DbState], exempt: &[DbIndex]) -> usize {
+        self.evictable(dbs, exempt).map(|(_, db)| db.table().len()).sum()
+    }
 }
 
 impl Keyspace {

@@ -12,7 +12,7 @@
 //! ```
 
 use super::evict::{Candidate, offer};
-use super::{AccessPolicy, DbIndex, Keyspace, KeyspacePolicy, lru};
+use super::{AccessPolicy, DbIndex, Keyspace, KeyspacePolicy, footprint, lru};
 use crate::base::time::UnixMillis;
 
 const USES: u32 = 3;
@@ -26,7 +26,7 @@ const SMALL_SHARE: u32 = 65_536 / 10;
 /// The window of the share's moving average, in samples.
 const WEIGHT: u32 = 256;
 /// After this many keys were granted another round, the next is evicted regardless of its use count.
-const GRANTS_MAX: usize = 20;
+pub(super) const GRANTS_MAX: usize = 20;
 const ROUNDS_MAX: usize = 64;
 
 /// The clock of a queue.
@@ -50,6 +50,22 @@ pub struct Queues {
     /// The oldest sampled keys of each queue, the oldest last.
     oldest_small: Vec<Candidate>,
     oldest_main: Vec<Candidate>,
+}
+
+/// The oldest sampled key of the queue that is due.
+#[derive(Clone, Copy)]
+pub(super) struct Oldest {
+    pub candidate: Candidate,
+    is_small: bool,
+}
+
+/// What happens to the oldest key.
+pub(super) enum Verdict {
+    /// The key has re-entered a queue since it was sampled.
+    Outdated,
+    /// The key is granted another round, with these bits.
+    Keep(u32),
+    Evict,
 }
 
 impl Clock {
@@ -113,10 +129,9 @@ impl Queues {
         self.gone[place] = what;
     }
 
-    /// The memory of the ghost queue, in bytes.
-    #[cfg(test)]
+    /// The memory of the ghost queue and the candidates, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.gone.capacity() * size_of::<u16>()
+        footprint::of_vec(&self.gone) + footprint::of_vec(&self.oldest_small) + footprint::of_vec(&self.oldest_main)
     }
 
     /// Clears the candidates, because keys have changed databases or their bits have changed meaning.
@@ -126,7 +141,7 @@ impl Queues {
     }
 
     /// Notes a key that was sampled.
-    fn meet(&mut self, bits: u32, db: DbIndex, hash: impl FnOnce() -> u64) {
+    pub(super) fn meet(&mut self, bits: u32, db: DbIndex, hash: impl FnOnce() -> u64) {
         let is_main = bits & MAIN != 0;
         let met = if is_main { 0 } else { 65_536 / WEIGHT };
         self.small_share = self.small_share - self.small_share / WEIGHT + met;
@@ -136,6 +151,32 @@ impl Queues {
         };
         offer(oldest, clock.age(bits), db, hash);
     }
+
+    #[inline]
+    pub(super) fn pop_oldest(&mut self, keys: usize) -> Option<Oldest> {
+        self.tick_keys = keys / TICKS_A_TURN;
+        let is_small_due = self.small_share >= SMALL_SHARE && !self.oldest_small.is_empty();
+        let is_small = is_small_due || self.oldest_main.is_empty();
+        let oldest = if is_small { &mut self.oldest_small } else { &mut self.oldest_main };
+        oldest.pop().map(|candidate| Oldest { candidate, is_small })
+    }
+
+    /// Decides by the key's current bits.
+    #[inline]
+    pub(super) fn judge(&mut self, oldest: Oldest, bits: u32, may_grant: bool, keys: usize) -> Verdict {
+        let Oldest { candidate, is_small } = oldest;
+        let clock = if is_small { &self.small } else { &self.main };
+        if (bits & MAIN == 0) != is_small || clock.age(bits) < candidate.score {
+            return Verdict::Outdated;
+        }
+        if bits & USES > 0 && may_grant {
+            return Verdict::Keep(self.enter_main(if is_small { 0 } else { (bits & USES) - 1 }));
+        }
+        if is_small {
+            self.remember(candidate.hash, keys);
+        }
+        Verdict::Evict
+    }
 }
 
 impl Keyspace {
@@ -143,38 +184,26 @@ impl Keyspace {
     pub(super) fn evict_from_queues(&mut self, samples: usize) -> bool {
         let mut grants = 0;
         for _ in 0..ROUNDS_MAX {
-            let keys: usize = self.occupied.evictable(&self.dbs, &self.exempt).map(|(_, db)| db.table().len()).sum();
+            let keys = self.occupied.evictable_keys(&self.dbs, &self.exempt);
             if keys == 0 {
                 return false;
             }
-            self.queues.tick_keys = keys / TICKS_A_TURN;
             self.sample_queues(samples);
-            let queues = &mut self.queues;
-            let is_small_due = queues.small_share >= SMALL_SHARE && !queues.oldest_small.is_empty();
-            let is_small = is_small_due || queues.oldest_main.is_empty();
-            let oldest = if is_small { &mut queues.oldest_small } else { &mut queues.oldest_main };
-            let Some(Candidate { score, db, hash }) = oldest.pop() else { continue };
+            let Some(oldest) = self.queues.pop_oldest(keys) else { continue };
+            let Candidate { db, hash, .. } = oldest.candidate;
             let state = &mut self.dbs[usize::from(db.0)];
             let Some(entry) = state.table().get_by_hash(hash) else { continue };
-            let bits = entry.lru();
-            let clock = if is_small { &queues.small } else { &queues.main };
-            if (bits & MAIN == 0) != is_small || clock.age(bits) < score {
-                // The key has re-entered a queue since it was sampled.
-                continue;
-            }
             self.evict_pool.hold_key(entry.key());
-            if bits & USES > 0 && grants < GRANTS_MAX {
-                grants += 1;
-                let bits = queues.enter_main(if is_small { 0 } else { (bits & USES) - 1 });
-                if let Some(mut found) = state.get_mut(hash, self.evict_pool.held_key()) {
-                    found.entry.set_lru(bits);
+            match self.queues.judge(oldest, entry.lru(), grants < GRANTS_MAX, keys) {
+                Verdict::Outdated => {}
+                Verdict::Keep(bits) => {
+                    grants += 1;
+                    if let Some(mut found) = state.get_mut(hash, self.evict_pool.held_key()) {
+                        found.entry.set_lru(bits);
+                    }
                 }
-                continue;
+                Verdict::Evict => return self.evict_chosen(db),
             }
-            if is_small {
-                queues.remember(hash, keys);
-            }
-            return self.evict_chosen(db);
         }
         self.evict_random(false)
     }

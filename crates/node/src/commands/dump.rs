@@ -192,7 +192,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let mut limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
     limits.paged_bytes_max = MemoryLimit::of(cx).budget(0).0;
-    let head = Head { key, expire, lru: options.access.bits(&cx.db.keyspace().policy, cx.now) };
+    let head = Head { key, expire, lru: russet_data::internal::restored_bits(&mut cx.db, key, options.access) };
     let entry = decode::payload(payload, head, &limits).map_err(|bad| {
         if bad.what == TOO_LARGE {
             return CommandError::coded("OOM the restored value would exceed the available memory");

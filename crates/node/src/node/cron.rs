@@ -237,6 +237,7 @@ impl Node {
             settle(server);
         }
         server.keyspace.forget_empty_databases();
+        russet_data::internal::maintain_adaptive(&mut server.keyspace);
         server.keyspace.compression.cron(now.mono);
         history::cron(server);
         self.clients_cron();

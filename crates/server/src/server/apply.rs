@@ -42,9 +42,11 @@ pub fn apply_config(server: &mut Server) {
     };
     log::hide_user_data(config.hide_user_data_from_log);
     server.keyspace.set_access(access);
+    let is_adaptive = russet_core::internal::is_adaptive(config);
+    russet_data::internal::set_adaptive(&mut server.keyspace, is_adaptive);
     let policy = &mut server.keyspace.policy;
     policy.lfu_log_factor = config.lfu_log_factor as u32;
-    policy.lfu_decay_time = config.lfu_decay_time as u32;
+    policy.lfu_decay_time = if is_adaptive { 0 } else { config.lfu_decay_time as u32 };
     policy.lazyfree_lazy_expire = config.lazyfree_lazy_expire;
     policy.lazyfree_lazy_eviction = config.lazyfree_lazy_eviction;
     policy.lazyfree_lazy_server_del = config.lazyfree_lazy_server_del;

@@ -1,0 +1,187 @@
+//! `allkeys-adaptive`: evicts the sampled key that is expected to yield the fewest hits for its memory.
+//!
+//! This file connects the pure `Model` to the databases. The released enums have no variant for the policy, so it runs
+//! as LFU with `Keyspace::adaptive` present. Called by `db`, `load` and `evict`.
+
+mod ghosts;
+mod model;
+
+use smallvec::SmallVec;
+
+pub(super) use model::Model;
+
+use super::evict::{Candidate, VICTIMS_PER_BATCH, offer};
+use super::lru::AccessNotes;
+use super::{Db, DbIndex, Keyspace, KnownKey, footprint};
+use crate::base::time::UnixMillis;
+
+/// The clock also ticks at this interval, so that keys age while nothing is inserted.
+const TICK_MS: u64 = 60_000;
+/// The pages of ghosts that one periodic call may free.
+const FREED_PAGES_MAX: usize = 1024;
+const ROUNDS_MAX: usize = 8;
+
+/// The policy's state in a keyspace. Keys of exempt databases are dated, but do not train the model.
+#[derive(Debug)]
+pub(super) struct Adaptive {
+    model: Box<Model>,
+    pub(super) exempt: Vec<DbIndex>,
+    ticked_at: UnixMillis,
+}
+
+impl Adaptive {
+    #[inline(never)]
+    pub(super) fn inserted(&mut self, db: DbIndex, hash: u64) -> u32 {
+        if self.exempt.contains(&db) { self.model.refreshed(0) } else { self.model.inserted(ghost_hash(db, hash)) }
+    }
+
+    #[inline(never)]
+    pub(super) fn used(&mut self, db: DbIndex, bits: u32) -> u32 {
+        if self.exempt.contains(&db) { self.model.refreshed(bits) } else { self.model.used(bits) }
+    }
+
+    #[inline(never)]
+    pub(super) fn missed(&mut self, db: DbIndex, hash: u64) {
+        self.model.missed(ghost_hash(db, hash));
+    }
+
+    pub(super) fn overwritten(&self, bits: u32) -> u32 {
+        self.model.refreshed(bits)
+    }
+
+    /// Converts the LFU bits of a key from a file or another node.
+    pub(super) fn loaded(&mut self, db: DbIndex, bits: u32) -> u32 {
+        if !self.exempt.contains(&db) {
+            self.model.count_key();
+        }
+        self.model.undated(bits)
+    }
+
+    /// The bits of a key that was written under another policy.
+    pub(super) fn unknown(&self) -> u32 {
+        self.model.undated(0)
+    }
+
+    /// Restarts with an untrained model. The clock continues, since keys that were loaded aside are dated by it.
+    pub(super) fn take_model(&mut self) -> Box<Model> {
+        let successor = self.model.successor();
+        std::mem::replace(&mut self.model, successor)
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.model.memory_bytes()
+    }
+}
+
+/// Turns the policy on or off. It requires `AccessPolicy::Lfu` without decay.
+pub fn set_adaptive(keyspace: &mut Keyspace, is_adaptive: bool) {
+    if is_adaptive == keyspace.is_adaptive() {
+        return;
+    }
+    match keyspace.adaptive.take() {
+        Some(adaptive) => keyspace.garbage.push_other(adaptive, 0),
+        None => {
+            let adaptive = Adaptive { model: Model::new(), exempt: keyspace.exempt.clone(), ticked_at: keyspace.now };
+            keyspace.adaptive = Some(Box::new(adaptive));
+            maintain_adaptive(keyspace);
+        }
+    }
+    keyspace.access_walk = (keyspace.total_keys() > 0).then(Default::default);
+    keyspace.reset_eviction_pool();
+}
+
+/// Follows the time and the number of keys while nothing is evicted. Called periodically.
+pub fn maintain_adaptive(keyspace: &mut Keyspace) {
+    let Keyspace { adaptive: Some(adaptive), occupied, dbs, exempt, now, .. } = keyspace else { return };
+    adaptive.model.set_keys(occupied.evictable_keys(dbs, exempt), FREED_PAGES_MAX);
+    if now.0.abs_diff(adaptive.ticked_at.0) >= TICK_MS {
+        adaptive.ticked_at = *now;
+        adaptive.model.tick();
+    }
+}
+
+/// The access bits of a key that RESTORE creates, under any policy.
+pub fn restored_bits(db: &mut Db<'_>, key: &[u8], notes: AccessNotes) -> u32 {
+    let keyspace = &mut *db.keyspace;
+    let bits = notes.bits(&keyspace.policy, keyspace.now);
+    let hash = keyspace.is_adaptive().then(|| keyspace.hash_of(db.index, key));
+    let (Some(adaptive), Some(hash)) = (&mut keyspace.adaptive, hash) else { return bits };
+    let new = adaptive.inserted(db.index, hash);
+    if notes.frequency.is_some() { adaptive.overwritten(bits) } else { new }
+}
+
+impl Keyspace {
+    pub(crate) fn is_adaptive(&self) -> bool {
+        self.adaptive.is_some()
+    }
+
+    /// Evicts one key; false if there is none.
+    #[inline(never)]
+    pub(super) fn evict_adaptively(&mut self, samples: usize) -> bool {
+        for _ in 0..ROUNDS_MAX {
+            if self.evict_pool.victims_left == 0 || self.evict_pool.candidates.is_empty() {
+                self.sample_adaptively(samples * VICTIMS_PER_BATCH);
+                self.evict_pool.victims_left = VICTIMS_PER_BATCH;
+            }
+            self.evict_pool.victims_left -= 1;
+            if let Some(victim) = self.choose_adaptively() {
+                let victim_key = KnownKey::new(self.evict_pool.held_key(), victim.hash);
+                let request_key = std::mem::replace(&mut self.known, victim_key);
+                let is_evicted = self.evict_chosen(victim.db);
+                self.known = request_key;
+                return is_evicted;
+            }
+        }
+        self.evict_random(false)
+    }
+
+    fn sample_adaptively(&mut self, count: usize) {
+        let Some(Adaptive { model, .. }) = self.adaptive.as_deref_mut() else { return };
+        model.set_keys(self.occupied.evictable_keys(&self.dbs, &self.exempt), 1);
+        // The bits of the previous policy must not train the model.
+        let ticks = if self.access_walk.is_none() { model.begin_observation() } else { None };
+        for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
+            let mut observed = SmallVec::<[u32; 64]>::new();
+            db.table().sample_batch(db.table().random_place(&mut self.rng), count, |near, entry| {
+                let score = model.score(entry.lru(), footprint::estimate(entry));
+                let hash = || self.hasher.hash_near(near, entry.key());
+                offer(&mut self.evict_pool.candidates, score, DbIndex(index as u16), hash);
+                if ticks.is_some() {
+                    observed.push(entry.lru());
+                }
+            });
+            if let Some(ticks) = ticks {
+                let waited_ticks = ticks * db.table().len() as f64 / observed.len() as f64;
+                observed.iter().for_each(|&bits| model.observe(bits, waited_ticks));
+            }
+        }
+    }
+
+    /// Takes the best candidate, holds its key and records its ghost.
+    fn choose_adaptively(&mut self) -> Option<Candidate> {
+        let (model, pool) = (&mut self.adaptive.as_mut()?.model, &mut self.evict_pool);
+        loop {
+            let best = pool.candidates.pop()?;
+            let Some(entry) = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash) else { continue };
+            let score = model.score(entry.lru(), footprint::estimate(entry));
+            if score < best.score {
+                offer(&mut pool.candidates, score, best.db, || best.hash);
+                continue;
+            }
+            if let Some(next) = pool.candidates.last() {
+                self.dbs[usize::from(next.db.0)].table().prefetch_bucket(next.hash);
+            }
+            model.evicted(ghost_hash(best.db, best.hash), entry.lru());
+            pool.hold_key(entry.key());
+            return Some(best);
+        }
+    }
+}
+
+/// Distinguishes equal names in different databases.
+fn ghost_hash(db: DbIndex, hash: u64) -> u64 {
+    hash ^ (u64::from(db.0) * 0x1_0001)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,338 @@
+//! Sizing advice: the hit ratio that the running policy would reach with other memory limits.
+//!
+//! Four miniature caches run the policy on one hash sample of the keys, with their memory scaled by the sampling rate
+//! (Waldspurger et al., 2017). The advice is the observed hit ratio, plus the difference between a miniature and the one
+//! of the current size, so errors that they share cancel out. The simulated application refills a key after a miss.
+//!
+//! Deliberately absent: key names, and any effect on the real cache. The caller reports the events of sampled keys.
+
+mod miniature;
+mod sample;
+
+use super::adaptive::Model;
+use super::evict::EvictionPolicy;
+use super::{KeyspacePolicy, KeyspaceStats};
+use crate::base::rng::Rng;
+use crate::base::time::UnixMillis;
+use crate::storage::alloc::good_size;
+use miniature::{Context, Miniature, NEVER, Resident};
+use sample::{NONE, Sample};
+
+/// The simulated multiples of the memory limit.
+pub const FACTORS: [f64; 4] = [0.5, 1.0, 2.0, 4.0];
+/// The index of the factor 1.
+const CURRENT: usize = 1;
+
+/// The most keys in the miniature of the current size. The sampling rate falls when any miniature is full.
+const KEYS_MAX: usize = 2048;
+/// With fewer keys in that miniature, the simulation restarts at a higher rate.
+const KEYS_MIN: usize = KEYS_MAX / 8;
+const RECORDS_MAX: usize = 16_384;
+const _: () = assert!(RECORDS_MAX < NONE as usize && RECORDS_MAX.is_power_of_two());
+/// The size of a key that the initial rate assumes.
+const ASSUMED_BYTES: usize = 4096;
+/// One key takes at most this fraction of a miniature, which it would otherwise empty.
+const KEY_DIVISOR: usize = 16;
+
+/// Counting restarts once this multiple of the limit has been inserted, since larger caches gain nothing until they fill.
+const WARM_TURNOVERS: f64 = 2.0;
+/// The evidence that reliable advice needs.
+const RELIABLE_TURNOVERS: f64 = 3.0;
+const RELIABLE_READS: f64 = 2000.0;
+/// The most by which the hit ratios of the real cache and of its miniature may differ.
+const DEVIATION_MAX: f64 = 0.05;
+/// The counts are halved after this time or this many sampled reads.
+const WINDOW_MS: u64 = 6 * 3_600_000;
+const WINDOW_READS: f64 = 1e6;
+
+/// A key of the real cache.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Item {
+    pub bytes: usize,
+    pub expire_at: Option<i64>,
+    pub is_exempt: bool,
+}
+
+/// The configuration of the real cache.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setup {
+    pub eviction: Option<EvictionPolicy>,
+    pub access: KeyspacePolicy,
+    pub is_adaptive: bool,
+    pub limit_bytes: usize,
+    /// The part of the limit that an empty server uses.
+    pub fixed_bytes: usize,
+}
+
+/// The expected hit ratios of the recent reads.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Advice {
+    /// From 0 to 1, for each of `FACTORS`. The ratio at the factor 1 is the observed one.
+    pub hit_ratios: [f64; FACTORS.len()],
+    pub reads: u64,
+    pub sampled_reads: u64,
+    /// False while there is too little evidence.
+    pub is_reliable: bool,
+}
+
+/// The estimator. It is idle unless the server has a limit and an eviction policy.
+///
+/// An `id` is a uniform hash of a key and its database.
+#[derive(Debug, Default)]
+pub(crate) struct Sizing(Option<Box<Simulation>>);
+
+#[derive(Debug)]
+struct Simulation {
+    setup: Setup,
+    threshold: u32,
+    cx: Context,
+    miniatures: [Miniature; FACTORS.len()],
+    /// The bytes inserted into the miniature of the current size, in multiples of its capacity.
+    turnovers: f64,
+    window: Window,
+}
+
+/// The counts of the recent reads.
+#[derive(Debug, Default)]
+struct Window {
+    /// The server's counters at the first and the last sampled read. Halving moves the first toward the last.
+    first: Totals,
+    last: Totals,
+    halved_at: i64,
+    sampled_reads: f64,
+    /// Each miniature's hits less those of the real cache, scaled up to all keys.
+    gains: [f64; FACTORS.len()],
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    hits: u64,
+    misses: u64,
+    evictions: u64,
+}
+
+impl Sizing {
+    /// Follows the configuration, and restarts if the evidence no longer applies. Called periodically.
+    pub(crate) fn configure(&mut self, setup: Setup) {
+        let rate = match self.0.as_deref_mut().filter(|simulation| simulation.setup.resembles(&setup)) {
+            None => setup.initial_rate(),
+            Some(simulation) => {
+                simulation.cx.access = setup.access;
+                simulation.setup.access = setup.access;
+                if !simulation.is_sparse() {
+                    return;
+                }
+                simulation.rate() * (KEYS_MAX / simulation.miniatures[CURRENT].keys().max(1)) as f64
+            }
+        };
+        self.0 = Simulation::new(setup, rate);
+    }
+
+    /// Forgets all keys and counts.
+    pub(crate) fn clear(&mut self) {
+        let setup = self.0.take().map(|simulation| simulation.setup);
+        self.0 = setup.and_then(|setup| Simulation::new(setup, setup.initial_rate()));
+    }
+
+    /// A key is sampled if the upper half of its ID is below this. Only `configure` and `clear` raise it.
+    pub(crate) fn threshold(&self) -> u32 {
+        self.0.as_ref().map_or(0, |simulation| simulation.threshold)
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |simulation| {
+            let miniatures: usize = simulation.miniatures.iter().map(Miniature::memory_bytes).sum();
+            good_size(size_of::<Simulation>()) + simulation.cx.sample.memory_bytes() + miniatures
+        })
+    }
+
+    /// Notes a lookup that counts as a hit or a miss. True if all miniatures had the same result as the real cache, so
+    /// that the caller may omit immediate repetitions.
+    pub(crate) fn read(&mut self, id: u64, found: Option<Item>, now: UnixMillis, stats: &KeyspaceStats) -> bool {
+        let Some(simulation) = self.sampling(id) else { return true };
+        simulation.cx.now = now;
+        simulation.window.count_read(stats, now);
+        simulation.read(id, found)
+    }
+
+    /// Notes the state of a key after it was created or changed.
+    pub(crate) fn write(&mut self, id: u64, item: Item, now: UnixMillis) {
+        if let Some(simulation) = self.sampling(id) {
+            simulation.cx.now = now;
+            simulation.write(id, item);
+        }
+    }
+
+    /// Notes that a command deleted a key. The miniatures expire and evict keys themselves.
+    pub(crate) fn delete(&mut self, id: u64) {
+        let Some(Simulation { cx, miniatures, .. }) = self.sampling(id) else { return };
+        let Some(record) = cx.sample.find(id) else { return };
+        for (miniature, position) in miniatures.iter_mut().zip(cx.sample[record].positions) {
+            if position != NONE {
+                miniature.remove(&mut cx.sample, usize::from(position));
+            }
+        }
+    }
+
+    pub(crate) fn advice(&self) -> Option<Advice> {
+        let simulation = self.0.as_ref()?;
+        let Window { first, last, sampled_reads, gains, .. } = simulation.window;
+        let hits = last.hits - first.hits;
+        let reads = hits + (last.misses - first.misses);
+        let ratio = |gain: f64| ((hits as f64 + gain - gains[CURRENT]) / reads.max(1) as f64).clamp(0.0, 1.0);
+        let is_warm = simulation.turnovers >= RELIABLE_TURNOVERS || last.evictions == first.evictions;
+        let is_faithful = gains[CURRENT].abs() <= DEVIATION_MAX * reads as f64 && !simulation.is_sparse();
+        Some(Advice {
+            hit_ratios: gains.map(ratio),
+            reads,
+            sampled_reads: sampled_reads as u64,
+            is_reliable: is_warm && is_faithful && sampled_reads >= RELIABLE_READS,
+        })
+    }
+
+    fn sampling(&mut self, id: u64) -> Option<&mut Simulation> {
+        self.0.as_deref_mut().filter(|simulation| ((id >> 32) as u32) < simulation.threshold)
+    }
+}
+
+impl Setup {
+    fn resembles(&self, other: &Setup) -> bool {
+        let policy = |setup: &Setup| (setup.eviction, setup.access.access, setup.is_adaptive);
+        let change = self.limit_bytes.abs_diff(other.limit_bytes).max(self.fixed_bytes.abs_diff(other.fixed_bytes));
+        policy(self) == policy(other) && change <= self.limit_bytes / 16
+    }
+
+    fn initial_rate(&self) -> f64 {
+        (KEYS_MAX * ASSUMED_BYTES) as f64 / self.limit_bytes as f64
+    }
+}
+
+impl Simulation {
+    fn new(setup: Setup, rate: f64) -> Option<Box<Simulation>> {
+        let eviction = setup.eviction.filter(|_| setup.limit_bytes > setup.fixed_bytes)?;
+        let sample = Sample::new(RECORDS_MAX);
+        let mut simulation = Box::new(Simulation {
+            setup,
+            threshold: 0,
+            cx: Context { sample, eviction, access: setup.access, now: UnixMillis(0), rng: Rng::new(0) },
+            miniatures: std::array::from_fn(|number| {
+                // Where the fixed part dominates, a larger limit holds disproportionately more keys.
+                let keys_max = FACTORS[number] * KEYS_MAX as f64 * if number == CURRENT { 1.0 } else { 2.0 };
+                Miniature::new(number, keys_max as usize, setup.is_adaptive.then(Model::new))
+            }),
+            turnovers: 0.0,
+            window: Window::default(),
+        });
+        simulation.set_rate(rate);
+        Some(simulation)
+    }
+
+    fn rate(&self) -> f64 {
+        f64::from(self.threshold) / f64::from(u32::MAX)
+    }
+
+    fn set_rate(&mut self, rate: f64) {
+        self.threshold = (rate * f64::from(u32::MAX)) as u32;
+        let (rate, Setup { limit_bytes, fixed_bytes, .. }) = (self.rate(), self.setup);
+        for (miniature, factor) in self.miniatures.iter_mut().zip(FACTORS) {
+            miniature.capacity_bytes = ((limit_bytes as f64 * factor - fixed_bytes as f64) * rate) as usize;
+            miniature.truncate(&mut self.cx.sample, u64::from(self.threshold) << 32);
+        }
+    }
+
+    /// Are the keys so large that the sample holds too few, although there is space for more?
+    fn is_sparse(&self) -> bool {
+        let [_, current, _, largest] = &self.miniatures;
+        let is_few = current.keys() < KEYS_MIN && largest.keys() < KEYS_MAX;
+        is_few && current.has_evicted && self.threshold < u32::MAX
+    }
+
+    fn read(&mut self, id: u64, found: Option<Item>) -> bool {
+        let record = self.cx.sample.find(id);
+        let positions = record.map_or([NONE; _], |record| self.cx.sample[record].positions);
+        let hits: [bool; FACTORS.len()] =
+            std::array::from_fn(|number| self.miniatures[number].read(&mut self.cx, id, positions[number]));
+        if let Some(record) = record {
+            self.cx.sample[record].awaits_refill = found.is_none();
+        }
+        if hits == [found.is_some(); FACTORS.len()] {
+            return true;
+        }
+        let weight = if found.is_some() { -1.0 } else { 1.0 } / self.rate();
+        for ((gain, miniature), is_hit) in self.window.gains.iter_mut().zip(&self.miniatures).zip(hits) {
+            // An unknown key predates the simulation, unless the miniature may have evicted it.
+            if is_hit != found.is_some() && (record.is_some() || miniature.has_evicted) {
+                *gain += weight;
+            }
+        }
+        if let Some(mut item) = found {
+            let record = record.unwrap_or_else(|| self.cx.sample.insert(id));
+            let refilled_until = self.cx.now.0 + i64::from(self.cx.sample[record].ttl_ms);
+            item.expire_at = item.expire_at.map(|at| at.max(refilled_until));
+            self.store(record, item, hits);
+        }
+        false
+    }
+
+    fn write(&mut self, id: u64, item: Item) {
+        let Context { sample, now, .. } = &mut self.cx;
+        let index = sample.find(id).unwrap_or_else(|| sample.insert(id));
+        let record = &mut sample[index];
+        // Where the read hit, the application would not have refilled the key, nor renewed its TTL.
+        let skipped = std::array::from_fn(|number| {
+            record.awaits_refill && self.miniatures[number].live(record.positions[number], *now).is_some()
+        });
+        // A refill may set the TTL with a second command.
+        record.awaits_refill &= record.ttl_ms > 0 && item.expire_at.is_none();
+        record.ttl_ms = item.expire_at.and_then(|at| at.saturating_sub(now.0).try_into().ok()).unwrap_or(0);
+        self.store(index, item, skipped);
+    }
+
+    /// Writes a key to the miniatures that are not `skipped`, and leaves space for the next one.
+    fn store(&mut self, record: u16, item: Item, skipped: [bool; FACTORS.len()]) {
+        let capacity_bytes = self.miniatures[CURRENT].capacity_bytes.max(1);
+        let key = Resident {
+            expire_at: item.expire_at.unwrap_or(NEVER),
+            bytes: item.bytes.min(capacity_bytes / KEY_DIVISOR).try_into().unwrap_or(u32::MAX),
+            bits: 0,
+            record,
+            is_evictable: !item.is_exempt && (item.expire_at.is_some() || !self.cx.eviction.volatile_only),
+        };
+        let old = self.miniatures[CURRENT].live(self.cx.sample[record].positions[CURRENT], self.cx.now);
+        let was_cold = self.turnovers < WARM_TURNOVERS;
+        self.turnovers += f64::from(key.bytes.saturating_sub(old.map_or(0, |old| old.bytes))) / capacity_bytes as f64;
+        if was_cold && self.turnovers >= WARM_TURNOVERS {
+            self.window = Window::default();
+        }
+        // All writes come first, because an eviction may free the record.
+        let numbers = (0..FACTORS.len()).filter(|&number| !skipped[number]);
+        numbers.clone().for_each(|number| self.miniatures[number].write(&mut self.cx, key));
+        numbers.for_each(|number| self.miniatures[number].reclaim(&mut self.cx));
+        while self.cx.sample.is_full() || self.miniatures.iter().any(Miniature::is_full) {
+            self.set_rate(self.rate() * 0.875);
+        }
+    }
+}
+
+impl Window {
+    fn count_read(&mut self, stats: &KeyspaceStats, now: UnixMillis) {
+        let totals = Totals { hits: stats.keyspace_hits, misses: stats.keyspace_misses, evictions: stats.evicted_keys };
+        // CONFIG RESETSTAT lowers the counters.
+        if self.sampled_reads == 0.0 || totals.hits < self.last.hits || totals.misses < self.last.misses {
+            *self = Window { first: totals, halved_at: now.0, ..Window::default() };
+        }
+        self.last = totals;
+        self.sampled_reads += 1.0;
+        let is_old = now.0.abs_diff(self.halved_at) >= WINDOW_MS && self.sampled_reads >= 4.0 * RELIABLE_READS;
+        if is_old || self.sampled_reads >= WINDOW_READS {
+            self.first.hits = self.first.hits.midpoint(totals.hits);
+            self.first.misses = self.first.misses.midpoint(totals.misses);
+            self.halved_at = now.0;
+            self.sampled_reads /= 2.0;
+            self.gains = self.gains.map(|gain| gain / 2.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
