@@ -15,6 +15,7 @@ DOCUMENTED = [
     "full-cluster --server a=p --server b=q --megabytes 24 --rate 4000 --seed 2",
     "full-sync --server a=p --keys 9 --readers 2 --tune hz 9 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
+    "hits p --traces a.xz b --sizes 5 20 --rate 0 --ttl 60 --checks hits,advice,fresh,cpu",
     "http-endpoint --binary p --keys 9 --clients 9",
     "io-threads --threads 8 --load-threads 4 --requests 1000 --program p --also q",
     "json --binary p --module m --redis r --preload l --scale 0.5",
