@@ -18,6 +18,7 @@ fn the_adaptive_policy_is_distinct_from_lfu() {
     let mut node = trained();
     assert!(node.ask("OBJECT IDLETIME read").contains("idle time not tracked"));
     assert!(node.ask("CONFIG SET maxmemory-policy other").contains("allkeys-s3fifo, allkeys-adaptive, noeviction"));
+    assert!(node.ask("CONFIG SET maxmemory-policy allkeys-lfu rdma-bind host").contains("RDMA"));
     run(&mut node, "> CONFIG SET lfu-decay-time 2\nOK\n> OBJECT FREQ read\n(int) 7");
     for policy in ["allkeys-lfu", "allkeys-adaptive"] {
         run(&mut node, &format!("> CONFIG SET maxmemory-policy {policy}\nOK\n~ 200\n> OBJECT FREQ read\n(int) 5"));
@@ -32,7 +33,7 @@ fn the_adaptive_policy_is_distinct_from_lfu() {
 #[test]
 fn files_and_restore_carry_the_class_as_a_frequency() {
     let mut node = trained();
-    let restore = "redis.call('RESTORE', 'copy', 0, redis.call('DUMP', 'written'), 'FREQ', 200) return 1";
+    let restore = "redis.call('RESTORE', 'copy', 0, redis.call('DUMP', '0'), 'FREQ', 200) return 1";
     run(&mut node, &format!("> EVAL \"{restore}\" 0\n(int) 1\n> SAVE\nOK"));
     for config in [ADAPTIVE, &[("maxmemory-policy", "allkeys-lfu")]] {
         let mut node = TestNode::start_on(node.host.disk.clone(), config);

@@ -54,9 +54,9 @@ pub(super) const fn with_adaptive(row: Directive) -> Directive {
         shape: Shape::Choice(&POLICIES),
         read: |config, words, shape, origin| {
             let is_adaptive = only_word(words)?.eq_ignore_ascii_case(ADAPTIVE.as_bytes());
+            config.maxmemory_policy.read(if is_adaptive { &[b"allkeys-lfu"] } else { words }, shape, origin)?;
             store(config, ADAPTIVE, &is_adaptive, &false, &Shape::Bool);
-            config.maxmemory_policy = MaxmemoryPolicy::AllkeysLfu;
-            if is_adaptive { Ok(()) } else { config.maxmemory_policy.read(words, shape, origin) }
+            Ok(())
         },
         show: |config, _| policy_name(config).into(),
         lines: |config, default, _| {

@@ -371,7 +371,7 @@ impl Db<'_> {
         if !*no_touch {
             let old = entry.read().lru();
             entry.set_lru(match adaptive {
-                Some(adaptive) => adaptive.overwritten(old),
+                Some(adaptive) => adaptive.overwritten(index, old),
                 None => lru::overwritten(old, policy, *now, rng),
             });
         }

@@ -5,8 +5,8 @@ use crate::storage::alloc::good_size;
 use crate::storage::{EntryRef, Object, Value};
 
 const FIELD_SAMPLES: usize = 4;
-/// Typical sizes, including overhead.
-const ELEMENT_BYTES: usize = 48;
+/// Typical sizes of an element's overhead and of a node.
+const ELEMENT_BYTES: usize = 24;
 const LIST_NODE_BYTES: usize = 4096;
 
 /// The bytes that evicting this key would free. A compressed string counts with its stored size.
@@ -27,8 +27,12 @@ fn of_object(object: &Object) -> usize {
             sampled.sum::<usize>() / dict.len().clamp(1, FIELD_SAMPLES) * dict.len()
         }
         Object::List(list) if list.node_count() > 4 => list.node_count() * LIST_NODE_BYTES,
-        Object::Zset(zset) => zset.len() as usize * ELEMENT_BYTES,
-        Object::Stream(stream) => stream.len() as usize * ELEMENT_BYTES,
+        Object::Zset(zset) => {
+            zset.len() as usize * zset.tree().first().map_or(0, |(_, member)| member.len() + ELEMENT_BYTES)
+        }
+        Object::Stream(stream) => {
+            stream.node_count() * stream.nodes().next().map_or(0, |(_, node)| node.memory_bytes())
+        }
         Object::Array(array) => array.count() as usize * ELEMENT_BYTES,
         Object::Blob(_) | Object::List(_) | Object::Module(_) => object.memory_bytes(),
     }

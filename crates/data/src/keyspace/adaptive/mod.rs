@@ -45,8 +45,9 @@ impl Adaptive {
         self.model.missed(ghost_hash(db, hash));
     }
 
-    pub(super) fn overwritten(&self, bits: u32) -> u32 {
-        self.model.refreshed(bits)
+    #[inline(never)]
+    pub(super) fn overwritten(&mut self, db: DbIndex, bits: u32) -> u32 {
+        if self.exempt.contains(&db) { self.model.refreshed(bits) } else { self.model.overwritten(bits) }
     }
 
     /// Converts the LFU bits of a key from a file or another node.
@@ -107,7 +108,7 @@ pub fn restored_bits(db: &mut Db<'_>, key: &[u8], notes: AccessNotes) -> u32 {
     let hash = keyspace.is_adaptive().then(|| keyspace.hash_of(db.index, key));
     let (Some(adaptive), Some(hash)) = (&mut keyspace.adaptive, hash) else { return bits };
     let new = adaptive.inserted(db.index, hash);
-    if notes.frequency.is_some() { adaptive.overwritten(bits) } else { new }
+    if notes.frequency.is_some() { adaptive.model.refreshed(bits) } else { new }
 }
 
 impl Keyspace {

@@ -21,6 +21,9 @@ const RANGES: usize = 32;
 /// Keys from this range on are evicted first, so that their ages do not wrap around.
 const STALE_RANGE: usize = 31;
 const TURNOVER_TICKS: usize = 1024;
+/// A key that replaces an expired or deleted one displaces nothing, and advances the clock this much less. Otherwise
+/// short-lived keys, such as locks, would make the ages of all others wrap around.
+const REPLACEMENT_DIVISOR: usize = 128;
 /// Uses within this many ticks are one burst, which predicts little about later uses.
 const BURST_TICKS: u16 = 32;
 /// A key is evicted last for this many ticks, and for at least this many insertions.
@@ -58,8 +61,10 @@ pub(crate) struct Model {
     tick: u64,
     /// The clock ticks when this reaches the number of keys.
     progress: usize,
-    /// The evictable keys at the last count, plus those added since.
+    /// The evictable keys at the last count, adjusted for insertions and evictions since.
     keys: usize,
+    /// Expired and deleted keys that no insertion has replaced yet.
+    vacancies: usize,
     added: u32,
     fresh_ticks: u16,
     observed_at: u64,
@@ -89,6 +94,7 @@ impl Model {
             tick: OBSERVED_TICKS_MAX,
             progress: 0,
             keys: 0,
+            vacancies: 0,
             added: 0,
             fresh_ticks: 0,
             observed_at: 0,
@@ -115,8 +121,9 @@ impl Model {
 
     /// Corrects the number of evictable keys, and frees up to `pages_max` surplus pages of ghosts.
     pub(crate) fn set_keys(&mut self, keys: usize, pages_max: usize) {
+        self.vacancies = (self.vacancies + self.keys.saturating_sub(keys)).min(keys);
         self.keys = keys;
-        self.progress = self.progress.min(keys);
+        self.progress = self.progress.min(keys.max(TURNOVER_TICKS));
         self.fresh_ticks = (FRESH_INSERTIONS * TURNOVER_TICKS / keys.max(TURNOVER_TICKS)).max(FRESH_TICKS) as u16;
         self.ghosts.shrink(keys, pages_max);
     }
@@ -124,16 +131,15 @@ impl Model {
     /// The bits of a new key. A recently evicted key resumes its class.
     pub(crate) fn inserted(&mut self, hash: u64) -> u32 {
         self.count_key();
-        self.advance(TURNOVER_TICKS);
+        self.advance(TURNOVER_TICKS / if self.vacancies > 0 { REPLACEMENT_DIVISOR } else { 1 });
+        self.vacancies = self.vacancies.saturating_sub(1);
         History { tick: self.tick as u16, class: self.ghosts.remove(hash).map_or(0, |ghost| ghost.class) }.bits()
     }
 
     /// The bits after a use.
     pub(crate) fn used(&mut self, bits: u32) -> u32 {
         let history = History::of(bits);
-        // Uses of old keys advance the clock too, so that they are ordered while nothing is inserted. The weight is
-        // too small for uses alone to keep the clock running.
-        self.advance(usize::from(self.age(history)).min(TURNOVER_TICKS) / 4);
+        self.advance_for(history);
         self.count_use(history).bits()
     }
 
@@ -146,7 +152,13 @@ impl Model {
     }
 
     /// The bits after an overwrite, which is no evidence that the key is read.
-    pub(crate) fn refreshed(&self, bits: u32) -> u32 {
+    pub(crate) fn overwritten(&mut self, bits: u32) -> u32 {
+        self.advance_for(History::of(bits));
+        self.refreshed(bits)
+    }
+
+    /// The same class, with the current tick.
+    pub(super) fn refreshed(&self, bits: u32) -> u32 {
         History { tick: self.tick as u16, ..History::of(bits) }.bits()
     }
 
@@ -156,6 +168,12 @@ impl Model {
     }
 
     pub(crate) fn evicted(&mut self, hash: u64, bits: u32) {
+        self.keys = self.keys.saturating_sub(1);
+        // Vacancies that were too small for the new keys must not stop the clock.
+        if self.vacancies > 0 {
+            self.vacancies -= 1;
+            self.advance(TURNOVER_TICKS);
+        }
         self.ghosts.insert(hash, History::of(bits));
     }
 
@@ -201,6 +219,12 @@ impl Model {
 
     pub(super) fn tick(&mut self) {
         self.tick += 1;
+    }
+
+    /// Accesses to old keys advance the clock too, so that they are ordered while nothing is inserted. The weight is
+    /// too small for accesses alone to keep the clock running.
+    fn advance_for(&mut self, history: History) {
+        self.advance(usize::from(self.age(history)).min(TURNOVER_TICKS) / 4);
     }
 
     fn advance(&mut self, progress: usize) {
@@ -301,6 +325,17 @@ mod tests {
     }
 
     #[test]
+    fn short_lived_keys_barely_age_the_others() {
+        let mut model = Model::new();
+        model.set_keys(10_000, 0);
+        for _ in 0..1000 {
+            (0..100).for_each(|hash| _ = model.inserted(hash));
+            model.set_keys(10_000, 0);
+        }
+        assert!(model.tick < 200, "{}", model.tick);
+    }
+
+    #[test]
     fn reads_promote_an_evicted_key_and_writes_do_not() {
         let mut model = Model::new();
         let bits = model.inserted(1);
@@ -309,7 +344,7 @@ mod tests {
         model.evicted(read, bits);
         model.evicted(written, bits);
         model.missed(read);
-        let bits = [model.inserted(read), model.inserted(written), model.refreshed(bits)];
+        let bits = [model.inserted(read), model.inserted(written), model.overwritten(bits)];
         assert_eq!(bits.map(|bits| History::of(bits).class), [2, 0, 0]);
     }
 }

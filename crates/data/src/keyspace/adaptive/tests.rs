@@ -3,7 +3,7 @@ use crate::base::hash::KeyOrder;
 use crate::base::rng::Rng;
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
 use crate::keyspace::{AccessPolicy, KeepTtl};
-use crate::storage::{NewValue, Type};
+use crate::storage::{Encoding, NewValue, Type};
 
 const POLICY: EvictionPolicy = EvictionPolicy { order: VictimOrder::Lfu, volatile_only: false, samples: 5 };
 const DB: DbIndex = DbIndex(0);
@@ -17,7 +17,12 @@ fn adaptive(order: KeyOrder) -> Keyspace {
 }
 
 fn write(keyspace: &mut Keyspace, db: DbIndex, key: u64, bytes: usize) {
-    keyspace.db(db).set_value(&key.to_le_bytes(), Type::String, NewValue::Bytes(&vec![b'x'; bytes]), KeepTtl::Clear);
+    keyspace.db(db).set_value(
+        &key.to_le_bytes(),
+        Type::String,
+        NewValue::Bytes(Encoding::Inline, &vec![b'x'; bytes]),
+        KeepTtl::Clear,
+    );
     while keyspace.db(DB).len() as u64 > KEYS {
         assert!(keyspace.evict_one(POLICY));
     }

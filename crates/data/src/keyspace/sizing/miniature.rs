@@ -106,7 +106,7 @@ impl Miniature {
     pub(super) fn write(&mut self, cx: &mut Context, mut key: Resident) {
         let (id, position) = (cx.sample[key.record].id, cx.sample[key.record].positions[self.number]);
         key.bits = match (self.live(position, cx.now).map(|old| old.bits), &mut self.model) {
-            (Some(bits), Some(model)) => model.refreshed(bits),
+            (Some(bits), Some(model)) => model.overwritten(bits),
             (Some(bits), None) => lru::overwritten(bits, &cx.access, cx.now, &mut cx.rng),
             (None, Some(model)) => model.inserted(id),
             (None, None) => self.queues.bits_of_new(&cx.access, cx.now, id),
@@ -126,6 +126,12 @@ impl Miniature {
         }
     }
 
+    pub(super) fn resize(&mut self, position: u16, bytes: u32) {
+        if let Some(key) = self.residents.get_mut(usize::from(position)) {
+            self.bytes = self.bytes + bytes as usize - std::mem::replace(&mut key.bytes, bytes) as usize;
+        }
+    }
+
     pub(super) fn remove(&mut self, sample: &mut Sample, position: usize) {
         let key = self.residents.swap_remove(position);
         self.bytes -= key.bytes as usize;
@@ -134,15 +140,6 @@ impl Miniature {
         }
         sample[key.record].positions[self.number] = NONE;
         sample.release(key.record);
-    }
-
-    /// Removes the keys from this ID on.
-    pub(super) fn truncate(&mut self, sample: &mut Sample, id: u64) {
-        for position in (0..self.keys()).rev() {
-            if sample[self.residents[position].record].id >= id {
-                self.remove(sample, position);
-            }
-        }
     }
 
     /// Removes some expired keys, and evicts down to the capacity.

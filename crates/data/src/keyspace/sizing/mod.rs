@@ -32,15 +32,17 @@ const _: () = assert!(RECORDS_MAX < NONE as usize && RECORDS_MAX.is_power_of_two
 /// The size of a key that the initial rate assumes.
 const ASSUMED_BYTES: usize = 4096;
 /// One key takes at most this fraction of a miniature, which it would otherwise empty.
-const KEY_DIVISOR: usize = 16;
+const KEY_DIVISOR: usize = 4;
 
 /// Counting restarts once this multiple of the limit has been inserted, since larger caches gain nothing until they fill.
 const WARM_TURNOVERS: f64 = 2.0;
 /// The evidence that reliable advice needs.
-const RELIABLE_TURNOVERS: f64 = 3.0;
+const RELIABLE_TURNOVERS: f64 = 5.0;
 const RELIABLE_READS: f64 = 2000.0;
 /// The most by which the hit ratios of the real cache and of its miniature may differ.
 const DEVIATION_MAX: f64 = 0.05;
+/// The share of the real keys that the miniature must represent. It lacks unused keys that predate the simulation.
+const COVERAGE_MIN: f64 = 0.75;
 /// The counts are halved after this time or this many sampled reads.
 const WINDOW_MS: u64 = 6 * 3_600_000;
 const WINDOW_READS: f64 = 1e6;
@@ -62,15 +64,15 @@ pub(crate) struct Setup {
     pub limit_bytes: usize,
     /// The part of the limit that an empty server uses.
     pub fixed_bytes: usize,
+    pub keys: usize,
 }
 
 /// The expected hit ratios of the recent reads.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Advice {
+pub(crate) struct Advice {
     /// From 0 to 1, for each of `FACTORS`. The ratio at the factor 1 is the observed one.
     pub hit_ratios: [f64; FACTORS.len()],
     pub reads: u64,
-    pub sampled_reads: u64,
     /// False while there is too little evidence.
     pub is_reliable: bool,
 }
@@ -118,7 +120,7 @@ impl Sizing {
             None => setup.initial_rate(),
             Some(simulation) => {
                 simulation.cx.access = setup.access;
-                simulation.setup.access = setup.access;
+                simulation.setup.keys = setup.keys;
                 if !simulation.is_sparse() {
                     return;
                 }
@@ -128,13 +130,7 @@ impl Sizing {
         self.0 = Simulation::new(setup, rate);
     }
 
-    /// Forgets all keys and counts.
-    pub(crate) fn clear(&mut self) {
-        let setup = self.0.take().map(|simulation| simulation.setup);
-        self.0 = setup.and_then(|setup| Simulation::new(setup, setup.initial_rate()));
-    }
-
-    /// A key is sampled if the upper half of its ID is below this. Only `configure` and `clear` raise it.
+    /// A key is sampled if the upper half of its ID is below this. Only `configure` raises it.
     pub(crate) fn threshold(&self) -> u32 {
         self.0.as_ref().map_or(0, |simulation| simulation.threshold)
     }
@@ -146,8 +142,7 @@ impl Sizing {
         })
     }
 
-    /// Notes a lookup that counts as a hit or a miss. True if all miniatures had the same result as the real cache, so
-    /// that the caller may omit immediate repetitions.
+    /// Notes a lookup that counts as a hit or a miss. True if the caller may omit immediate repetitions of it.
     pub(crate) fn read(&mut self, id: u64, found: Option<Item>, now: UnixMillis, stats: &KeyspaceStats) -> bool {
         let Some(simulation) = self.sampling(id) else { return true };
         simulation.cx.now = now;
@@ -163,14 +158,22 @@ impl Sizing {
         }
     }
 
+    /// Notes that a key's value was compressed or expanded, which is no access.
+    pub(crate) fn resize(&mut self, id: u64, bytes: usize) {
+        let Some(simulation) = self.sampling(id) else { return };
+        let Some(record) = simulation.cx.sample.find(id) else { return };
+        let bytes = simulation.capped(bytes);
+        for (miniature, position) in simulation.miniatures.iter_mut().zip(simulation.cx.sample[record].positions) {
+            miniature.resize(position, bytes);
+        }
+    }
+
     /// Notes that a command deleted a key. The miniatures expire and evict keys themselves.
     pub(crate) fn delete(&mut self, id: u64) {
-        let Some(Simulation { cx, miniatures, .. }) = self.sampling(id) else { return };
-        let Some(record) = cx.sample.find(id) else { return };
-        for (miniature, position) in miniatures.iter_mut().zip(cx.sample[record].positions) {
-            if position != NONE {
-                miniature.remove(&mut cx.sample, usize::from(position));
-            }
+        if let Some(simulation) = self.sampling(id)
+            && let Some(record) = simulation.cx.sample.find(id)
+        {
+            simulation.remove(record);
         }
     }
 
@@ -181,17 +184,19 @@ impl Sizing {
         let reads = hits + (last.misses - first.misses);
         let ratio = |gain: f64| ((hits as f64 + gain - gains[CURRENT]) / reads.max(1) as f64).clamp(0.0, 1.0);
         let is_warm = simulation.turnovers >= RELIABLE_TURNOVERS || last.evictions == first.evictions;
-        let is_faithful = gains[CURRENT].abs() <= DEVIATION_MAX * reads as f64 && !simulation.is_sparse();
+        let represented_keys = simulation.miniatures[CURRENT].keys() as f64 / simulation.rate();
+        let is_faithful = represented_keys >= COVERAGE_MIN * simulation.setup.keys as f64
+            && gains[CURRENT].abs() <= DEVIATION_MAX * reads as f64
+            && !simulation.is_sparse();
         Some(Advice {
             hit_ratios: gains.map(ratio),
             reads,
-            sampled_reads: sampled_reads as u64,
             is_reliable: is_warm && is_faithful && sampled_reads >= RELIABLE_READS,
         })
     }
 
     fn sampling(&mut self, id: u64) -> Option<&mut Simulation> {
-        self.0.as_deref_mut().filter(|simulation| ((id >> 32) as u32) < simulation.threshold)
+        self.0.as_deref_mut().filter(|simulation| simulation.samples(id))
     }
 }
 
@@ -236,7 +241,27 @@ impl Simulation {
         let (rate, Setup { limit_bytes, fixed_bytes, .. }) = (self.rate(), self.setup);
         for (miniature, factor) in self.miniatures.iter_mut().zip(FACTORS) {
             miniature.capacity_bytes = ((limit_bytes as f64 * factor - fixed_bytes as f64) * rate) as usize;
-            miniature.truncate(&mut self.cx.sample, u64::from(self.threshold) << 32);
+        }
+        for record in self.cx.sample.indexes() {
+            if !self.samples(self.cx.sample[record].id) {
+                self.remove(record);
+            }
+        }
+    }
+
+    fn capped(&self, bytes: usize) -> u32 {
+        bytes.min(self.miniatures[CURRENT].capacity_bytes / KEY_DIVISOR).try_into().unwrap_or(u32::MAX)
+    }
+
+    fn samples(&self, id: u64) -> bool {
+        id >> 32 < u64::from(self.threshold)
+    }
+
+    fn remove(&mut self, record: u16) {
+        for (miniature, position) in self.miniatures.iter_mut().zip(self.cx.sample[record].positions) {
+            if position != NONE {
+                miniature.remove(&mut self.cx.sample, usize::from(position));
+            }
         }
     }
 
@@ -252,10 +277,10 @@ impl Simulation {
         let positions = record.map_or([NONE; _], |record| self.cx.sample[record].positions);
         let hits: [bool; FACTORS.len()] =
             std::array::from_fn(|number| self.miniatures[number].read(&mut self.cx, id, positions[number]));
-        if let Some(record) = record {
-            self.cx.sample[record].awaits_refill = found.is_none();
-        }
-        if hits == [found.is_some(); FACTORS.len()] {
+        // Only the first miss before a refill counts: one polled key must not outweigh the rest of the sample.
+        let had_missed =
+            record.is_some_and(|record| std::mem::replace(&mut self.cx.sample[record].awaits_refill, found.is_none()));
+        if hits == [found.is_some(); FACTORS.len()] || (had_missed && found.is_none()) {
             return true;
         }
         let weight = if found.is_some() { -1.0 } else { 1.0 } / self.rate();
@@ -293,7 +318,7 @@ impl Simulation {
         let capacity_bytes = self.miniatures[CURRENT].capacity_bytes.max(1);
         let key = Resident {
             expire_at: item.expire_at.unwrap_or(NEVER),
-            bytes: item.bytes.min(capacity_bytes / KEY_DIVISOR).try_into().unwrap_or(u32::MAX),
+            bytes: self.capped(item.bytes),
             bits: 0,
             record,
             is_evictable: !item.is_exempt && (item.expire_at.is_some() || !self.cx.eviction.volatile_only),
@@ -327,6 +352,7 @@ impl Window {
         if is_old || self.sampled_reads >= WINDOW_READS {
             self.first.hits = self.first.hits.midpoint(totals.hits);
             self.first.misses = self.first.misses.midpoint(totals.misses);
+            self.first.evictions = self.first.evictions.midpoint(totals.evictions + 1);
             self.halved_at = now.0;
             self.sampled_reads /= 2.0;
             self.gains = self.gains.map(|gain| gain / 2.0);

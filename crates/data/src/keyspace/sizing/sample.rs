@@ -1,6 +1,6 @@
 //! The sampled keys that any miniature holds: a chained hash table of fixed capacity, whose records never move.
 
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 
 use super::FACTORS;
 use crate::keyspace::footprint;
@@ -35,6 +35,11 @@ impl Sample {
 
     pub(super) fn memory_bytes(&self) -> usize {
         footprint::of_vec(&self.records) + footprint::of_vec(&self.heads)
+    }
+
+    /// Includes free records, which have no positions.
+    pub(super) fn indexes(&self) -> Range<u16> {
+        0..self.records.len() as u16
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -23,6 +23,7 @@ fn setups(limit_bytes: usize) -> [Setup; 6] {
         is_adaptive,
         limit_bytes,
         fixed_bytes: 0,
+        keys: 0,
     })
 }
 
@@ -69,6 +70,8 @@ fn the_advice_matches_real_caches_of_each_size() {
         let real = FACTORS.map(|factor| replay(setup, factor, ttl_ms, &mut Sizing::default()));
         let is_close = real.iter().zip(advice.hit_ratios).all(|(real, expected)| (real - expected).abs() < 0.025);
         assert!(is_close && advice.is_reliable, "{:?}, TTL {ttl_ms}: {advice:?}, {real:?}", setup.eviction);
+        sizing.configure(Setup { keys: 1200, ..setup });
+        assert!(!sizing.advice().unwrap().is_reliable, "half of the keys are unknown");
     }
 }
 
@@ -104,6 +107,7 @@ fn arbitrary_events_keep_the_structures_consistent() {
             stats.keyspace_hits = step % 2500;
             match rng.below(8) {
                 0 => sizing.delete(id),
+                7 => sizing.resize(id, item.bytes),
                 choice @ 1..4 => _ = sizing.read(id, (choice > 1).then_some(item), now, &stats),
                 _ => sizing.write(id, item, now),
             }
@@ -111,7 +115,5 @@ fn arbitrary_events_keep_the_structures_consistent() {
         let Simulation { miniatures, cx, .. } = sizing.0.as_deref().unwrap();
         miniatures.iter().for_each(|miniature| miniature.check_invariants(&cx.sample));
         assert!(sizing.advice().unwrap().hit_ratios.iter().all(|ratio| (0.0..=1.0).contains(ratio)));
-        sizing.clear();
-        assert_eq!(sizing.advice().unwrap().sampled_reads, 0);
     }
 }
