@@ -1,12 +1,13 @@
 """Cache hit ratio by eviction policy.
 
 A client reads keys and writes back each miss, and advances the server's clock by one second per `--rate` reads. Every
-server gets 4 MB above its idle memory, or `--sizes` percent of the data. The first third of the requests warms the cache
-and is not counted. The synthetic access patterns are `zipf` (200,000 keys, exponent 0.99), `flat` (exponent 0.7), `scans`
-(periodic sequential scans), `once` (40% of the reads are of keys that never recur), `shifting` (the popular keys change),
-`twice` (each key is read twice) and `phases` (`zipf` and `twice` alternate). Every round replays the same requests.
-The check `advice` compares Russet's sizing advice with real runs at those sizes, `fresh` reads 32,000 new keys back
-within 32 writes, and `cpu` times pipelined SETs that evict at 100 MB. "n/a" means that the server lacks the feature.
+server gets 4 MB above its idle memory, or `--sizes` percent of the data. The first third of the requests warms the
+cache and is not counted. The synthetic access patterns are `zipf` (200,000 keys, exponent 0.99), `flat` (exponent
+0.7), `scans` (periodic sequential scans), `once` (40% of the reads are of keys that never recur), `shifting` (the
+popular keys change), `twice` (each key is read twice) and `phases` (`zipf` and `twice` alternate). Every round replays
+the same requests. The check `advice` compares Russet's sizing advice with real runs at those sizes, `fresh` reads
+32,000 new keys back within 32 writes, and `cpu` times pipelined SETs that evict at 100 MB. "n/a" means that the server
+lacks the feature.
 """
 
 import sys
