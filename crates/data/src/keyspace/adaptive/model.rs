@@ -34,7 +34,7 @@ const UNKNOWN_AGE: u16 = 128;
 /// Waiting is only measured by eviction's samples, so uses count only for this long after the last of them.
 const OBSERVED_TICKS_MAX: u64 = 64;
 const GHOST_SAMPLES: usize = 16;
-const LEARNING_TICKS: u64 = 128;
+const LEARNING_TICKS: u64 = 64;
 /// The weight that the statistics keep at each learning step.
 const DECAY: f64 = 0.97;
 /// Larger keys are not penalized further, since they are also the most expensive to recreate.
@@ -224,7 +224,7 @@ impl Model {
     /// Accesses to old keys advance the clock too, so that they are ordered while nothing is inserted. The weight is
     /// too small for accesses alone to keep the clock running.
     fn advance_for(&mut self, history: History) {
-        self.advance(usize::from(self.age(history)).min(TURNOVER_TICKS) / 4);
+        self.advance(usize::from(self.age(history)).min(TURNOVER_TICKS) / 16);
     }
 
     fn advance(&mut self, progress: usize) {
