@@ -63,6 +63,7 @@ const OF_THE_SERVER: &[&str] = &[
     "ACL USERS",
     "ACL WHOAMI",
     "AUTH secret",
+    "CACHE.STATS",
     "BACKUP ABORT",
     "BACKUP CLEANUP",
     "BACKUP HELP",

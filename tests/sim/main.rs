@@ -1,6 +1,7 @@
 //! Whole servers in one process. Here: three masters and three replicas under writes, while machines crash and the network breaks.
 //! `RUSSET_SIM_SEEDS` says how many histories are run, `RUSSET_SIM_SEED` with which the first begins.
 
+mod cache_stats;
 mod checks;
 mod cluster_bus;
 mod empty_master;

@@ -46,7 +46,7 @@ fn id(world: &World, node: usize) -> String {
     world.cluster(node).unwrap().nodes().myself().id.to_string()
 }
 
-fn migrate_b(world: &mut World, from: usize, to: usize) {
+pub fn migrate_b(world: &mut World, from: usize, to: usize) {
     let (slot, target) = (Slot::of_key(b"b").to_string(), id(world, to));
     let reply = ask(world, from, &["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &slot, &slot, "NODE", &target]);
     assert_eq!(reply.as_deref(), Some("+OK"));

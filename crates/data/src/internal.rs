@@ -25,3 +25,12 @@ pub fn parallel_aof_source(mut source: AofSource, workers: Option<Workers>) -> A
     source.workers = workers;
     source
 }
+
+/// The figures of CACHE.STATS.
+pub mod cache_stats {
+    pub use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
+    pub use crate::keyspace::cache_stats::{
+        Limit, configure, cron, memory_bytes, metrics, note_absent_deletion, report, reset,
+    };
+    pub use crate::keyspace::sizing::FACTORS;
+}

@@ -31,6 +31,23 @@ pub mod frame {
     pub use crate::server::peer::frame::{Malformed, Scanner, elements, text};
 }
 
+/// CACHE.STATS.
+pub mod cache_stats {
+    use russet_data::internal::cache_stats::Limit;
+
+    use crate::dispatch::memory::{eviction_policy, is_spared};
+    use crate::server::Server;
+    pub use crate::server::metrics::cache_stats::{ReplyPart, emit, parse};
+
+    pub fn limit_of(server: &Server) -> Limit {
+        Limit {
+            eviction: eviction_policy(server).filter(|_| !is_spared(server)),
+            limit_bytes: server.config.maxmemory as usize,
+            fixed_bytes: server.startup_memory,
+        }
+    }
+}
+
 /// The proxy port.
 pub mod proxy {
     pub use crate::server::proxy::handlers::*;

@@ -14,6 +14,7 @@ pub(super) mod join;
 mod lost_shard;
 mod manifest;
 pub(super) mod migrate;
+mod misses;
 mod placement;
 pub(super) mod rdb_file;
 mod rebalance;
@@ -48,6 +49,8 @@ pub(super) enum Command {
     /// Find problems and print their remedies
     #[command(after_help = "Exit code: 0 healthy, 1 warning, 2 critical, 3 the check could not run.")]
     Check(check::Arguments),
+    /// Show hits, causes of misses and memory by key prefix, and the hit ratio at other sizes
+    Misses(misses::Arguments),
     /// Add masters and move slots to them, or add replicas
     AddNode(add_node::Arguments),
     /// Move all slots off nodes, then remove the nodes
@@ -96,6 +99,7 @@ impl Command {
             Command::Failover(arguments) => vec![&arguments.node],
             Command::Status(seed)
             | Command::Check(check::Arguments { seed, .. })
+            | Command::Misses(misses::Arguments { seed, .. })
             | Command::RemoveNode(remove_node::Arguments { seed, .. })
             | Command::Rebalance(rebalance::Arguments { seed, .. })
             | Command::Fix(fix::Arguments { seed, .. })
@@ -122,6 +126,7 @@ pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome>
         Command::Create(arguments) => Box::pin(create::run(session, arguments)),
         Command::Status(seed) => Box::pin(status::run(session, seed.address())),
         Command::Check(arguments) => Box::pin(check::run(session, arguments)),
+        Command::Misses(arguments) => Box::pin(misses::run(session, arguments)),
         Command::AddNode(arguments) => Box::pin(add_node::run(session, arguments)),
         Command::RemoveNode(arguments) => Box::pin(remove_node::run(session, arguments)),
         Command::Rebalance(arguments) => Box::pin(rebalance::run(session, arguments)),

@@ -84,7 +84,7 @@ fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {
 }
 
 /// In the style of `ls -h`.
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     let power = bytes.checked_ilog(1024).unwrap_or(0) as usize;
     let amount = bytes as f64 / (1u64 << (10 * power)) as f64;
     format!("{amount:.*}{}", usize::from(power > 0 && amount < 10.0), ["", "K", "M", "G", "T", "P", "E"][power])

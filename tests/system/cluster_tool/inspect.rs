@@ -165,3 +165,19 @@ fn help_and_mistyped_arguments_are_recognized() {
         lab.fails(&format!("cluster call @0 -a -abc -- ACL SETUSER shop {rule}"), "Connection refused");
     }
 }
+
+#[test]
+fn misses_sums_the_masters_and_names_those_that_are_missing() {
+    let lab = Lab::cluster(3, 0, "--maxmemory 100mb --maxmemory-policy allkeys-lru");
+    lab.fill(30, "value");
+    lab.call::<()>(0, "GET \x1b[2J:{b}");
+    let report = lab.json("cluster misses @0");
+    assert_eq!([&report["total"]["keys"], &report["total"]["misses_never_seen"]], [30, 1]);
+    assert_eq!(report["sizing"]["maxmemory"], 300 << 20);
+    assert_eq!(lab.json("cluster misses @1 --this-node")["total"]["keys"], lab.call::<u64>(1, "DBSIZE"));
+    let text = lab.ok("cluster misses @0");
+    assert!(text.contains("key:") && text.contains("too little evidence") && !text.contains('\x1b'), "{text}");
+    assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    lab.call::<()>(2, "CONFIG SET cache-stats no");
+    lab.fails("cluster misses @0", "Not included");
+}

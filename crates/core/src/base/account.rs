@@ -29,7 +29,7 @@ pub enum Account {
     Queries,
     /// Lua states and the sources of scripts.
     Scripts,
-    /// The slow log, and the logs of large requests and replies.
+    /// The slow log, the logs of large requests and replies, and the cache statistics.
     CommandLog,
     /// Requests and responses of the web console.
     Http,

@@ -10,6 +10,7 @@ pub(crate) mod extension;
 pub mod file;
 pub mod modules;
 mod overload;
+pub(crate) mod prefixes;
 pub mod rewrite;
 pub mod samples;
 pub mod set;

@@ -11,6 +11,7 @@ use super::databases::Databases;
 use super::directive::{Directive, Flags, directives, shape_or};
 use super::extension;
 use super::overload::{Subnets, UserLimits};
+use super::prefixes;
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
 
@@ -583,6 +584,12 @@ directives! {
         "watchdog-period" => watchdog_period: i32 = 0, HIDDEN, int(0, INT_MAX);
         /// Classes of keyspace events to publish.
         "notify-keyspace-events" => notify_keyspace_events: Notify = Notify::NONE, MODIFIABLE;
+        extensions {
+            /// Sample keys to report hits, causes of misses and sizing advice in CACHE.STATS.
+            "cache-stats" => cache_stats: bool = true, MODIFIABLE;
+            /// Up to 32 key prefixes for CACHE.STATS and /metrics, as one space-separated string.
+            "cache-stats-prefixes" => cache_stats_prefixes: Text = Text::default(), MODIFIABLE, Shape::Text(prefixes::check);
+        }
     }
     section "Encodings" {
         /// Maximum number of fields in a listpack-encoded hash.

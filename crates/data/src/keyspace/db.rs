@@ -4,6 +4,7 @@
 use crate::storage::{EntryMut, EntryRef, NewValue, Type, Value};
 use crate::storage::{Object, OwnedEntry};
 
+use super::cache_stats::Cause;
 use super::event::Vanished;
 use super::lazyfree::LAZYFREE_EFFORT_MAX;
 use super::state::{Expiries, Found, Lookup};
@@ -193,6 +194,7 @@ impl Db<'_> {
             indexes,
             compression,
             adaptive,
+            cache_stats,
             ..
         } = &mut *self.keyspace;
         let count = matches!(purpose, Purpose::Read | Purpose::Look | Purpose::Inspect);
@@ -225,6 +227,10 @@ impl Db<'_> {
             Lookup::Found(found) => {
                 if count {
                     stats.keyspace_hits += 1;
+                    cache_stats.note_hit(key);
+                    if cache_stats.wants_read(index, hash) && touch {
+                        cache_stats.feed_read(index, hash, Some(found.entry.read()), *now, stats);
+                    }
                 }
                 Some(found)
             }
@@ -236,10 +242,15 @@ impl Db<'_> {
                 }
                 if count {
                     count_miss(stats, events, index, key, purpose);
+                    cache_stats.note_miss(index, hash, key, *now);
+                    if cache_stats.wants_read(index, hash) && touch {
+                        cache_stats.feed_read(index, hash, None, *now, stats);
+                    }
                 }
                 None
             }
             Lookup::Refused(mut keys) => {
+                cache_stats.note_removal(index, hash, Cause::Expired);
                 if policy.on_due == OnDue::Delete {
                     indexes.note_change(events, index, key);
                     if let Some(snapshot) = announce_change(changes_announced, unsynced, snapshot, hash) {
@@ -254,6 +265,10 @@ impl Db<'_> {
                 }
                 if count {
                     count_miss(stats, events, index, key, purpose);
+                    cache_stats.note_miss(index, hash, key, *now);
+                    if cache_stats.wants_read(index, hash) && touch {
+                        cache_stats.feed_read(index, hash, None, *now, stats);
+                    }
                 }
                 None
             }
@@ -275,6 +290,7 @@ impl Db<'_> {
         self.keyspace.before_expiry(self.index, hash, key);
         let Some(entry) = self.state().keys().remove(hash, key) else { return };
         let keyspace = &mut *self.keyspace;
+        keyspace.cache_stats.note_removal(self.index, hash, Cause::Expired);
         announce_expired(&mut keyspace.stats, &mut keyspace.events, self.index, key);
         if let Some(entry) = keyspace.leases.keep_expired(&mut keyspace.events, self.index, hash, entry) {
             keyspace.garbage.discard_entry(entry, keyspace.policy.lazyfree_lazy_expire);
@@ -283,8 +299,9 @@ impl Db<'_> {
 
     /// Deletes a key because memory is short. False if the key does not exist.
     pub(super) fn evict(&mut self, key: &[u8]) -> bool {
-        let Some(entry) = self.take(key) else { return false };
+        let Some((hash, entry)) = self.remove(key) else { return false };
         let keyspace = &mut *self.keyspace;
+        keyspace.note_eviction(self.index, hash, entry.read());
         keyspace.stats.evicted_keys += 1;
         keyspace.events.vanished(self.index, key, Vanished::Evicted);
         keyspace.events.notify(Notify::EVICTED, "evicted", key, self.index);
@@ -314,7 +331,8 @@ impl Db<'_> {
         if self.keyspace.compression.is_enabled() {
             self.keyspace.queue_for_compression(index, hash, type_, &value);
         }
-        let Keyspace { dbs, now, policy, events, queues, adaptive, .. } = &mut *self.keyspace;
+        let Keyspace { dbs, now, policy, events, queues, adaptive, cache_stats, .. } = &mut *self.keyspace;
+        cache_stats.note_insertion(index, hash, key, policy.on_due);
         announce_new(events, index, key, type_);
         let bits = match adaptive {
             Some(adaptive) => adaptive.inserted(index, hash),
@@ -339,7 +357,8 @@ impl Db<'_> {
         if self.keyspace.compression.is_enabled() {
             self.keyspace.queue_for_compression(index, hash, type_, &value);
         }
-        let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, adaptive, .. } = &mut *self.keyspace;
+        let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, adaptive, cache_stats, .. } =
+            &mut *self.keyspace;
         let may_overwrite =
             |entry: &mut EntryMut<'_>| policy.on_due != OnDue::Delete || !is_due(entry.read().expire_at(), now.0);
         let mut found = match dbs[usize::from(index.0)].lookup(hash, key, may_overwrite) {
@@ -351,6 +370,7 @@ impl Db<'_> {
             }
             Lookup::Absent(keys) => {
                 let expire = if let KeepTtl::At(at) = ttl { Some(at) } else { None };
+                cache_stats.note_insertion(index, hash, key, policy.on_due);
                 announce_new(events, index, key, type_);
                 let bits = match adaptive {
                     Some(adaptive) => adaptive.inserted(index, hash),
@@ -417,9 +437,16 @@ impl Db<'_> {
 
     /// Removes a key from the database and returns its entry.
     pub fn take(&mut self, key: &[u8]) -> Option<OwnedEntry> {
+        let (hash, entry) = self.remove(key)?;
+        self.keyspace.note_deletion(self.index, hash, entry.read());
+        Some(entry)
+    }
+
+    #[inline]
+    fn remove(&mut self, key: &[u8]) -> Option<(u64, OwnedEntry)> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);
-        self.state().keys().remove(hash, key)
+        Some((hash, self.state().keys().remove(hash, key)?))
     }
 
     /// Puts an entry under `key`, which must not exist.
@@ -436,6 +463,7 @@ impl Db<'_> {
         if let Some(plain) = crate::types::string::compressible(entry.read()) {
             self.keyspace.compression.note_string(self.index, hash, plain);
         }
+        self.keyspace.cache_stats.note_insertion(self.index, hash, key, self.keyspace.policy.on_due);
         announce_new(&mut self.keyspace.events, self.index, key, entry.read().type_());
         self.state().keys().insert_owned(hash, Expiries::of(entry.read()), entry);
     }
@@ -451,6 +479,7 @@ impl Db<'_> {
     pub fn modified_times(&mut self, key: &[u8], changes: u64) {
         self.keyspace.dirty += changes;
         self.keyspace.events.touched(self.index, key);
+        self.keyspace.note_modified();
         if self.keyspace.garbage.retention.has_holds() {
             self.charge_holder(key);
         }

@@ -5,6 +5,7 @@ use crate::base::time::UnixMillis;
 use crate::storage::{EntryMut, Type};
 use crate::types::hash::{self, HashRef, next_field_expiry};
 
+use super::cache_stats::Cause;
 use super::db::is_due;
 use super::event::Vanished;
 use super::{Db, DbIndex, Keyspace, Notify, OnDue};
@@ -82,6 +83,7 @@ impl Db<'_> {
         events.touched_by_nobody(index, key);
         if is_empty {
             self.delete(key);
+            self.keyspace.correct_removal(index, key, Cause::Expired);
             self.notify(Notify::GENERIC, "del", key);
         }
     }

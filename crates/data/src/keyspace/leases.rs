@@ -495,6 +495,7 @@ impl Db<'_> {
             self.keyspace.leases.update(self.index, hash, |record| std::mem::swap(&mut record.state, &mut state));
         }
         self.invalidate_missing(key);
+        super::cache_stats::note_absent_deletion(self, key);
         match state {
             State::Stale { entry, until } => Some((entry, until)),
             _ => None,

@@ -10,6 +10,7 @@
 
 mod access;
 pub(crate) mod adaptive;
+pub(crate) mod cache_stats;
 pub mod compression;
 pub mod db;
 pub mod defrag;
@@ -168,6 +169,7 @@ pub struct Keyspace {
     queues: s3fifo::Queues,
     /// Present under `allkeys-adaptive`.
     adaptive: Option<Box<adaptive::Adaptive>>,
+    cache_stats: cache_stats::CacheStats,
     /// The progress of moving entries out of nearly empty pages.
     pub defrag: defrag::Defrag,
     /// The queues and dictionaries of `value-compression`.
@@ -223,6 +225,7 @@ impl Keyspace {
             exempt: Vec::new(),
             queues: s3fifo::Queues::default(),
             adaptive: None,
+            cache_stats: cache_stats::CacheStats::new(databases, seed, &ledger),
             defrag: defrag::Defrag::default(),
             compression: compression::Compression::new(ledger),
             snapshot: None,
@@ -339,6 +342,7 @@ impl Keyspace {
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.occupied.insert(db);
+        self.cache_stats.note_change(db, hash);
         if self.leases.is_active() {
             self.leases.invalidate(&mut self.events, db, hash);
         }
@@ -366,11 +370,12 @@ impl Keyspace {
     pub fn flush(&mut self, which: Option<DbIndex>, lazy: bool) -> usize {
         self.complete_key_scans(which);
         self.clear_leases(which);
-        let mut removed = 0;
+        let (mut removed, total_keys) = (0, self.total_keys());
         self.flushes += 1;
         if which.is_none() {
             // No keys are left to convert: new keys get access bits of the current policy.
             self.access_walk = None;
+            self.cache_stats.note_flush_all();
             if let Some(adaptive) = &mut self.adaptive {
                 self.garbage.push_other(adaptive.take_model(), 0);
             }
@@ -387,6 +392,7 @@ impl Keyspace {
             let keys = old.table().len();
             // Reported even if the database was empty, like `flushing` above: tracking clients are told of every flush.
             self.events.flushed(db);
+            self.cache_stats.note_flush(db, keys, total_keys);
             if keys > 0 {
                 self.changes_announced += 1;
                 if self.unsynced.is_active() {
@@ -428,6 +434,7 @@ impl Keyspace {
         }
         self.restart_access_walk(a, b);
         self.compression.note_swap(a, b);
+        self.cache_stats.note_swap(a, b);
         self.events.swapped(a, b);
     }
 

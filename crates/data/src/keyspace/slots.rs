@@ -1,6 +1,7 @@
 //! Keys by hash slot: counting, listing and deleting the keys of one slot. In cluster mode the cost depends only on the
 //! number of keys in the slot; otherwise all keys are searched.
 
+use super::cache_stats::Cause;
 use super::event::Vanished;
 use super::{DbIndex, DbState, Freeing, Keyspace, Notify};
 use crate::base::slot::Slot;
@@ -33,7 +34,10 @@ impl Keyspace {
     /// As `flush_slot`, but some hundred keys at most. Returns their number: zero when none are left.
     pub fn flush_some_of_slot(&mut self, slot: Slot) -> usize {
         let Some((db, keys)) = self.delete_batch(slot) else { return 0 };
-        keys.iter().for_each(|key| self.events.vanished(db, key, Vanished::SlotLost));
+        for key in &keys {
+            self.events.vanished(db, key, Vanished::SlotLost);
+            self.correct_removal(db, key, Cause::Unknown);
+        }
         keys.len()
     }
 

@@ -240,6 +240,8 @@ impl Node {
         russet_data::internal::maintain_adaptive(&mut server.keyspace);
         server.keyspace.compression.cron(now.mono);
         history::cron(server);
+        let limit = russet_server::internal::cache_stats::limit_of(server);
+        russet_data::internal::cache_stats::cron(&mut server.keyspace, limit);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);
         snapshot::cron(&mut self.server);

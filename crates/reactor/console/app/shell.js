@@ -6,6 +6,7 @@ import { clip, counted, duration } from "./format.js";
 import { commandLine } from "./views/command-line.js";
 import { diagnosis } from "./views/diagnosis.js";
 import { keys } from "./views/keys.js";
+import { misses } from "./views/misses.js";
 import { overview } from "./views/overview.js";
 import { topology } from "./views/topology.js";
 import { badge, button, messageOf, notice, select } from "./widgets.js";
@@ -13,6 +14,7 @@ import { badge, button, messageOf, notice, select } from "./widgets.js";
 const PAGES = [
   { path: "#/overview", title: "Overview", view: overview },
   { path: "#/topology", title: "Topology", view: topology, onSentinels: true },
+  { path: "#/misses", title: "Misses", view: misses },
   { path: "#/diagnosis", title: "Diagnosis", view: diagnosis },
   { path: "#/keys", title: "Keys", view: keys },
   { path: "#/command-line", title: "Command line", view: commandLine, onSentinels: true },

@@ -254,6 +254,9 @@ test("markup and binary data stay text in every view", async () => {
   await cli("EVAL", "for i = 1, 1e7 do end", "0", MARKUP);
   await openKey("<img", MARKUP);
   await see(MARKUP, ".elements");
+  await cli("SET", `${MARKUP}:1`, "value");
+  await follow("Misses");
+  await see(`${MARKUP}:*`, "table");
   await follow("Diagnosis");
   await see(MARKUP, "section:has-text('By requests')");
   await follow("Memory");
@@ -290,6 +293,11 @@ test("a restricted user sees only its keys", async () => {
     await page.getByLabel("String value").waitFor();
     assert.deepEqual(await page.locator("[aria-label=Value] button").allInnerTexts(), actions);
   }
+  await follow("Misses");
+  await see(/^3$/, "tr:has-text('shop:*') td:nth-child(5)");
+  assert.deepEqual(await page.locator("table code").allInnerTexts(), ["shop:*"]);
+  await page.getByLabel("node", { exact: true }).selectOption(nodes[0].address);
+  await see(/^1$/, "tr:has-text('shop:*') td:nth-child(5)");
   await follow("Diagnosis");
   await see("Analyze");
   assert.deepEqual(await page.locator("main .tabs a").allInnerTexts(), ["Memory"]);
@@ -339,6 +347,30 @@ test("an overloaded node is marked, with its queueing delay", async () => {
   await page.unrouteAll({ behavior: "ignoreErrors" });
 });
 
+test("a batch job that pushes out another prefix is named, and the sizing curve appears with evidence", async () => {
+  const node = await startNode({ maxmemory: "4mb", "maxmemory-policy": "volatile-random" });
+  /** Runs Lua code for a hundred new numbers `n` in each round. @param {number} rounds @param {string} body */
+  const repeat = (rounds, body) =>
+    node.cli(
+      `-r ${rounds} EVAL`,
+      `local v = string.rep('v', 1000) for _ = 1, 100 do local n = redis.call('INCR', 'n') ${body} end`,
+      "0",
+    );
+  const read = "local k = 'shop:' .. n % 2000 if not redis.call('GET', k) then redis.call('SET', k, v, 'EX', 3600) end";
+  await repeat(1, read);
+  await page.goto(`${node.url}/#/misses`);
+  await see("Too little evidence yet");
+  assert.equal(await page.locator("main .notice").count(), 0);
+  // The load continues until the page shows its effect, because the counters cover only recent minutes.
+  await eventually(async () => {
+    await repeat(20, `${read} for i = 1, 2 do redis.call('SET', 'batch:' .. i .. n, v, 'EX', 3600) end`);
+    assert.match(await page.locator("main").innerText(), /Writes to batch:\* are pushing out shop:\*.*four times/s);
+  });
+  await eventually(async () =>
+    assert.match((await node.fetch("/metrics")).body, /sizing_hit_ratio\{memory_factor="0.5"/),
+  );
+});
+
 test("a sentinel reports a master that is down", async () => {
   const file = `${DIRECTORY}/sentinel.conf`;
   writeFileSync(
@@ -355,6 +387,7 @@ test("a single server without a password needs no login, and its pages fit a pho
   for (const [name, text] of Object.entries({
     Overview: "Uptime",
     Topology: "(this node)",
+    Misses: "No keys and no recent reads",
     Diagnosis: "No hot keys",
     Keys: "No keys found",
     "Command line": "Command reference",

@@ -142,6 +142,27 @@ test("metrics report the savings and the CPU time of compression", async () => {
   assert.match(metrics, /^russet_compression_main_thread_seconds_total \d/m);
 });
 
+test("only configured prefixes become labels", async () => {
+  const node = await startNode({
+    "cache-stats-prefixes": 'shop: a"b',
+    maxmemory: "1gb",
+    "maxmemory-policy": "allkeys-lru",
+  });
+  for (const line of ["MSET shop:1 v shop:2 v secret:1 v", "DEL shop:2", "MGET shop:1 shop:2 secret:2"])
+    await node.cli(line);
+  await eventually(async () => {
+    const { body } = await node.fetch("/metrics");
+    for (const name of ["hits_total", "misses_total", "keys"]) {
+      assert.ok(body.includes(`russet_prefix_${name}{prefix="shop:"} 1\n`), name);
+      assert.ok(body.includes(`russet_prefix_${name}{prefix="a\\"b"} 0\n`), name);
+    }
+    assert.match(body, /^russet_prefix_misses_per_second\{prefix="shop:",cause="deleted"\} (1|0\.)/m);
+    assert.match(body, /^russet_misses_per_second\{cause="never_seen"\} (1|0\.)/m);
+    assert.match(body, /^russet_sizing_reliable 0/m);
+    assert.doesNotMatch(body, /secret|russet_sizing_hit_ratio/);
+  });
+});
+
 test("a foreign page cannot reach a passwordless server", async () => {
   const node = await startNode({ "http-allowed-hosts": "cache.example" });
   const json = { user: "default", password: "" };

@@ -104,7 +104,7 @@ fn counts_in_advance(server: &Server, bytes: usize) -> bool {
 
 /// Is eviction suspended? The master decides for its replicas.
 #[inline]
-fn is_spared(server: &Server) -> bool {
+pub(crate) fn is_spared(server: &Server) -> bool {
     server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory)
 }
 

@@ -58,6 +58,7 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.compression.configure(config.value_compression.then_some(thresholds));
     server.keyspace.pin_databases(config.pinned_databases());
     server.keyspace.exempt_from_eviction(config.maxmemory_exempt_databases.0.iter().copied().map(DbIndex));
+    super::metrics::cache_stats::apply_config(&mut server.keyspace, config);
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();
     server.update_write_restrictions();

@@ -111,6 +111,8 @@ pub struct Budget {
     pub bytes: usize,
     /// The replication backlog is configured explicitly, so it does not reduce the budget of other working memory.
     pub backlog_bytes: usize,
+    /// Neither do the cache statistics, unless the process lacks the memory for both.
+    cache_stats_bytes: usize,
     /// The working memory that the process could hold, whatever `maxmemory` is.
     process_bytes: usize,
     /// `bytes` without the unused part of `maxmemory`, which the data may claim at any time.
@@ -190,7 +192,8 @@ impl Budget {
     }
 
     fn share_of(&self, account: Account, bytes: usize) -> usize {
-        (bytes + self.backlog_bytes).saturating_sub(self.usage.working - self.usage.of(account))
+        (bytes + self.backlog_bytes + self.cache_stats_bytes)
+            .saturating_sub(self.usage.working - self.usage.of(account))
     }
 
     fn reserve_of(&self, account: Account) -> usize {
@@ -232,8 +235,12 @@ impl Server {
     pub fn memory_budget(&self) -> Budget {
         let usage = self.memory_usage();
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
-        let process_bytes =
-            self.memory.allocatable.map_or(UNLIMITED, |bytes| bytes.saturating_sub(usage.data + backlog_bytes));
+        let cache_stats_bytes = russet_data::internal::cache_stats::memory_bytes(&self.keyspace);
+        let process_bytes = self
+            .memory
+            .allocatable
+            .map_or(UNLIMITED, |bytes| bytes.saturating_sub(usage.data + backlog_bytes + cache_stats_bytes));
+        let cache_stats_bytes = cache_stats_bytes.min(process_bytes.saturating_sub(BUDGET_MIN));
         let (firm, unused) = match self.memory.data_limit {
             0 => (UNLIMITED, 0),
             limit => (self.working_allowance(), limit.saturating_sub(usage.data)),
@@ -241,7 +248,7 @@ impl Server {
         let bounded = |bytes: usize| bytes.min(process_bytes).clamp(BUDGET_MIN, UNLIMITED);
         let (bytes, firm_bytes) = (bounded(firm.saturating_add(unused)), bounded(firm));
         let slack_bytes = firm_bytes.min(self.working_allowance()) / 4;
-        Budget { usage, bytes, backlog_bytes, process_bytes, firm_bytes, slack_bytes }
+        Budget { usage, bytes, backlog_bytes, cache_stats_bytes, process_bytes, firm_bytes, slack_bytes }
     }
 
     /// The effective value of `working-memory`.

@@ -41,6 +41,8 @@ fn a_flood_of_markers_or_leases_neither_displaces_all_keys_nor_exhausts_memory()
         let keys: usize = redis::cmd("DBSIZE").query(&mut connection).expect("DBSIZE");
         assert!(keys >= keys_min, "{policy}: {keys} keys");
         assert!(field(&mut connection, "lease_table_evictions") > 6000, "{policy}");
+        // The sizing engine is working memory, and has a bound of its own.
+        flood(&mut connection, 1, "CONFIG SET cache-stats no");
         assert!(field(&mut connection, "used_memory") < limit + (1 << 19), "{policy}");
     }
 }

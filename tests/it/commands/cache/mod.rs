@@ -6,6 +6,7 @@ mod leases;
 mod memory;
 mod purge;
 mod races;
+mod stats;
 mod throttle;
 mod waiters;
 

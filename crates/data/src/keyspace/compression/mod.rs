@@ -348,12 +348,14 @@ impl Keyspace {
     }
 
     fn install(&mut self, item: Item) {
+        let Record { db, hash, .. } = item.record;
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return };
         let Some(compressed) = item.into_result_for(entry.read()) else { return };
         if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
             // A snapshot or a reply may still refer to it.
             self.garbage.discard_object(entry.read().key(), blob, false);
         }
+        self.cache_stats.note_resize(db, hash, entry.read());
     }
 }
 

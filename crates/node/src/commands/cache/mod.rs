@@ -4,6 +4,7 @@
 
 mod get;
 mod purge;
+mod stats;
 mod throttle;
 mod write;
 
@@ -12,8 +13,16 @@ use crate::server::{Command, Propagation, Server};
 use crate::storage::{NewValue, Type};
 
 /// The commands of this family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
-pub const COMMANDS: &[Command] =
-    &[get::GET, write::SET, write::ABSENT, write::INVALIDATE, write::RELEASE, purge::PURGE, throttle::THROTTLE];
+pub const COMMANDS: &[Command] = &[
+    get::GET,
+    write::SET,
+    write::ABSENT,
+    write::INVALIDATE,
+    write::RELEASE,
+    purge::PURGE,
+    stats::STATS,
+    throttle::THROTTLE,
+];
 
 /// Stores a string with the events of SET, and propagates it as SET. `text` is the value as GET returns it.
 fn store(

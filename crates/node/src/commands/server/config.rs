@@ -103,6 +103,7 @@ fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     server.keyspace.stats = Default::default();
     server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();
+    russet_data::internal::cache_stats::reset(&mut server.keyspace);
     server.commands.reset_stats();
     server.metrics.slot_stats = Default::default();
     server.replication.syncs = [0; 3];
@@ -257,6 +258,8 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     .map_err(CommandError::coded)?;
     if !changed.is_empty() {
         apply::apply_changes(cx.server, &changed);
+        let limit = russet_server::internal::cache_stats::limit_of(cx.server);
+        russet_data::internal::cache_stats::cron(&mut cx.server.keyspace, limit);
         // With few keys, all access bits are valid for the new policy by the time of the reply.
         memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);
         snapshot::give_back_claims(&mut cx.server.persistence, &cx.server.config);

@@ -2,10 +2,13 @@
 //! converts it. `redis_*` metrics have the names and labels of redis_exporter, and `russet_*` ones have no equivalent
 //! there. Deliberately absent: anything that names a key, a channel or a client.
 
+mod cache_stats;
 mod table;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+
+use russet_data::internal::cache_stats::{Figures, Report, metrics};
 
 use super::state::State;
 use crate::base::time::MonoTime;
@@ -44,6 +47,7 @@ pub(super) struct Snapshot {
     /// `name:value` lines.
     text: String,
     histograms: Vec<(String, Histogram)>,
+    cache_stats: Option<(Report, Vec<Figures>)>,
 }
 
 impl Snapshot {
@@ -82,7 +86,8 @@ impl Snapshot {
             let histogram = entry.stats.histogram.as_deref()?;
             Some((entry.full_name.clone(), histogram.clone()))
         });
-        Snapshot { taken: server.now.mono, text, histograms: histograms.collect() }
+        let cache_stats = if server.sentinel.is_some() { None } else { metrics(&mut server.keyspace) };
+        Snapshot { taken: server.now.mono, text, histograms: histograms.collect(), cache_stats }
     }
 }
 
@@ -103,6 +108,9 @@ pub(super) fn render(state: &State) -> String {
     write_instance(&mut out, &info);
     write_replication(&mut out, &info);
     write_latency(&mut out, &info, &state.snapshot.histograms);
+    if let Some((report, lifetime)) = &state.snapshot.cache_stats {
+        cache_stats::write(&mut out, report, lifetime);
+    }
     out.text
 }
 

@@ -1,6 +1,7 @@
 //! Counters, logs and histograms, and the INFO text that reports them. Deliberately absent: the commands that read
 //! them. Updated by `dispatch`, `service` and the reactor.
 
+pub(crate) mod cache_stats;
 pub mod commandlog;
 pub mod history;
 pub mod hotkeys;

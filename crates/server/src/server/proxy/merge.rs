@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use russet_data::internal::cache_stats::Report;
+
 use super::frame::{elements, is_error, is_null, text};
 use crate::base::number::parse_i64;
 use crate::base::rng::Rng;
 use crate::resp::Reply;
+use crate::server::metrics::cache_stats;
 
 pub(super) const UNEXPECTED: &[u8] = b"-ERR A shard sent an unexpected reply\r\n";
 
@@ -39,6 +42,7 @@ pub(super) enum Merge {
     UnionSize,
     /// The sum for each name, from arrays in which names and counts alternate.
     Counts,
+    CacheStats,
 }
 
 impl Merge {
@@ -64,7 +68,12 @@ impl Merge {
 
     pub(super) fn memory_bytes(&self) -> usize {
         match self {
-            Merge::Aggregate(_) | Merge::Receivers(_) | Merge::Union | Merge::UnionSize | Merge::Counts => 0,
+            Merge::Aggregate(_)
+            | Merge::Receivers(_)
+            | Merge::Union
+            | Merge::UnionSize
+            | Merge::Counts
+            | Merge::CacheStats => 0,
             Merge::Interleave(parts) => parts.capacity() * size_of::<usize>(),
             Merge::Transaction(commands) => {
                 let nested =
@@ -109,6 +118,10 @@ impl Merge {
                         arrays.iter_mut().filter_map(|array| array.nth(1)).map(integer).fold(0, i64::saturating_add),
                     );
                 }
+            }
+            Merge::CacheStats => {
+                let reports: Vec<_> = replies.iter().copied().map(cache_stats::parse).collect();
+                cache_stats::emit(out, &Report::merge(&reports));
             }
             // A watched key has changed.
             Merge::Transaction(_) if is_null(replies[0]) => out.raw(replies[0]),

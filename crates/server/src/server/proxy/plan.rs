@@ -100,7 +100,9 @@ impl Planner<'_> {
                 model.options().node = (entry.info().group == Group::Scripting).then_some(MYSELF);
                 model.options().skips_failed = needs_no_failed_master(entry);
                 let parts = for_each_master(self.view, &model).into();
-                return Ok(Plan { broadcast: Some(Box::new(model)), ..Plan::new(parts, Merge::Aggregate(aggregate)) });
+                let merge =
+                    if entry.full_name == "cache.stats" { Merge::CacheStats } else { Merge::Aggregate(aggregate) };
+                return Ok(Plan { broadcast: Some(Box::new(model)), ..Plan::new(parts, merge) });
             }
             (Route::Wait, _) => return self.wait(argv),
             (Route::Database(_) | Route::AnyMaster, _) => keyless(self.default_slot(), argv),

@@ -75,6 +75,8 @@ const TABLE: &[(Route, &str)] = &[
     (Route::AllMasters(Aggregate::First), "function|delete function|flush function|load function|restore"),
     (Route::AllMasters(Aggregate::Minimum), "script|exists"),
     (Route::AllMasters(Aggregate::AnySuccess), "script|kill script|show function|kill"),
+    // `Merge::CacheStats` combines the replies.
+    (Route::AllMasters(Aggregate::Sum), "cache.stats"),
     // Replicas have subscribers too, so these go to all nodes.
     (Route::AllMasters(Aggregate::Concatenation), "pubsub|channels pubsub|shardchannels"),
     (Route::AllMasters(Aggregate::Sum), "pubsub|numpat pubsub|numsub pubsub|shardnumsub"),

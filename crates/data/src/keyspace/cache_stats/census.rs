@@ -1,0 +1,54 @@
+//! The number of keys and their memory by prefix, from a sample of the tables that is drawn for each report. There is no
+//! state that loading, flushing or migrating keys could invalidate.
+
+use super::report::{Figure, Figures, Report};
+use crate::base::rng::Rng;
+use crate::keyspace::{Keyspace, footprint};
+use crate::storage::EntryRef;
+
+/// The number of sampled buckets, which hold up to seven keys each.
+const BUCKETS: usize = 192;
+/// So many keys are counted exactly.
+const EXACT_KEYS_MAX: usize = 4 * BUCKETS;
+
+pub(super) fn add_to(report: &mut Report, keyspace: &Keyspace) {
+    let mut count = |entry: EntryRef<'_>, weight: usize| {
+        let add = |figures: &mut Figures| {
+            figures[Figure::Keys] += weight as u64;
+            let bytes = footprint::estimate(entry).saturating_mul(weight);
+            figures[Figure::Memory] = figures[Figure::Memory].saturating_add(bytes as u64);
+            figures[Figure::SampledKeys] += 1;
+        };
+        let name = keyspace.cache_stats.prefixes.prefix_of(entry.key());
+        match report.rows.get_mut(name) {
+            Some(figures) => add(figures),
+            None => add(report.rows.entry(name.to_vec()).or_default()),
+        }
+    };
+    let tables = keyspace.occupied.of(&keyspace.dbs).map(|(_, db)| db.table()).filter(|table| !table.is_empty());
+    let total = keyspace.total_keys();
+    if total <= EXACT_KEYS_MAX {
+        return tables.for_each(|table| table.for_each(|entry| count(entry, 1)));
+    }
+    // A fixed seed keeps the figures steady while the keys do not change.
+    let (mut rng, mut keys, mut places) = (Rng::new(0), 0, Vec::with_capacity(BUCKETS));
+    for table in tables {
+        keys += table.len();
+        places.resize_with((keys * BUCKETS + total / 2) / total, || (table, table.random_place(&mut rng)));
+    }
+    places.iter().for_each(|(table, place)| table.prefetch_place(*place));
+    for (index, (table, place)) in places.into_iter().enumerate() {
+        // Each bucket stands for the same number of keys, because the buckets of small slots are emptier than others.
+        let (mut len, mut position) = (0, 0);
+        table.sample(place, 1, |_| len += 1);
+        table.sample(place, 1, |entry| {
+            count(entry, share(share(total, BUCKETS, index), len, position));
+            position += 1;
+        });
+    }
+}
+
+/// One of `count` nearly equal parts that add up to `total`.
+fn share(total: usize, count: usize, index: usize) -> usize {
+    (total + index) / count
+}

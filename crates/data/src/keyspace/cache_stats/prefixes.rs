@@ -1,0 +1,216 @@
+//! The counters of a bounded number of prefixes. The first row holds all other keys, and the configured prefixes follow.
+//! Automatic prefixes compete for the remaining rows, as in the frequent-items algorithm of Misra and Gries.
+
+use std::collections::BTreeMap;
+
+use russet_core::internal::PREFIX_BYTES_MAX;
+
+use super::KeyId;
+use super::report::{Figure, Figures, Mean, SAMPLES_MIN};
+use crate::keyspace::footprint;
+
+pub(super) const AUTOMATIC_MAX: usize = 64;
+const OLDER_PERIODS_MAX: u64 = 15;
+const OTHER: usize = 0;
+
+pub(super) struct Prefixes {
+    rows: Vec<Row>,
+    first_automatic: usize,
+    /// The automatic row that the last new prefix competed with.
+    hand: usize,
+    periods: u64,
+}
+
+struct Row {
+    name: [u8; PREFIX_BYTES_MAX],
+    name_len: usize,
+    fingerprint: u64,
+    /// The row's recent events, less those of the prefixes that have competed with it.
+    score: u32,
+    current: Period,
+    previous: Period,
+    /// Earlier periods, which supply the causes while a large keyspace yields few samples.
+    older: Period,
+    lifetime: Figures,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Period {
+    /// The causes do not add up to the misses yet.
+    counts: Figures,
+    /// One bit for each missed key whose cause is counted, which gives a lower bound of their number.
+    missed_keys: u64,
+    idle_ms: Mean,
+    inserted_size: Mean,
+}
+
+impl Prefixes {
+    pub(super) fn new(configured: &[&[u8]]) -> Prefixes {
+        let rows: Vec<Row> = [&b""[..]].iter().chain(configured).map(|name| Row::new(name)).collect();
+        Prefixes { first_automatic: rows.len(), rows, hand: 0, periods: 0 }
+    }
+
+    pub(super) fn configured(&self) -> impl Iterator<Item = &[u8]> {
+        self.rows[OTHER + 1..self.first_automatic].iter().map(Row::name)
+    }
+
+    /// The longest configured prefix of a key, or else the key up to the first colon that follows a name: Django's keys
+    /// begin with `:1:`. Empty if it has neither.
+    pub(super) fn prefix_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        let configured = self.configured().filter(|name| name.first() == key.first() && key.starts_with(name));
+        let automatic = || {
+            let mut bytes =
+                key.iter().take(PREFIX_BYTES_MAX).enumerate().skip_while(|(_, byte)| matches!(byte, b'0'..=b':'));
+            bytes.find(|(_, byte)| **byte == b':').map_or(0, |(at, _)| at + 1)
+        };
+        &key[..configured.map(<[u8]>::len).max().unwrap_or_else(automatic)]
+    }
+
+    /// The row in which these events of a key are counted.
+    pub(super) fn row_of(&mut self, key: &[u8], events: u32) -> usize {
+        let name = self.prefix_of(key);
+        let fingerprint = xxhash_rust::xxh3::xxh3_64(name);
+        let known = self.rows.iter().position(|row| row.fingerprint == fingerprint && row.name() == name);
+        let index = known.unwrap_or_else(|| self.admit(name, events));
+        self.rows[index].score = self.rows[index].score.saturating_add(events);
+        index
+    }
+
+    fn admit(&mut self, name: &[u8], events: u32) -> usize {
+        if self.rows.len() < self.first_automatic + AUTOMATIC_MAX {
+            self.rows.push(Row::new(name));
+            return self.rows.len() - 1;
+        }
+        self.hand = (self.hand + 1) % AUTOMATIC_MAX;
+        let index = self.first_automatic + self.hand;
+        if let Some(score) = self.rows[index].score.checked_sub(events) {
+            self.rows[index].score = score;
+            return OTHER;
+        }
+        let replaced = std::mem::replace(&mut self.rows[index], Row::new(name));
+        self.rows[OTHER].current.add(&replaced.current);
+        self.rows[OTHER].previous.add(&replaced.previous);
+        index
+    }
+
+    pub(super) fn add(&mut self, row: usize, figure: Figure, count: u64) {
+        let row = &mut self.rows[row];
+        row.current.counts[figure] = row.current.counts[figure].saturating_add(count);
+        row.lifetime[figure] = row.lifetime[figure].saturating_add(count);
+    }
+
+    pub(super) fn note_missed_key(&mut self, row: usize, id: KeyId) {
+        self.rows[row].current.missed_keys |= 1 << (id.0 % 64);
+    }
+
+    pub(super) fn note_idle_time(&mut self, row: usize, idle_ms: u64, events: u32) {
+        self.rows[row].current.idle_ms.add(Mean::of(idle_ms, events.into()));
+        self.add(row, Figure::SampledEvictions, 1);
+    }
+
+    pub(super) fn note_inserted_size(&mut self, row: usize, bytes: usize, events: u32) {
+        self.rows[row].current.inserted_size.add(Mean::of(bytes as u64, events.into()));
+    }
+
+    pub(super) fn end_period(&mut self) {
+        self.periods += 1;
+        for row in &mut self.rows {
+            if self.periods.is_multiple_of(OLDER_PERIODS_MAX) || row.previous.missed_key_count() >= SAMPLES_MIN {
+                row.older = Period::default();
+            }
+            row.older.add(&row.previous);
+            row.previous = std::mem::take(&mut row.current);
+            row.score /= 8;
+        }
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.rows.truncate(self.first_automatic);
+        self.rows.iter_mut().for_each(|row| *row = Row::new(row.name()));
+    }
+
+    /// The configured prefixes, and the others that have recent events.
+    pub(super) fn figures(&self) -> BTreeMap<Vec<u8>, Figures> {
+        let rows = self.rows.iter().enumerate().filter_map(|(index, row)| {
+            let mut window = row.current;
+            window.add(&row.previous);
+            let is_listed = window.counts != Figures::default() || (OTHER + 1..self.first_automatic).contains(&index);
+            is_listed.then(|| (row.name().to_vec(), window.figures(&row.older)))
+        });
+        rows.collect()
+    }
+
+    pub(super) fn lifetime_counts(&self) -> Vec<Figures> {
+        self.rows[OTHER + 1..self.first_automatic].iter().map(|row| row.lifetime).collect()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        footprint::of_vec(&self.rows)
+    }
+}
+
+impl Row {
+    fn new(prefix: &[u8]) -> Row {
+        let (mut name, name_len) = ([0; PREFIX_BYTES_MAX], prefix.len().min(PREFIX_BYTES_MAX));
+        name[..name_len].copy_from_slice(&prefix[..name_len]);
+        let (current, previous, older, lifetime) = Default::default();
+        Row {
+            name,
+            name_len,
+            fingerprint: xxhash_rust::xxh3::xxh3_64(prefix),
+            score: 0,
+            current,
+            previous,
+            older,
+            lifetime,
+        }
+    }
+
+    fn name(&self) -> &[u8] {
+        &self.name[..self.name_len]
+    }
+}
+
+impl Period {
+    fn add(&mut self, other: &Period) {
+        self.counts.add_counts(&other.counts);
+        self.missed_keys |= other.missed_keys;
+        self.idle_ms.add(other.idle_ms);
+        self.inserted_size.add(other.inserted_size);
+    }
+
+    fn missed_key_count(&self) -> u64 {
+        self.missed_keys.count_ones().into()
+    }
+
+    /// The misses that the hash sample accounts for, as a multiple of all misses.
+    fn coverage(&self) -> f64 {
+        Figure::CAUSES.iter().map(|&cause| self.counts[cause] as f64).sum::<f64>()
+            / self.counts[Figure::Misses].max(1) as f64
+    }
+
+    /// Divides the misses among the causes. Misses beyond the sample's margin of error have an unknown cause: they come
+    /// from a few hot keys outside the sample, which need not resemble the others.
+    fn figures(&self, older: &Period) -> Figures {
+        let (mut figures, mut evidence, misses) = (self.counts, *self, self.counts[Figure::Misses]);
+        if misses > 0 && self.missed_key_count() < SAMPLES_MIN && self.coverage() != 1.0 {
+            evidence.add(older);
+        }
+        let (coverage, key_count) = (evidence.coverage(), evidence.missed_key_count());
+        let correction = coverage.recip().min(1.0 + 3.0 / (key_count.max(1) as f64).sqrt());
+        let factor = correction * misses as f64 / evidence.counts[Figure::Misses].max(1) as f64;
+        // Rounding the running sum keeps the total exact.
+        let (mut sum, mut assigned) = (0.0_f64, 0);
+        for cause in Figure::CAUSES {
+            sum += evidence.counts[cause] as f64 * factor;
+            figures[cause] = (sum.round() as u64).min(misses) - assigned;
+            assigned += figures[cause];
+        }
+        figures[Figure::MissesUnknown] += misses - assigned;
+        // Far too many misses in the sample come from a hot key, which then decides the result alone.
+        figures[Figure::SampledMisses] = if coverage > 2.0 { 1 } else { key_count };
+        figures[Figure::EvictedIdleMs] = self.idle_ms.value();
+        figures[Figure::InsertedBytes] = self.inserted_size.value().saturating_mul(figures[Figure::InsertedKeys]);
+        figures
+    }
+}
