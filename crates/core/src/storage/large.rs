@@ -92,7 +92,7 @@ pub unsafe fn relocate(at: &mut [u8], mover: &mut Mover) {
 /// Takes one more reference for the copied pointer at the start of `at`.
 ///
 /// # Safety
-/// As for `at`, except that the bytes need not own a reference yet.
+/// The requirements of the function `at` apply, except that the bytes need not own a reference yet.
 pub unsafe fn retain(at: &[u8]) {
     // SAFETY: the entry is alive, since the bytes copied from still own a reference.
     let entry = unsafe { held(at) };

@@ -30,7 +30,7 @@ pub enum AccessPolicy {
     Lfu,
     /// Time of the last modification; reads leave it alone.
     Lrm,
-    /// The place in a queue and uses since (see `queues`).
+    /// S3-FIFO: the key's queue position, and its number of uses since it was enqueued (see `s3fifo`).
     Queues,
 }
 

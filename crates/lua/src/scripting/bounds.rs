@@ -12,7 +12,7 @@ use super::raise::{Raised, fail_from};
 /// The maximum size of a result in bytes, and the size from which the limit is checked.
 const BUILT_MAX: usize = 1 << 30;
 const LOOKED_AT: usize = 1 << 20;
-/// The steps between two ticks, and the steps charged for building one value.
+/// Native functions count their work in steps: the steps between two checks of the time, and the steps per value built.
 const TICK_STEPS: u32 = 100_000;
 const VALUE_STEPS: u32 = 16;
 /// The cost of one step, in bytes of work.

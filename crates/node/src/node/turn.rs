@@ -46,7 +46,7 @@ enum Step {
 }
 
 impl Turn {
-    /// Runs the node's own steps up to the owner's next task. None at the end of the turn.
+    /// Runs the turn until the caller has something to do, such as writing to sockets. None at the end of the turn.
     pub fn next(&mut self, node: &mut Node) -> Option<TurnStep> {
         self.next_timed(node, &mut |_| {})
     }

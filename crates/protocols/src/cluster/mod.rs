@@ -68,7 +68,7 @@ pub struct LocalState {
 /// The facts about the server that decide whether it may serve as a master, or be promoted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
-    /// Is it loading its own files after its start?
+    /// Is this node still loading its RDB file or AOF at start-up?
     pub is_loading_files: bool,
     /// Did it start without data, and not sync since?
     pub has_no_data: bool,

@@ -78,7 +78,7 @@ impl<'a> Side<'a> {
         Ok(Side { session, seed: &own.address, master_name })
     }
 
-    /// Queries the masters again, and fails if keys may now be elsewhere.
+    /// Queries the masters again, and fails if one has restarted, failed over or migrated slots.
     pub(super) async fn refresh(&self, masters: &[Node]) -> Result<Vec<Node>> {
         let mut all = Vec::new();
         for old in masters {

@@ -308,7 +308,7 @@ impl Proposer {
         self.forced_at.is_some()
     }
 
-    /// Has a quorum answered since the answers became necessary?
+    /// Has a quorum of voters answered since this node began to poll them?
     pub fn has_surveyed(&self, record: &Record) -> bool {
         self.asking_since.is_some_and(|since| self.has_heard(record, since))
     }

@@ -55,7 +55,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) ->
     Ok(Outcome::Wait(WaitReason::Search(number)))
 }
 
-/// The error for a command that needs other shards where its client cannot be blocked.
+/// The error for a command that must wait for other shards, but runs in a transaction or script.
 pub fn cannot_wait() -> CommandError {
     CommandError::err("In a cluster, this command cannot run in a transaction or a script")
 }

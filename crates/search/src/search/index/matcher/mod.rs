@@ -352,7 +352,7 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Aborts the visit if it has exceeded the limit for spans. Returns whether it is aborted.
+    /// Stops matching this document if comparing word positions has cost too much. Returns whether it has stopped.
     fn abort_if_over_limit(&mut self) -> bool {
         self.is_aborted |=
             self.cost_ns > SPANS_NS_MAX + SPANS_NS_PER_RECORD_BYTE * self.index.text.record_bytes(self.doc);
