@@ -101,7 +101,7 @@ impl Report {
             let Some(curve) = report.sizing else { continue };
             let reads = report.total().reads();
             sum.reads = sum.reads.saturating_add(curve.reads);
-            let rate = (reads as f64 + 1.0) / report.seconds.max(1) as f64;
+            let rate = if curve.reads == 0 { 0.0 } else { (reads as f64 + 1.0) / report.seconds.max(1) as f64 };
             sum.maxmemory = sum.maxmemory.saturating_add(curve.maxmemory);
             sum.hit_ratios.iter_mut().zip(curve.hit_ratios).for_each(|(sum, ratio)| *sum += ratio * rate);
             sum.is_reliable &= curve.is_reliable || (reads == 0 && curve.reads == 0);
