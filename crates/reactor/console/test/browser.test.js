@@ -348,7 +348,12 @@ test("an overloaded node is marked, with its queueing delay", async () => {
 });
 
 test("a batch job that pushes out another prefix is named, and the sizing curve appears with evidence", async () => {
-  const node = await startNode({ maxmemory: "4mb", "maxmemory-policy": "volatile-random" });
+  // Without a time limit, eviction keeps up with the scripts on any machine.
+  const node = await startNode({
+    maxmemory: "4mb",
+    "maxmemory-policy": "volatile-ttl",
+    "maxmemory-eviction-tenacity": 100,
+  });
   /** Runs Lua code for a hundred new numbers `n` in each round. @param {number} rounds @param {string} body */
   const repeat = (rounds, body) =>
     node.cli(
@@ -356,7 +361,7 @@ test("a batch job that pushes out another prefix is named, and the sizing curve 
       `local v = string.rep('v', 1000) for _ = 1, 100 do local n = redis.call('INCR', 'n') ${body} end`,
       "0",
     );
-  const read = "local k = 'shop:' .. n % 2000 if not redis.call('GET', k) then redis.call('SET', k, v, 'EX', 3600) end";
+  const read = "local k = 'shop:' .. n % 3000 if not redis.call('GET', k) then redis.call('SET', k, v, 'EX', 3600) end";
   await repeat(1, read);
   await page.goto(`${node.url}/#/misses`);
   await see("Too little evidence yet");
