@@ -8,8 +8,9 @@ use crate::keyspace::sizing::{Item, Setup, Sizing};
 use crate::keyspace::{DbIndex, KeyspaceStats, footprint};
 use crate::storage::EntryRef;
 
-/// The size of both directly mapped tables.
+/// The sizes of the directly mapped tables `last_uses` and `repeats`.
 const SLOTS: usize = 4096;
+const REPEAT_SLOTS: usize = 4 * SLOTS;
 
 #[derive(Default)]
 pub(super) struct Uses {
@@ -98,7 +99,10 @@ impl Uses {
         if matches!(cause, Cause::Deleted | Cause::Unknown) {
             self.sizing.delete(id.0);
         }
-        self.forget_repeats();
+        // The removal affects no other key's reads.
+        if let Some(tag) = self.repeats.get_mut((id.0 >> 32) as usize % REPEAT_SLOTS) {
+            *tag = 0;
+        }
         let slot = self.last_uses.get_mut(id.0 as usize % SLOTS).filter(|(owner, _)| *owner == id)?;
         Some(std::mem::take(slot).1)
     }
@@ -133,8 +137,8 @@ impl Uses {
         let threshold = self.sizing.threshold();
         // Keys that join the sample again may have been used or removed since they left it.
         if threshold == 0 || threshold > self.threshold {
-            let slots = if threshold == 0 { 0 } else { SLOTS };
-            (self.repeats, self.last_uses) = (vec![0; slots], vec![Default::default(); slots]);
+            let (repeat_slots, slots) = if threshold == 0 { (0, 0) } else { (REPEAT_SLOTS, SLOTS) };
+            (self.repeats, self.last_uses) = (vec![0; repeat_slots], vec![Default::default(); slots]);
         }
         self.threshold = threshold;
     }
@@ -142,7 +146,7 @@ impl Uses {
     /// The index and the tag of a read in `repeats`.
     #[inline(always)]
     fn repeat_of(&self, db: DbIndex, hash: u64) -> (usize, u32) {
-        ((hash >> 32) as usize % SLOTS, hash as u32 ^ u32::from(db.0) ^ self.epoch)
+        (hash as usize % REPEAT_SLOTS, (hash >> 16) as u32 ^ u32::from(db.0) ^ self.epoch)
     }
 
     fn note_use(&mut self, id: KeyId, db: DbIndex, entry: EntryRef<'_>, now: UnixMillis) -> Item {
