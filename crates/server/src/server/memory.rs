@@ -282,8 +282,8 @@ impl Server {
         }
         // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
         let spare = self.memory.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(usage.data + usage.working));
-        // Unbounded replies must leave free memory for the next large request and its copies.
-        let exempt = if self.memory.has_unbounded_replies { spare.saturating_sub(allowance) } else { spare };
+        // Unbounded buffers must leave free memory for the next large request or reply.
+        let exempt = if is_unbounded { spare.saturating_sub(allowance) } else { spare };
         bytes.saturating_sub(allowance.min(exempt / 2))
     }
 
