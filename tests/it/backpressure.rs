@@ -241,3 +241,15 @@ fn the_output_limit_applies_within_a_transaction_whose_writes_still_execute() {
     assert!(!is_open(&node, id));
     assert!(node.ask("GET used").parse::<usize>().expect("the write has executed") < before + 3 * MB);
 }
+
+#[test]
+fn a_writer_that_never_reads_is_refused_only_at_the_process_limit_and_stays_connected() {
+    for (free_mb, is_refused) in [(10, true), (34, false)] {
+        let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+        node.ask("CONFIG SET maxmemory-policy noeviction");
+        node.host.resident_overhead.set(Some((64 - free_mb) * MB - alloc::used_memory()));
+        node.advance_ms(200);
+        let (id, _) = non_reader(&mut node, &format!("GETSET v {}\r\n", "v".repeat(1000)).repeat(12_000));
+        assert_eq!((is_open(&node, id), node.ask("INFO errorstats").contains("OOM")), (true, is_refused));
+    }
+}

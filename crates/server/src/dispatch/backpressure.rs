@@ -52,9 +52,12 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
 /// At the process's limit, further replies would cost the client its connection, and its writes with it. A delay is
 /// cheaper, unless the waiting requests take the memory instead.
 fn may_hold_writes(server: &Server, client: &Client) -> bool {
-    let input_max = server.working_allowance() / 8;
-    client.usage.input < input_max
-        && server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + input_max)
+    client.usage.input < server.working_allowance() / 8 && is_at_limit(server)
+}
+
+/// Does the process have less than an eighth of `working-memory` left?
+pub(super) fn is_at_limit(server: &Server) -> bool {
+    server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + server.working_allowance() / 8)
 }
 
 /// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.

@@ -183,6 +183,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if !evict_one(&mut server.keyspace, policy, limit) {
             // Only the data and the request itself cause OOM errors, and not while another thread is freeing memory.
             break match used.data > limit {
+                // The exception, as in Redis: more unread replies to writes would cost their client its connection.
+                false if server.memory.has_unbounded_replies && super::backpressure::is_at_limit(server) => Room::None,
                 false => Room::Enough,
                 true if server.keyspace.garbage.pending() > 0 => Room::Coming,
                 true if used.data - limit <= server.keyspace.compression.bytes_in_flight() => Room::Coming,
