@@ -982,6 +982,10 @@ fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
     let (mut conn, mut replica) = (BufReader::new(server.connect()), server.connect());
     replica.write_all(b"SYNC\r\n").expect("the server reads");
     wait_until("the replica is online", || ask(&mut conn, "INFO replication").contains("state=online"));
+    // Until its thread exits, the snapshot's overstated account makes the data seem smaller.
+    wait_until("the snapshot is freed", || {
+        told(&ask(&mut conn, "INFO memory"), "mem_not_counted_for_evict") < 256 << 10
+    });
     let write = format!("SETRANGE k 0 {}", "x".repeat(4000));
     ask(&mut conn, &write);
     let info = ask(&mut conn, "INFO memory");
