@@ -249,7 +249,9 @@ fn a_writer_that_never_reads_is_refused_only_at_the_process_limit_and_stays_conn
         node.ask("CONFIG SET maxmemory-policy noeviction");
         node.host.resident_overhead.set(Some((64 - free_mb) * MB - alloc::used_memory()));
         node.advance_ms(200);
-        let (id, _) = non_reader(&mut node, &format!("GETSET v {}\r\n", "v".repeat(1000)).repeat(12_000));
+        let (id, index) = node.stop_reading("writer");
+        let requests = format!("GETSET v {}\r\n", "v".repeat(1000)).repeat(8);
+        (0..1500).for_each(|_| send_unread(&mut node, index, requests.as_bytes()));
         assert_eq!((is_open(&node, id), node.ask("INFO errorstats").contains("OOM")), (true, is_refused));
     }
 }

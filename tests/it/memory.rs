@@ -283,12 +283,12 @@ fn senders_are_closed_only_if_the_process_keeps_growing_at_its_limit() {
         for key in 0..3000 {
             write(&mut node, Shape::String, key, b'1');
         }
+        let before = keys(&node);
         for client in 0..clients {
             let request = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'x'; bytes]]);
             node.send(&format!("sender{client}"), &request[..bytes]);
         }
         node.advance_ms(200);
-        let before = keys(&node);
         for (resident, are_closed) in [(61 * MB, false), (63 * MB, are_closed)] {
             node.host.resident_overhead.set(Some(resident - alloc::used_memory()));
             *node.host.clock_us.borrow_mut() += 100_000;
