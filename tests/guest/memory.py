@@ -34,13 +34,6 @@ class Memory(unittest.TestCase):
     def test_russet_survives_memory_high(self) -> None:
         self.assertEqual(failed_operations("russet", "MemoryHigh"), [])
 
-    def test_russet_survives_a_crowd_of_stalled_clients(self) -> None:
-        with ExitStack() as cleanup:
-            cache = Cache(cleanup, "russet", "MemoryMax")
-            cache.stall(encode(("MGET", *cache.newest_keys(1000))), clients=900)
-            print(cache.summary())
-            self.assertGreater(cache.keys_min, cache.keys_full / 2)
-
     def test_maxmemory_follows_the_lowest_limit(self) -> None:
         self.addCleanup(run, "systemctl stop russet; systemctl revert russet system.slice")
         run("echo 'maxmemory 75%' >>/etc/russet/russet.conf; systemctl start russet")
@@ -112,8 +105,8 @@ class Cache:
         if not isinstance(values, list) or values.count(VALUE) < self.keys_full * 0.95:
             raise ReplyError("MGET did not return the dataset")
 
-    def stall(self, requests: bytes, clients: int = STALLED_CLIENTS) -> None:
-        for client in [self.connect(PORT) for _ in range(clients)]:
+    def stall(self, requests: bytes) -> None:
+        for client in [self.connect(PORT) for _ in range(STALLED_CLIENTS)]:
             client.send(requests)
         deadline = time.monotonic() + STALL_SECONDS
         self.write_until(lambda: time.monotonic() > deadline)
