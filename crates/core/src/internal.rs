@@ -1,6 +1,7 @@
 //! Operations for the other crates that are not part of the `russet` library.
 
 use crate::resp::Reply;
+use crate::storage::EntryRef;
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
 
@@ -12,6 +13,12 @@ pub use crate::storage::arena::{
     advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
 };
 pub use crate::storage::prefetch::prefetch;
+
+/// See `EntryRef::has_short_value`.
+#[inline]
+pub fn has_short_value(entry: EntryRef<'_>) -> bool {
+    entry.has_short_value()
+}
 
 /// See `Dict::shrink_to_fit`.
 pub fn shrink_dict(dict: &mut Dict) {

@@ -368,6 +368,12 @@ impl<'a> EntryRef<'a> {
         self.flags() & TAKEN != 0
     }
 
+    /// Is the value an integer, or inline and shorter than 256 bytes? Reads only the header.
+    #[inline]
+    pub(crate) fn has_short_value(self) -> bool {
+        self.flags() & LONG_VALUE == 0 && !self.encoding().is_object()
+    }
+
     /// The 24 bits of access information.
     #[inline]
     pub fn lru(self) -> u32 {

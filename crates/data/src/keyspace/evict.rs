@@ -3,6 +3,8 @@
 //! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
 //! expiry index knows the exact order of TTLs, but that order would evict every short-lived lock as soon as it is taken.
 
+use russet_core::internal::has_short_value;
+
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
@@ -109,7 +111,9 @@ impl EvictionPolicy {
     /// The eviction score of an entry. A greater score is evicted sooner.
     fn score(self, entry: EntryRef<'_>, keep: &KeyspacePolicy, now: UnixMillis) -> u64 {
         match self.order {
-            VictimOrder::Lru => lru::idle_ms(entry.lru(), now),
+            // Idle times are whole seconds. Among keys of the same second, those with short values, such as locks, are
+            // evicted last, because they free the least memory.
+            VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!has_short_value(entry)),
             VictimOrder::Lfu => 255 - u64::from(lru::lfu_counter(entry.lru(), keep, now)),
             VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
             VictimOrder::Random | VictimOrder::Queues => 0,
@@ -263,7 +267,7 @@ mod tests {
     use super::*;
     use crate::base::hash::KeyOrder;
     use crate::base::time::UnixMillis;
-    use crate::storage::{NewValue, Type};
+    use crate::storage::{Encoding, NewValue, Type};
 
     fn filled(policy: EvictionPolicy) -> Keyspace {
         let mut keyspace = Keyspace::new(1, 4, KeyOrder::ByHash);
@@ -317,6 +321,21 @@ mod tests {
             }
             assert!((0..50).all(|_| keyspace.evict_one(EvictionPolicy { order, volatile_only: true, samples: 5 })));
             assert!(survivors(&mut keyspace, 0..50) >= kept_min, "{order:?}");
+        }
+    }
+
+    #[test]
+    fn short_values_outlast_only_long_values_of_the_same_second() {
+        for (long_written_at, short_kept) in [(1999, 50..51), (2000, 0..10)] {
+            let mut keyspace = Keyspace::new(1, 4, KeyOrder::ByHash);
+            for n in 0..250 {
+                keyspace.now = UnixMillis(if n < 50 { 1000 } else { long_written_at });
+                let value = if n < 50 { NewValue::Int(n) } else { NewValue::Bytes(Encoding::Inline, &[0; 1000]) };
+                keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, value, KeepTtl::Clear);
+            }
+            let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
+            assert!((0..100).all(|_| keyspace.evict_one(policy)));
+            assert!(short_kept.contains(&survivors(&mut keyspace, 0..50)), "{long_written_at}");
         }
     }
 
