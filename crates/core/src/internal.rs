@@ -9,6 +9,9 @@ pub use crate::base::build_info::{build_commit, set_build_commit};
 pub use crate::config::extension::is_adaptive;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
 pub use crate::config::table::Extensions;
+pub use crate::resp::output::spill::{
+    SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
+};
 pub use crate::storage::arena::{
     advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
 };

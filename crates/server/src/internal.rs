@@ -10,6 +10,11 @@ pub fn resume_output(clients: &mut Clients, index: ClientIndex) {
     clients.resume_output(index);
 }
 
+/// Lets a connection's output use `Memory::spill`.
+pub fn allow_spill(memory: &crate::server::memory::Memory, out: &mut crate::resp::Output) {
+    memory.spill.attach(out);
+}
+
 /// See `Memory::resets`.
 pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::ClientId) -> bool {
     memory.resets.contains(&id)

@@ -4,6 +4,8 @@ mod full_cache;
 mod io_threads;
 mod large_node;
 mod overload;
+#[cfg(target_os = "linux")]
+mod reply_spill;
 mod zero_copy;
 
 use std::io::{ErrorKind, Read, Write};

@@ -155,6 +155,11 @@ pub trait Disk: Send + Sync {
         None
     }
 
+    /// Do the files of this directory occupy memory that the kernel cannot reclaim, as on tmpfs? True if unknown.
+    fn is_in_memory(&self, _dir: &Path) -> bool {
+        true
+    }
+
     /// How many operations have failed so far, on any thread, because the disk or a quota was full.
     fn full_errors(&self) -> u64 {
         0

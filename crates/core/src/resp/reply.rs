@@ -66,6 +66,10 @@ impl<'a> Reply<'a> {
         self.out.split_off_last(self.len() - start)
     }
 
+    pub(super) fn output(&mut self) -> &mut Output {
+        self.out
+    }
+
     /// Bytes that already are RESP.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {

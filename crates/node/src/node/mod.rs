@@ -263,6 +263,7 @@ impl Node {
             ..Client::default()
         };
         server.overload.users.assign(&mut client, server.now.mono);
+        russet_server::internal::allow_spill(&server.memory, &mut client.out);
         let (id, index) = server.clients.add(client);
         if let Some(address) = proxy_address {
             server.proxy.add_client(index, id, address.ip().to_string());

@@ -183,6 +183,10 @@ impl Disk for RealDisk {
         sys::free_bytes(dir)
     }
 
+    fn is_in_memory(&self, dir: &Path) -> bool {
+        sys::is_in_memory(dir)
+    }
+
     fn full_errors(&self) -> u64 {
         FULL_ERRORS.load(Ordering::Relaxed)
     }

@@ -116,6 +116,17 @@ mod linux {
         unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
+    /// Is this directory on tmpfs or ramfs? True if that cannot be determined.
+    pub fn is_in_memory(dir: &std::path::Path) -> bool {
+        const MAGIC_NUMBERS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+        let Ok(dir) = fs::File::open(dir) else { return true };
+        // SAFETY: statfs is plain data for which zeros are valid.
+        let mut stats: libc::statfs = unsafe { std::mem::zeroed() };
+        // SAFETY: the descriptor is open, and the pointer is to a live statfs.
+        let has_failed = unsafe { libc::fstatfs(dir.as_raw_fd(), &mut stats) } != 0;
+        has_failed || MAGIC_NUMBERS.contains(&(stats.f_type as u32))
+    }
+
     /// Sets the capacity of a pipe.
     pub fn resize_pipe(pipe: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
         // SAFETY: the descriptor is open, and this command takes an integer.
@@ -336,6 +347,10 @@ mod portable {
 
     pub(crate) fn start_sync(_file: &fs::File) {}
 
+    pub(crate) fn is_in_memory(_dir: &std::path::Path) -> bool {
+        false
+    }
+
     pub(crate) fn resize_pipe(_pipe: BorrowedFd<'_>, _bytes: usize) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -459,7 +474,7 @@ mod tests {
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
-        attach_filter detach_filter allow_huge_pages advise_huge_pages compaction_stalls
+        attach_filter detach_filter allow_huge_pages advise_huge_pages compaction_stalls is_in_memory
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //! backlog is at its budget. Deliberately absent: when a backlog delays writers (`service::memory`), and the search
 //! for a write among a paused client's requests (`node::lookahead`).
 
+use russet_core::internal::spill_excess;
+
 use crate::base::account::Account;
 use crate::keyspace::DbIndex;
 use crate::server::client::messages::BACKLOG_MIN;
@@ -16,6 +18,7 @@ use super::{gates, script};
 /// socket is still read, because many libraries write a whole pipeline before they read. Returns whether it is paused.
 #[cold]
 pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
+    server.clients.at(index).into_iter().for_each(|client| spill_excess(&mut client.out));
     server.clients.recount_output(index);
     let must_pause = must_pause(server, index);
     if must_pause {
@@ -55,9 +58,10 @@ fn may_hold_writes(server: &Server, client: &Client) -> bool {
     client.usage.input < server.working_allowance() / 8 && is_at_limit(server)
 }
 
-/// Does the process have less than an eighth of `working-memory` left?
+/// Does the process have less than an eighth of `working-memory` left, and no file to spill replies to?
 pub(super) fn is_at_limit(server: &Server) -> bool {
     server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + server.working_allowance() / 8)
+        && !server.memory.spill.is_available()
 }
 
 /// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.

@@ -65,6 +65,7 @@ fn run_commands(
             checked_above = output_bytes(server) + CHECKED_OUTPUT_STEP;
             messages::check_output_limit(server, index);
             if let Some(client) = server.clients.at(index) {
+                russet_core::internal::spill_excess(&mut client.out);
                 if client.is_gone() {
                     client.flags = client.flags.or(ClientFlags::REPLY_OFF);
                 } else if refused_count.is_none()
@@ -95,8 +96,8 @@ fn run_commands(
     true
 }
 
-/// The number of reads after the last write. A transaction can neither pause nor evict, so at the process's limit these
-/// fail. An earlier read must not: the write may delete what the client would have read.
+/// The number of reads after the last write. A transaction can neither pause nor evict, so these reads fail at the
+/// process's limit, unless their replies can be spilled. An earlier read must not fail: the write may delete its key.
 fn final_read_count(server: &Server, queue: &std::collections::VecDeque<QueuedCommand>) -> usize {
     queue.iter().rev().take_while(|queued| server.commands.entry(queued.id).info().flags.has(Flags::READONLY)).count()
 }

@@ -4,7 +4,10 @@
 //! The allocator's total is exact, and each owner reports its own memory, so the data are the difference. Unlike a sum
 //! over all writes, this cannot drift. An owner that cannot be exact overstates its memory, which evicts nothing.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use russet_core::internal::Spill;
 
 use crate::base::account::Account;
 use crate::base::host::Host;
@@ -54,6 +57,8 @@ pub struct Memory {
     pub(crate) stalled: StalledClients,
     /// Has a waiting write ended a client's output pause, so that unread replies can grow without bound?
     pub(crate) has_unbounded_replies: bool,
+    /// The file for unsent replies that would take the process to its limit.
+    pub(crate) spill: Arc<Spill>,
     /// The socket buffers that count toward the process's limit, and when to read them again.
     pub(crate) socket_bytes: usize,
     pub(crate) socket_read_due: MonoTime,

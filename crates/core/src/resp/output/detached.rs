@@ -123,7 +123,7 @@ impl Output {
         let source = match piece {
             Piece::Bytes(bytes) => Source::Owned(Buffer::new(ledger, bytes)),
             Piece::Blob(blob) => Source::Blob(blob),
-            Piece::Long(_) => unreachable!("a long reply has no bytes to detach"),
+            Piece::Long(_) | Piece::Spilled(_) => unreachable!("a deferred piece has no bytes to detach"),
         };
         Chunk { source, range }
     }

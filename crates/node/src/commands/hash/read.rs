@@ -1,5 +1,7 @@
 //! Hashes: reading, sampling and scanning fields.
 
+use russet_core::internal::spill_excess_reply;
+
 use crate::base::time::UnixMillis;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_nothing, reply_scan, scan_cursor,
@@ -273,7 +275,8 @@ pub(super) fn reply_values(
     let hash = find(&mut cx.db, key)?;
     let any_due = hash.is_some_and(|hash| has_due(hash, clock));
     cx.reply.array(names.len());
-    for name in names {
+    for (index, name) in names.iter().enumerate() {
+        spill_excess_reply(&mut cx.reply, index);
         let found = hash.and_then(|hash| hash.get(name)).filter(|field| !is_due(field, clock));
         reply_value(&mut cx.reply, found.map(|field| field.value));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use russet_core::internal::spill_excess_reply;
 use smallvec::SmallVec;
 
 use crate::resp::{CommandError, Reply};
@@ -100,7 +101,8 @@ fn json_mget(cx: &mut DataContext<'_>) -> CommandResult {
     let mut seen = BTreeSet::new();
     all_or_nothing(&mut cx.reply, |reply| {
         reply.array(keys.len());
-        for key in keys {
+        for (index, key) in keys.iter().enumerate() {
+            spill_excess_reply(reply, index);
             let text = match (lookup(&mut cx.db, key), &path) {
                 (Ok(Some(document)), Some(path)) => {
                     // If a repeated key raised the budget again, nothing would limit the reply.

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use russet_core::internal::spill_excess_reply;
+
 use crate::resp::{Output, Reply};
 use crate::server::sliced::{Header, SlicedReply, Step};
 use crate::server::{CommandResult, DataContext, Outcome};
@@ -22,6 +24,7 @@ pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
         if decompressed >= INLINE_BYTES_MAX {
             return Ok(slice_from(cx, index));
         }
+        spill_excess_reply(&mut cx.reply, index);
         match cx.db.lookup_read(key) {
             Some(entry) if entry.type_() == Type::String => {
                 decompressed += if entry.encoding() == Encoding::Compressed { string::len(entry) } else { 0 };

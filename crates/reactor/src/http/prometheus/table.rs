@@ -145,6 +145,8 @@ pub(super) const SCALARS: &[Metric] = metrics! {
     Counter "russet_compression_main_thread_seconds_total" = "compression_main_thread_usec" / 1e6,
         "CPU time of compression on the main thread.";
     Counter "russet_client_output_pauses_total" = "client_output_pauses", "Pauses of clients with unread replies.";
+    Counter "russet_client_output_spilled_bytes_total" = "client_output_spilled_bytes",
+        "Unsent replies that were moved to a file near the memory limit.";
     Counter "russet_delayed_writes_total" = "delayed_writes", "Writes that waited for working memory.";
     Gauge "russet_proxy_clients" = "proxy_clients", "Clients of the proxy port.";
     Gauge "russet_proxy_links" = "proxy_links", "Connections from the proxy port to masters.";

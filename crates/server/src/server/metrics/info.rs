@@ -569,6 +569,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "evicted_keys": keyspace.evicted_keys;
         "evicted_clients": stats.evicted_clients;
         "client_output_pauses": stats.client_output_pauses;
+        "client_output_spilled_bytes": server.memory.spill.total_bytes();
         "delayed_writes": stats.delayed_writes;
         "overloaded": u8::from(server.overload.detector.is_overloaded());
         "queue_delay_usec": server.overload.detector.recent_delay_us();

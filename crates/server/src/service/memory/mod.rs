@@ -3,6 +3,7 @@
 
 mod backlog;
 mod process_limit;
+mod reply_spill;
 
 use crate::base::account::Account;
 use crate::server::Server;
@@ -61,6 +62,7 @@ pub fn cron(server: &mut Server) {
     if process_limit::read_limit(&mut server.memory, &mut *server.host, server.now.mono) {
         server.follow_memory_limits();
     }
+    reply_spill::cron(server);
     process_limit::probe(server);
     backlog::regulate(server);
     messages::limit_pushes(server);

@@ -4,10 +4,10 @@
 //! target       high        critical     limit
 //!   |------------|------------|------------|      each step is half of the margin
 //! ```
-//! Above `target` the allocator's unused pages are purged. Above `high`, cursors and paused clients that do not read are
-//! closed, and then the data are capped: evicted if the policy allows, and otherwise kept from growing. If the process
-//! still grows above `critical`, the clients that hold most are closed. Lagging replicas, slot migrations and the
-//! snapshot are aborted last.
+//! Above `target` the allocator's unused pages are purged. Above `high`, unsent replies are spilled to a file. If that
+//! is not enough, cursors and paused clients that do not read are closed, and then the data are capped: evicted if the
+//! policy allows, and otherwise kept from growing. If the process still grows above `critical`, the clients that hold
+//! the most memory are closed. Lagging replicas, slot migrations and the snapshot are aborted last.
 //!
 //! The resident memory includes the socket buffers that the kernel charges to the limit.
 //!
@@ -16,6 +16,9 @@
 
 use std::collections::BTreeSet;
 
+use russet_core::internal::spilled_bytes;
+
+use super::reply_spill;
 use crate::base::account::Account;
 use crate::base::host::Host;
 use crate::base::log;
@@ -71,6 +74,7 @@ pub(super) fn probe(server: &mut Server) {
         server.memory.probe.above = UNLIMITED;
         if limit == 0 {
             server.memory.allocatable = None;
+            server.memory.spill.configure(UNLIMITED, None);
             set_cap(server, None);
         }
         return;
@@ -97,14 +101,19 @@ pub(super) fn probe(server: &mut Server) {
         server.memory.probe.purged_at = server.now.mono;
         resident = server.host.anonymous_memory() + sockets;
     }
+    let copied = if server.propagation.enabled { server.clients.usage().unfinished } else { 0 };
+    if resident + copied > high && reply_spill::spill_largest(&mut server.clients, resident + copied - target) {
+        alloc::purge();
+        resident = server.host.anonymous_memory() + sockets;
+    }
     let allowance = server.working_allowance();
     purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident - sockets);
     let used = alloc::used_memory();
     server.memory.probe.above = used + margin.min(allowance) / 8;
     // Sending shared values fills socket buffers without any allocation.
     server.memory.probe_above_sent = sent + (high.saturating_sub(resident).max(margin / 4) / 2) as u64;
-    let copied = if server.propagation.enabled { server.clients.usage().unfinished } else { 0 };
     server.memory.allocatable = Some((used + high).saturating_sub(resident + copied));
+    reply_spill::configure(server, (used + target).saturating_sub(resident + copied));
     if resident <= high {
         server.memory.probe.relieved_bytes = 0;
         let allowed = capped_bytes(server) + target.saturating_sub(resident);
@@ -207,9 +216,10 @@ fn close_cursors(search: &mut Search, mut excess: usize) -> usize {
     excess
 }
 
-/// The backlog of a client's input and output.
+/// The memory of a client's unexecuted input and unsent output.
 fn held_bytes(client: &Client) -> usize {
-    client.usage.input + client.out.len().max(client.out.owned_bytes()) + client.detached_bytes()
+    let output = (client.out.len() - spilled_bytes(&client.out)).max(client.out.owned_bytes());
+    client.usage.input + output + client.detached_bytes()
 }
 
 /// The state that `close_clients` needs besides the clients.

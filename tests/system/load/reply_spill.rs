@@ -1,0 +1,89 @@
+//! Replies that would take the process beyond its memory limit.
+
+use std::io::Read;
+
+use super::io_threads::{ask, bulk, request, send, wait_for, with_each_count};
+use crate::server::Server;
+use crate::wait::wait_until;
+
+const LIMIT_KB: usize = 64 * 1024;
+const KEYS: usize = 4000;
+/// The system's temporary directory may be on tmpfs, to which nothing is spilled.
+const OPTIONS: [&str; 4] = ["--process-memory-limit", "64mb", "--dir", env!("CARGO_TARGET_TMPDIR")];
+
+fn key(number: usize) -> Vec<u8> {
+    format!("key:{}", number % KEYS).into_bytes()
+}
+
+/// A value that is too short for replies to share it.
+fn value(number: usize) -> Vec<u8> {
+    format!("{:08}", number % KEYS).repeat(400).into_bytes()
+}
+
+fn exchange(server: &Server, requests: &[u8], expected: &[u8]) {
+    let mut replies = vec![0; expected.len()];
+    send(server, requests).read_exact(&mut replies).expect("all replies");
+    assert!(replies == expected);
+}
+
+fn fill(server: &Server) {
+    let requests: Vec<u8> = (0..KEYS).flat_map(|number| request(&[b"SET", &key(number), &value(number)])).collect();
+    exchange(server, &requests, &b"+OK\r\n".repeat(KEYS));
+}
+
+/// Reads `count` values with MGET, in a transaction, and in a pipeline before a write.
+fn read_in_bulk(server: &Server, count: usize) {
+    let keys: Vec<Vec<u8>> = (0..count).map(key).collect();
+    let gets = keys.iter().map(|key| request(&[b"GET", key])).collect::<Vec<_>>().concat();
+    let values = (0..count).map(|number| bulk(&value(number))).collect::<Vec<_>>().concat();
+    let array = [format!("*{count}\r\n").as_bytes(), &values].concat();
+
+    let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
+    exchange(server, &request(&mget), &array);
+
+    let queued = b"+QUEUED\r\n".repeat(count);
+    exchange(server, &[b"MULTI\r\n", &gets[..], b"EXEC\r\n"].concat(), &[b"+OK\r\n", &queued[..], &array].concat());
+
+    let mut pipeline = send(server, [&gets[..], b"SET last written\r\nQUIT\r\n"].concat());
+    wait_for(server, "GET last", "written");
+    let mut replies = Vec::new();
+    pipeline.read_to_end(&mut replies).expect("all replies");
+    assert!(replies == [&values[..], b"+OK\r\n+OK\r\n"].concat());
+}
+
+fn has_spill_file(server: &Server) -> bool {
+    let descriptors = std::fs::read_dir(format!("/proc/{}/fd", server.process.id())).expect("the descriptors");
+    let mut paths = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    paths.any(|path| path.to_string_lossy().contains(".replies"))
+}
+
+/// Excludes the program's own pages, which the kernel can reclaim.
+fn peak_anonymous_kb(server: &Server) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.process.id())).expect("the status");
+    let field = |name: &str| -> usize {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("the field");
+        line.trim_end_matches("kB").trim().parse().expect("a number")
+    };
+    field("VmHWM:") - field("RssFile:")
+}
+
+#[test]
+fn replies_beyond_the_process_limit_are_spilled_and_arrive_complete() {
+    with_each_count(&OPTIONS, |server| {
+        fill(server);
+        read_in_bulk(server, 30_000);
+        assert!(peak_anonymous_kb(server) < LIMIT_KB, "{} KB", peak_anonymous_kb(server));
+        assert_eq!(ask(server, "DBSIZE"), format!(":{}", KEYS + 1));
+        assert!(!ask(server, "INFO stats").contains("client_output_spilled_bytes:0"));
+        wait_until("the spill file is closed", || !has_spill_file(server));
+    });
+}
+
+#[test]
+fn large_replies_that_fit_the_process_are_not_spilled() {
+    with_each_count(&OPTIONS, |server| {
+        fill(server);
+        read_in_bulk(server, 3000);
+        assert!(ask(server, "INFO stats").contains("client_output_spilled_bytes:0"));
+    });
+}
