@@ -15,6 +15,11 @@ pub fn allow_spill(memory: &crate::server::memory::Memory, out: &mut crate::resp
     memory.spill.attach(out);
 }
 
+/// See `Users::has_timeouts`.
+pub fn has_client_timeouts(server: &Server) -> bool {
+    server.overload.users.has_timeouts(server.now.mono)
+}
+
 /// See `Memory::resets`.
 pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::ClientId) -> bool {
     memory.resets.contains(&id)

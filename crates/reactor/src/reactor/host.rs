@@ -253,6 +253,13 @@ impl Host for RealHost {
                     self.configure_tls(config)?;
                     self.listen(Kind::Tls, config).map_err(|_| CANNOT_LISTEN.to_owned())?;
                 }
+                "tcp-keepalive" => {
+                    for listener in &self.changes.borrow().listeners {
+                        if let Listener::Tcp(socket) | Listener::Tls(socket) = listener {
+                            listener::set_client_options(&socket2::SockRef::from(socket), config);
+                        }
+                    }
+                }
                 "bind" => {
                     let refusal = |_| "Failed to bind to specified addresses.".to_owned();
                     self.listen(Kind::Tcp, config).map_err(refusal)?;

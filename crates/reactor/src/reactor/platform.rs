@@ -23,6 +23,8 @@ mod linux {
     pub const MPTCP: Protocol = Protocol::MPTCP;
     /// Can pages be passed to a socket by reference?
     pub const CAN_SPLICE: bool = true;
+    /// Does an accepted TCP socket inherit `TCP_NODELAY` and all keepalive options from its listener?
+    pub const INHERITS_TCP_OPTIONS: bool = true;
     /// The flag for a send that further bytes follow at once.
     pub const SEND_MORE: i32 = libc::MSG_MORE;
     const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
@@ -324,6 +326,7 @@ mod portable {
 
     pub(crate) const MPTCP: Protocol = Protocol::TCP;
     pub(crate) const CAN_SPLICE: bool = false;
+    pub(crate) const INHERITS_TCP_OPTIONS: bool = false;
     pub(crate) const SEND_MORE: i32 = 0;
 
     /// POSIX's `setpriority` would apply to the whole process.
@@ -475,6 +478,7 @@ mod tests {
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
         attach_filter detach_filter allow_huge_pages advise_huge_pages compaction_stalls is_in_memory
+        INHERITS_TCP_OPTIONS
     }
 
     #[test]

@@ -1,29 +1,30 @@
 //! New client connections: accepting and admitting them.
 
 use std::io;
-use std::time::Duration;
 
 use mio::{Interest, Token};
+use russet_server::internal::has_client_timeouts;
 
 use super::MainLoop;
 use super::connection::{Connection, Socket, is_loopback};
-use super::listener::{Kind, Stream};
+use super::listener::{self, Kind, Stream};
 use crate::base::disk::reason;
 use crate::base::link::concerns_one_connection;
 use crate::base::log;
 use crate::node::NewConnection;
-use crate::reactor::descriptors;
 use crate::reactor::tls::stream::TlsStream;
+use crate::reactor::{descriptors, sys};
 use crate::server::ClientIndex;
 
-/// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost twice as much.
+/// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost three times as
+/// much again.
 const OVERLOAD_DIVISOR: u64 = 16;
 
 impl MainLoop {
     /// Accepts at least one connection from each listener, so that a flood on one address does not block the others.
     pub(super) fn accept(&mut self, turn_start_us: u64) {
         let now_us = self.clock.mono_us();
-        let deadline_us = self.node.is_shedding_load().then(|| now_us + (now_us - turn_start_us) / OVERLOAD_DIVISOR);
+        let deadline_us = self.node.is_shedding_load().then(|| now_us + self.overload_share_us(now_us - turn_start_us));
         // The poll does not report a connection again after accepting it has failed.
         let had_failed = self.accept_failed.take().is_some();
         let changes = self.changes.clone();
@@ -57,23 +58,21 @@ impl MainLoop {
         }
     }
 
+    /// The time for accepting under overload, after a turn of `turn_us`. Clients that time out reconnect, so accepting
+    /// faster only causes more timeouts. The share is still needed unless `priority-subnets` admits the operator.
+    fn overload_share_us(&self, turn_us: u64) -> u64 {
+        let is_reserved = !self.config().priority_subnets.networks.is_empty();
+        if is_reserved && has_client_timeouts(&self.node.server) { 0 } else { turn_us / OVERLOAD_DIVISOR }
+    }
+
     fn add_connection(&mut self, stream: Stream) {
         use std::os::fd::AsRawFd;
         let is_tls = matches!(stream, Stream::Tls(..));
         let (mut socket, connection) = match stream {
             Stream::Bus(stream, addr) => return self.accept_link(stream, addr, self.config().tls_cluster),
             Stream::Tcp(stream, addr) | Stream::Tls(stream, addr) => {
-                // Replies are sent without waiting for more bytes. If this fails, the connection works with higher
-                // latency.
-                let _ = stream.set_nodelay(true);
-                let keepalive = self.node.server.config.tcp_keepalive;
-                if keepalive > 0 {
-                    let time = Duration::from_secs(keepalive as u64);
-                    let probes = socket2::TcpKeepalive::new()
-                        .with_time(time)
-                        .with_interval((time / 3).max(Duration::from_secs(1)))
-                        .with_retries(3);
-                    let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&probes);
+                if !sys::INHERITS_TCP_OPTIONS || self.config().mptcp {
+                    listener::set_client_options(&socket2::SockRef::from(&stream), self.config());
                 }
                 let laddr = stream.local_addr().map(|addr| addr.to_string()).unwrap_or_default();
                 let connection = NewConnection {

@@ -4,10 +4,11 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::base::disk::reason;
 use crate::base::log;
@@ -170,10 +171,23 @@ fn listen_on(name: &str, port: u16, config: &Config) -> io::Result<TcpListener> 
     }
     socket.set_reuse_address(true)?;
     mark(&socket, config.socket_mark_id);
+    if [Kind::Tcp, Kind::Tls].iter().any(|kind| kind.ports(config).contains(&port)) {
+        set_client_options(&socket, config);
+    }
     socket.bind(&addr.into())?;
     socket.listen(config.tcp_backlog)?;
     socket.set_nonblocking(true)?;
     Ok(TcpListener::from_std(socket.into()))
+}
+
+/// Sets `TCP_NODELAY` and `tcp-keepalive` on a client's socket, or on a listener whose connections inherit them, which
+/// saves five system calls per connection. A connection still works if this fails.
+pub fn set_client_options(socket: &Socket, config: &Config) {
+    let _ = socket.set_tcp_nodelay(true);
+    let time = Duration::from_secs(config.tcp_keepalive as u64);
+    let probes = TcpKeepalive::new().with_time(time).with_interval((time / 3).max(Duration::from_secs(1)));
+    let _ =
+        if time.is_zero() { socket.set_keepalive(false) } else { socket.set_tcp_keepalive(&probes.with_retries(3)) };
 }
 
 /// Marks a socket for packet filters; accepted connections inherit the mark. If the server lacks the right to do so, it
@@ -234,6 +248,27 @@ mod tests {
         assert!(!may_be_absent(&error(libc::EADDRNOTAVAIL), false));
         assert!(may_be_absent(&error(libc::EADDRNOTAVAIL), true));
         assert!(!may_be_absent(&error(libc::EADDRINUSE), true));
+    }
+
+    #[test]
+    fn connections_inherit_the_current_options_of_their_listener() {
+        let mut config = Config::default();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for seconds in [300, 0, 60] {
+            config.tcp_keepalive = seconds;
+            set_client_options(&socket2::SockRef::from(&listener), &config);
+            let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let accepted = Socket::from(listener.accept().unwrap().0);
+            if !sys::INHERITS_TCP_OPTIONS {
+                set_client_options(&accepted, &config);
+            }
+            assert!(accepted.tcp_nodelay().unwrap());
+            assert_eq!(accepted.keepalive().unwrap(), seconds > 0);
+            if seconds > 0 {
+                assert_eq!(accepted.tcp_keepalive_time().unwrap().as_secs(), seconds as u64);
+                assert_eq!(accepted.tcp_keepalive_interval().unwrap().as_secs(), seconds as u64 / 3);
+            }
+        }
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub struct Users {
     /// The virtual time of the user that was served last. A user that was idle continues from here.
     virtual_us: u64,
     last_serial: u64,
+    /// The user whose clients were most recently found to be timing out.
+    timing_out: UserIndex,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +62,8 @@ impl Default for Users {
     fn default() -> Users {
         let (by_name, runnable, throttled) = Default::default();
         let users = vec![User::default()];
-        Users { by_name, users, connected_count: 0, runnable, throttled, virtual_us: 0, last_serial: 0 }
+        let timing_out = UserIndex::default();
+        Users { by_name, users, connected_count: 0, runnable, throttled, virtual_us: 0, last_serial: 0, timing_out }
     }
 }
 
@@ -189,6 +192,14 @@ impl Users {
     /// Notes that a client has closed its connection while it was waiting.
     pub fn note_abandoned(&mut self, index: UserIndex, now: MonoTime) {
         self.users[index.0 as usize].lanes.note_abandoned(now);
+        if self.is_newest_first(index, now) {
+            self.timing_out = index;
+        }
+    }
+
+    /// Are the clients of any user timing out?
+    pub(crate) fn has_timeouts(&self, now: MonoTime) -> bool {
+        self.is_newest_first(self.timing_out, now)
     }
 
     #[inline]
