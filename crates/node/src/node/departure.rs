@@ -21,7 +21,7 @@ const THROTTLED_CLIENTS_MAX: usize = 128;
 const TIMEOUT_US_MIN: u64 = 5000;
 
 impl Node {
-    /// Notes that a client has sent its last byte. True if the owner must close the connection now. Otherwise an
+    /// Notes that a client has sent its last byte. True if the caller must close the connection now. Otherwise an
     /// `Action::Close` follows.
     pub fn end_input(&mut self, id: ClientId) -> bool {
         let Some(index) = self.server.clients.index_of(id) else { return true };
@@ -36,7 +36,7 @@ impl Node {
         false
     }
 
-    /// Notes that the owner has closed a client's socket. A client with delayed requests remains registered without a
+    /// Notes that the caller has closed a client's socket. A client with delayed requests remains registered without a
     /// socket, until an `Action::Close`.
     pub fn detach(&mut self, id: ClientId) {
         let Some(index) = self.server.clients.index_of(id) else { return };

@@ -55,7 +55,7 @@ pub(super) struct Scheduler {
     unread_since: Option<MonoTime>,
     /// The start of the previous turn: the earliest time of any close that this turn detects.
     pub(super) previous_turn: MonoTime,
-    /// When the requests that have bypassed the queue will be within their share of the time.
+    /// The time until which requests that bypassed the queue have used up their share.
     urgent_due: MonoTime,
     /// Clients that accept input again.
     readable: Vec<(ClientIndex, ClientId)>,
@@ -78,13 +78,13 @@ impl Node {
         time_share::begin_slices(&mut self.server.overload);
     }
 
-    /// Reports when the oldest input that the owner has not delivered yet became readable.
+    /// Sets the time at which the oldest socket that the event loop has not read yet became readable.
     #[inline]
     pub fn set_unread_since(&mut self, since: Option<MonoTime>) {
         self.scheduler.unread_since = since;
     }
 
-    /// Should the owner limit its time for new connections?
+    /// Should the event loop limit the time that it spends accepting connections?
     #[inline]
     pub fn is_shedding_load(&self) -> bool {
         self.server.overload.detector.is_overloaded() && self.server.config.overload_control
@@ -97,7 +97,7 @@ impl Node {
         client.map(|client| client.flags = client.flags.or(ClientFlags::READ_PAUSED)).is_some()
     }
 
-    /// See `pause_reading`.
+    /// Returns the next client whose socket may be read again after `pause_reading`.
     #[inline]
     pub fn poll_readable(&mut self) -> Option<(ClientIndex, ClientId)> {
         self.scheduler.readable.pop()
@@ -336,7 +336,7 @@ impl Node {
             || overload.is_scheduling && overload.users.runnable_clients().any(is_queued);
     }
 
-    /// Reads the clock, also for `seems_turn_spent`.
+    /// Reads the clock, and caches the result for `seems_turn_spent`.
     fn read_clock(&mut self) -> MonoTime {
         self.server.clock_us = self.server.host.mono_us();
         MonoTime(self.server.clock_us)
@@ -345,7 +345,8 @@ impl Node {
     fn accepts_input(&self, index: ClientIndex) -> bool {
         let Some(client) = self.server.clients.get_at(index) else { return true };
         let is_shedding = self.is_shedding_load();
-        // Forwarding is slower than reading. It needs nothing from the client, unless unread replies have paused it.
+        // The proxy forwards more slowly than a client can send. Reading can stop safely unless forwarding itself waits
+        // for the client to read its replies.
         let outruns_proxy = client.flags.of(ClientFlags::PAUSED.or(ClientFlags::OUTPUT_PAUSED)) == ClientFlags::PAUSED
             && client.query_bytes() > UNFORWARDED_BYTES_MAX
             && self.server.proxy.busy_session(index).is_some_and(|session| !session.needs_client());

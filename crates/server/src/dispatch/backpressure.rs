@@ -1,4 +1,4 @@
-//! Waiting instead of allocating: a client that does not read its replies is paused, and writers are delayed while a
+//! Backpressure: a client that does not read its replies is paused, and writers are delayed while a
 //! backlog is at its budget. Deliberately absent: when a backlog delays writers (`service::memory`), and the search
 //! for a write among a paused client's requests (`node::lookahead`).
 
@@ -64,7 +64,7 @@ pub(super) fn is_at_limit(server: &Server) -> bool {
         && !server.memory.spill.is_available()
 }
 
-/// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.
+/// Must this request wait, because it would add to a backlog that is at its budget? If so, records the client as delayed.
 #[cold]
 pub(super) fn delays_write(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();

@@ -1,5 +1,5 @@
-//! Memory limits: evicting keys when `maxmemory` is exceeded, and clients when `maxmemory-clients` is. And memory that comes
-//! back: when entries move together (`activedefrag`).
+//! Enforces the memory limits: evicts keys above `maxmemory`, and clients above `maxmemory-clients`. Also schedules
+//! active defragmentation (`activedefrag`).
 
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
@@ -12,8 +12,9 @@ use crate::time_share;
 
 use super::compression;
 
-/// Microseconds of eviction for one command, however much it must make up for: what `maxmemory-eviction-tenacity` is; 10
-/// for 500, less in proportion, more by 15 % a step, 100 for no end. What earlier turns left over gets half as much of a turn.
+/// The time limit of the eviction before one command, by `maxmemory-eviction-tenacity`. The default of 10 gives 500 us,
+/// lower values scale linearly, each higher step adds 15 %, and 100 is unlimited. An excess that remains from earlier
+/// turns gets half of this time per turn.
 fn slice_us(tenacity: i32) -> u64 {
     match tenacity {
         ..=10 => 50 * tenacity.max(0) as u64,
@@ -22,32 +23,32 @@ fn slice_us(tenacity: i32) -> u64 {
     }
 }
 
-/// Microseconds until the allocator is asked again whether moving entries is worth it: usually, and when that was no use.
+/// The interval between two checks of the fragmentation, and the longer one after a pass that moved almost nothing.
 const DEFRAG_LOOK_US: u64 = 1_000_000;
 const DEFRAG_REST_US: u64 = 60_000_000;
 /// The allocator's partly used slabs waste about this much in any process.
 const DEFRAG_IGNORE_BYTES_MIN: u64 = 8 << 20;
-/// Steps of moving between two looks at the clock.
+/// Defragmentation steps between two readings of the clock.
 const DEFRAG_STEPS: usize = 2;
-/// A server that works for more microseconds of a second than this is busy, and spends no more than so many percent of its time on
-/// moving entries, unless `active-defrag-cycle-min` asks for more.
+/// A server that works for more than `BUSY_US` per second spends at most `DEFRAG_BUSY_PERCENT` of its time on
+/// defragmentation, unless `active-defrag-cycle-min` is higher.
 const BUSY_US: u64 = 500_000;
 const DEFRAG_BUSY_PERCENT: u32 = 10;
 
-/// Evicting this many keys costs about as much as a purge.
+/// Evicting this many keys takes about as long as purging the allocator's unused pages.
 const PURGE_KEYS_MIN: u32 = 16;
 
 /// The lease table displaces keys from at most a quarter of `maxmemory`.
 const LEASE_TABLE_DIVISOR: usize = 4;
 
-/// How eviction ended.
+/// The result of an eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
     /// Memory is below the limit.
     Enough,
-    /// Above it, and more will be evicted.
+    /// Memory is above the limit, and eviction will continue later.
     Coming,
-    /// Above it, and nothing can be evicted.
+    /// Memory is above the limit, and nothing can be evicted.
     None,
 }
 
@@ -68,9 +69,9 @@ pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
     Some(EvictionPolicy { order, volatile_only, samples: server.config.maxmemory_samples.max(1) as usize })
 }
 
-/// Evicts until the data are within their limit, or for a slice of time. The commands of a turn share one slice for what
-/// was left over before; beside it, each evicts as much as was added since the last of them, so that what is left over does
-/// not grow. While a file is loaded nothing is evicted: a later command of the file would create a key again.
+/// Evicts keys until the data are within their limit, or the time slice ends. The commands of a turn share one slice for
+/// the excess from earlier turns. Each command also evicts as much as was added since the previous one, so that the
+/// excess does not grow. Nothing is evicted during loading, because a later command in the file could recreate the key.
 pub fn make_room(server: &mut Server) -> Room {
     if is_within_limit(&server.eviction) { Room::Enough } else { evict(server, 0) }
 }
@@ -95,14 +96,14 @@ pub(super) fn request_bytes(
     (own_bytes <= server.memory.data_limit || is_spared(server)).then_some(client.usage.unfinished)
 }
 
-/// Must a write of this size fit before it executes? Otherwise eviction makes up for it afterwards, if it added anything.
+/// Must a write of this size fit before it executes? Otherwise keys are evicted afterwards for the data that it added.
 #[inline]
 fn counts_in_advance(server: &Server, bytes: usize) -> bool {
     bytes > 0
         && (bytes > server.memory.data_limit / 4 || eviction_policy(server).is_none_or(|policy| policy.volatile_only))
 }
 
-/// Is eviction suspended? The master decides for its replicas.
+/// Is eviction suspended? It is during loading, and on a replica that leaves eviction to its master.
 #[inline]
 pub(crate) fn is_spared(server: &Server) -> bool {
     server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory)
@@ -121,11 +122,11 @@ pub(super) fn admits_all(server: &Server) -> bool {
         || is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
-/// As `make_room`, with the result of `request_bytes`.
+/// Like `make_room`, but also frees memory for a pending request. `request_bytes` is from the function of that name.
 pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let limit = server.memory.data_limit;
     let mut used = if limit == 0 || is_spared(server) { Counted::default() } else { count(server, request_bytes) };
-    // Messages and deleted values that all their recipients have read displace nothing.
+    // Before evicting keys, free the shared messages and deleted values that all recipients have read.
     while used.bytes > limit.max(used.data) && server.keyspace.garbage.retention.sweep() {
         used = count(server, request_bytes);
     }
@@ -156,7 +157,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if is_old_excess && before.spent_us > slice_us / 2 {
             break Room::Coming;
         }
-        // So many go in any case: time that the process did not get must not look like work.
+        // The clock is read only every 16 keys, so a preempted process still evicts at least that many.
         if evicted > 0 && evicted.is_multiple_of(16) {
             let spent = server.host.mono_us() - start;
             if spent > slice_us || (is_old_excess && before.spent_us + spent > slice_us / 2) {
@@ -166,7 +167,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if server.keyspace.compression.is_enabled() {
             let (now_us, may_scan) = (server.host.mono_us(), before.spent_us <= slice_us / 2);
             if has_compressed && now_us - start > slice_us / 2 {
-                // Later turns continue. If requests add data faster than that, they evict or are refused after all.
+                // Compression continues in later turns. If requests outpace it, keys are evicted or writes refused.
                 let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
                 if is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some() {
                     break Room::Coming;
@@ -183,7 +184,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if !evict_one(&mut server.keyspace, policy, limit) {
             // Only the data and the request itself cause OOM errors, and not while another thread is freeing memory.
             break match used.data > limit {
-                // The exception, as in Redis: more unread replies to writes would cost their client its connection.
+                // One exception, as in Redis: writes are refused if further unread replies would get their client closed.
                 false if server.memory.has_unbounded_replies && super::backpressure::is_at_limit(server) => Room::None,
                 false => Room::Enough,
                 true if server.keyspace.garbage.pending() > 0 => Room::Coming,
@@ -222,7 +223,7 @@ struct Counted {
     bytes: usize,
 }
 
-/// `request_bytes` of the clients' input count as data.
+/// Measures the memory that eviction compares with the limit. `request_bytes` of the clients' input count as data.
 fn count(server: &mut Server, request_bytes: usize) -> Counted {
     let usage = server.memory_usage();
     let displacing = server.displacing_bytes(&usage);
@@ -256,7 +257,7 @@ pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
     while keyspace.renew_access() && host.mono_us() - start < RENEW_SLICE_US {}
 }
 
-/// Moves entries out of nearly empty pages for a slice of time, where `activedefrag` asks for it and it is worth it.
+/// Moves entries out of sparse pages for one time slice, if `activedefrag` is on and fragmentation exceeds its thresholds.
 pub fn defragment(server: &mut Server) {
     let now = server.now.mono.0;
     let defrag = &server.keyspace.defrag;
@@ -267,7 +268,7 @@ pub fn defragment(server: &mut Server) {
     let defrag = &mut server.keyspace.defrag;
     if defrag.running_percent == 0 {
         defrag.look_at_us = now + DEFRAG_LOOK_US;
-        // So little memory cannot hold what would be worth it, and asking the allocator costs some microseconds.
+        // A heap this small cannot exceed the threshold, so skip the allocator's statistics, which take microseconds.
         if (server.stats.peak_memory as u64) < ignored_bytes {
             return;
         }
@@ -280,7 +281,7 @@ pub fn defragment(server: &mut Server) {
     }
     let defrag = &mut server.keyspace.defrag;
     if now >= defrag.look_at_us {
-        // Pages may have become much emptier since the walk began.
+        // Fragmentation may have grown considerably since this pass began.
         defrag.look_at_us = now + DEFRAG_LOOK_US;
         defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
     }
@@ -303,7 +304,7 @@ pub fn defragment(server: &mut Server) {
     if !is_over && server.config.activedefrag {
         return;
     }
-    // Another walk through all keys follows if it is worth it and the last one moved some.
+    // Another pass over all keys follows if fragmentation is still high and this pass moved over 1 % of the entries.
     let counts = (defrag.mover.moved, defrag.mover.stayed);
     let before = std::mem::replace(&mut defrag.before_walk, counts);
     let (moved, stayed) = (counts.0 - before.0, counts.1 - before.1);
@@ -312,7 +313,7 @@ pub fn defragment(server: &mut Server) {
         if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
     if defrag.running_percent == 0 {
         defrag.total_us += now - defrag.since_us;
-        // Where there were no keys it says nothing of those to come.
+        // A pass over an empty keyspace does not show whether later keys can be moved.
         defrag.look_at_us = now + if is_fruitless && keys > 0 { DEFRAG_REST_US } else { DEFRAG_LOOK_US };
     }
 }
@@ -348,13 +349,13 @@ fn defrag_percent(config: &Config, ignored_bytes: u64) -> u32 {
     (least + most.saturating_sub(least) * above / upper.saturating_sub(lower).max(1)) as u32
 }
 
-/// Was there no room when the request in hand came? Nothing is evicted while it is executed: what a transaction or a script has seen
-/// stays, and what it began is not refused in its middle.
+/// Was memory exhausted when the current request began? The result stays fixed while the request executes, so a
+/// transaction or script neither loses keys to eviction nor fails with OOM halfway through.
 pub fn is_exhausted(server: &Server) -> bool {
     server.memory.data_limit > 0 && server.eviction.is_exhausted
 }
 
-/// Notes how much memory was in use when eviction stopped above `maxmemory`, and since when it does.
+/// Records the memory in use if eviction stopped above `maxmemory`, or else zero, and tracks the time above the limit.
 fn note_left_over(stats: &mut Stats, eviction: &mut Eviction, now: MonoTime, bytes: usize) {
     eviction.left_over = bytes;
     if bytes > 0 {
@@ -370,7 +371,7 @@ pub fn evict_clients(server: &mut Server) {
     if limit == 0 {
         return;
     }
-    // Messages may have come to clients that asked for nothing in this turn.
+    // Clients that sent no request in this turn may still have received messages.
     for index in 0..server.pending_writes.len() {
         count_client(&mut server.clients, &mut server.client_memory, server.pending_writes[index]);
     }
@@ -406,8 +407,8 @@ pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: Cli
     }
 }
 
-/// Counts a client that sent something. If it holds more than before and clients hold too much, some go at once: whoever
-/// asks next in the same turn finds them gone.
+/// Recounts a client after its input. If its growth takes the total above `maxmemory-clients`, clients are evicted
+/// immediately, so that later commands of the same turn no longer see them.
 pub fn count_sender(server: &mut Server, index: ClientIndex) {
     let before = server.client_memory;
     count_client(&mut server.clients, &mut server.client_memory, index);
@@ -417,7 +418,7 @@ pub fn count_sender(server: &mut Server, index: ClientIndex) {
     }
 }
 
-/// Takes a client out of the sum.
+/// Subtracts a client from the total of client memory.
 pub fn forget_memory(clients: &mut Clients, client_memory: &mut usize, id: ClientId) {
     if let Some(client) = clients.get_mut(id) {
         *client_memory -= client.counted_memory;

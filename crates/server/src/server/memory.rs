@@ -31,7 +31,7 @@ pub(crate) const SCAN_WINDOW_MAX: usize = 8 << 20;
 /// Stands for no limit, and does not overflow in sums.
 pub(crate) const UNLIMITED: usize = usize::MAX / 4;
 
-/// The limits in force, and the state of the reactions to them.
+/// The current memory limits, and the state of the mechanisms that enforce them.
 #[derive(Debug, Default)]
 pub struct Memory {
     /// The limit of the data: `maxmemory`, or `data_cap` if that is lower. Zero is no limit.
@@ -79,7 +79,7 @@ pub const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account:
 /// The state of one account of `BACKLOGGED`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backlog {
-    /// Since when writers are delayed.
+    /// When the current delay of writers began.
     pub(crate) delayed_since: Option<MonoTime>,
     /// The free memory that the account may use beyond its budget, because its consumer is slow.
     pub overdraft: usize,
@@ -116,7 +116,7 @@ pub struct Budget {
     pub bytes: usize,
     /// The replication backlog is configured explicitly, so it does not reduce the budget of other working memory.
     pub backlog_bytes: usize,
-    /// Neither do the cache statistics, unless the process lacks the memory for both.
+    /// The cache statistics do not reduce that budget either, unless the process lacks the memory for both.
     cache_stats_bytes: usize,
     /// The working memory that the process could hold, whatever `maxmemory` is.
     process_bytes: usize,
@@ -167,13 +167,13 @@ impl Usage {
 }
 
 impl Budget {
-    /// The size at which an account's owner waits or spills: what the others leave of the budget, or else its reserve.
+    /// The size at which an account's owner waits or spills: the budget that other accounts leave, at least its reserve.
     pub fn limit_of(&self, account: Account) -> usize {
         let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
         self.share_of(account, self.bytes - self.slack_bytes).max(self.reserve_of(account) + backlog)
     }
 
-    /// As `limit_of`, if the owner may use all memory that the process has free.
+    /// Like `limit_of`, for an owner that may use all of the process's free memory.
     pub fn free_limit_of(&self, account: Account) -> usize {
         self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes)).max(self.limit_of(account))
     }
@@ -270,7 +270,7 @@ impl Server {
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
-        // Readers are paused at half of the allowance, before they displace anything.
+        // Readers are paused at half of the allowance, before their replies can evict keys.
         let is_unbounded = self.memory.has_unbounded_replies || self.clients.usage().unfinished > allowance / 4;
         let allowance_min = if is_unbounded { 0 } else { allowance / 8 * 5 };
         if usage.working <= allowance_min {

@@ -16,7 +16,7 @@ const PEAK_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub struct Detector {
     episode: Option<Episode>,
-    /// Since when every sample has contradicted the current state.
+    /// The start of the current run of samples that contradict the state (overloaded or not).
     contradicted_since: Option<MonoTime>,
     peak_us: u64,
     peak_at: MonoTime,
@@ -42,7 +42,7 @@ impl Detector {
         self.peak_us
     }
 
-    /// Takes the age of the oldest request that a turn has left waiting.
+    /// Records one sample: the age of the oldest request that is still waiting after a turn.
     pub fn handle_sample(&mut self, stats: &mut Stats, now: MonoTime, delay_us: u64, target_us: u64) {
         if delay_us >= self.peak_us || now.since(self.peak_at) >= PEAK_US {
             (self.peak_us, self.peak_at) = (delay_us, now);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::base::time::MonoTime;
 use crate::server::ClientIndex;
 
-/// One abandoned request outweighs this many served ones.
+/// An abandoned request adds this to `abandoned_score`, and a served request subtracts one.
 const ABANDONED_WEIGHT: u32 = 100;
 /// The score from which clients are considered to be timing out. A few crashed clients do not reach it.
 const TIMEOUT_SCORE: u32 = 5 * ABANDONED_WEIGHT;
@@ -44,7 +44,7 @@ pub(super) struct Lanes {
     reads_served: u32,
     /// The oldest read at the start of the current `OLDEST_PERIOD`.
     patient: Option<Arrival>,
-    /// The time of ordered requests less the weighted time of reads.
+    /// The execution time of ordered requests minus the weighted time of reads. Its sign selects the next lane.
     balance_us: i64,
 }
 

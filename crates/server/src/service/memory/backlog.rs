@@ -1,8 +1,8 @@
 //! Snapshots, the AOF and slot migrations grow with writes, and cannot discard anything. At their budget, writers wait.
 //!
 //! A healthy disk or link drains a backlog within milliseconds. If it does not, the backlog uses the memory that the
-//! process has free instead, as Redis's child process would. Only without that do writers keep waiting, and only a
-//! consumer that has stopped is aborted.
+//! process has free instead, as Redis's child process would. Writers keep waiting only if no memory is free. A consumer
+//! is aborted only if it has stopped making progress.
 
 use crate::base::account::Account;
 use crate::base::log;
@@ -14,7 +14,7 @@ use crate::service::{PersistenceContext, commit, snapshot};
 
 /// Writers resume once a backlog is this far below its limit, or a quarter of the limit if that is less.
 const DRAIN_BYTES: usize = 2 << 20;
-/// A consumer that takes longer than this to drain its backlog that far counts as slow.
+/// A consumer that takes longer than this to drain `DRAIN_BYTES` counts as slow.
 const PATIENCE_US: u64 = 200_000;
 /// The first overdraft of a slow consumer. Each further one is four times as large.
 const OVERDRAFT_MIN: usize = 8 << 20;

@@ -33,7 +33,7 @@ fn is_probe_due(server: &Server) -> bool {
         || server.stats.total_net_output_bytes > server.memory.probe_above_sent
 }
 
-/// The work of one turn.
+/// Frees retained strings, and checks the process's limit and the backlogs. Runs once per turn if `is_due`.
 pub fn regulate(server: &mut Server) {
     server.keyspace.garbage.retention.sweep();
     if is_probe_due(server) {
@@ -42,7 +42,7 @@ pub fn regulate(server: &mut Server) {
     backlog::regulate(server);
 }
 
-/// The periodic work.
+/// Refreshes the accounts and limits that are measured periodically, and enforces them.
 pub fn cron(server: &mut Server) {
     let sweep_us = time_share::slice_us(server, SWEEP_US);
     let retention = &mut server.keyspace.garbage.retention;

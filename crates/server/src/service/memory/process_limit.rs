@@ -64,7 +64,7 @@ pub(super) fn read_limit(memory: &mut Memory, host: &mut dyn Host, now: MonoTime
     has_changed
 }
 
-/// Compares the resident memory with the limit, and reacts.
+/// Compares the resident memory with the limit, and applies the steps that the module's comment lists.
 pub(super) fn probe(server: &mut Server) {
     let (limit, sent) = (server.memory.process_limit, server.stats.total_net_output_bytes);
     let has_sent_much = sent > std::mem::replace(&mut server.memory.probe_above_sent, u64::MAX);
@@ -231,7 +231,7 @@ struct Closer<'a> {
     send_buffer_bytes: usize,
 }
 
-/// Closes clients of one kind, the largest backlog first. Returns the rest of `excess`.
+/// Closes the clients that match `is_such`, the largest backlog first. Returns the rest of `excess`.
 fn close_clients(
     closer: &mut Closer<'_>,
     clients: &mut Clients,
