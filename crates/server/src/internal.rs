@@ -25,9 +25,8 @@ pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::Cli
     memory.resets.contains(&id)
 }
 
-/// Must a paused client's output wait until the next turn has measured the socket buffers, which could fill the
-/// container?
-/// `sent_before` is `total_net_output_bytes` before this turn's writes.
+/// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could
+/// otherwise exhaust the container's memory. `sent_before` is `total_net_output_bytes` before this turn's writes.
 #[inline]
 pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> bool {
     let sent = server.stats.total_net_output_bytes;
@@ -36,7 +35,7 @@ pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> boo
         && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
 }
 
-/// The boundaries of replies from other nodes.
+/// Finds where each reply from another node ends.
 pub mod frame {
     pub use crate::server::peer::frame::{Malformed, Scanner, elements, text};
 }

@@ -1,14 +1,15 @@
-//! The time budgets of sliced work. Each job has a slice that suits a turn of short commands. When slow commands make a
-//! turn longer, all slices grow by the same factor, so that each job keeps its share of the time.
+//! Time budgets for work that runs in slices. Each job has a base slice that suits a turn of short commands. When slow
+//! commands make a turn longer, all slices grow by the same factor, so that each job keeps its share of the time.
 //!
-//! Only the time of commands counts. Slices therefore never lengthen each other.
+//! Only time spent in commands determines that factor, so slices never lengthen each other.
 
 use crate::server::Server;
 use crate::server::overload::Overload;
 
-/// Microseconds of requests in an ordinary turn, for all clients together.
+/// The time budget for requests in an ordinary turn, in microseconds, for all clients together.
 pub const TURN_US: u64 = 500;
-/// Limits a slice of 500 us to 25 ms, the longest that Redis spends on background work at a time.
+/// The maximum factor by which slices grow. It limits a slice of 500 us to 25 ms, the longest that Redis spends on
+/// background work at a time.
 const STRETCH_MAX: u64 = 50;
 
 /// The microseconds by which commands have exceeded their budget.
@@ -19,7 +20,7 @@ pub(crate) struct Overrun {
     next_us: u64,
 }
 
-/// The factor for every per-turn limit of time, bytes or steps. It is 1 among short commands.
+/// The factor that scales every per-turn limit on time, bytes or steps. It is 1 while commands are short.
 #[inline]
 pub fn stretch(server: &Server) -> u64 {
     (1 + overrun_us(server) / TURN_US).min(STRETCH_MAX)
@@ -31,19 +32,21 @@ pub fn slice_us(server: &Server, base_us: u64) -> u64 {
     base_us * stretch(server)
 }
 
-/// Like `slice_us`, for the rest of a command. Redis would complete it at once, so it outweighs the slow commands.
+/// Like `slice_us`, for work that completes a command. Redis would finish such work at once, so it gets more time than
+/// the slow commands that stretch the turn.
 pub(crate) fn command_slice_us(server: &Server, base_us: u64) -> u64 {
     const WEIGHT: u64 = 4;
     base_us + overrun_us(server) / TURN_US * TURN_US * WEIGHT
 }
 
-/// Notes that commands have run until `end_us` although their budget ended at `deadline_us`.
+/// Records that commands have run until `end_us`, although their budget ended at `deadline_us`.
 #[inline]
 pub fn note_commands(overload: &mut Overload, end_us: u64, deadline_us: u64) {
     overload.detector.overrun.next_us += end_us.saturating_sub(deadline_us);
 }
 
-/// Sizes the slices by the commands since the last call. Called once a turn, after its requests.
+/// Recomputes the slice lengths from the time that commands took since the last call. Called once per turn, after its
+/// requests.
 #[inline]
 pub fn begin_slices(overload: &mut Overload) {
     let overrun = &mut overload.detector.overrun;

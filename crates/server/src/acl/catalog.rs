@@ -1,4 +1,5 @@
-//! The commands that ACL rules can name: by their original names, with their subcommands and categories.
+//! The catalog of commands that ACL rules can name. It lists each command under its original name (before any
+//! renaming), with its subcommands and categories.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,14 @@ use crate::spec::Categories;
 pub struct CatalogEntry {
     /// `get`, `config|get`.
     pub name: String,
-    /// All categories.
+    /// All ACL categories that the command belongs to.
     pub categories: Categories,
-    /// The numbers of its subcommands.
+    /// The catalog indexes of the command's subcommands.
     pub subcommands: Vec<u16>,
 }
 
-/// All commands, indexed by their number in the server's table. Commands that the server lacks may follow.
+/// All commands, indexed by their number in the server's command table. Commands that this server does not implement
+/// may follow at the end.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     entries: Vec<CatalogEntry>,
@@ -51,13 +53,13 @@ impl Catalog {
         self.entries.is_empty()
     }
 
-    /// The number of a command or subcommand by its full name, whatever its case.
+    /// Looks up the number of a command or subcommand by its full name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<u16> {
         let name = std::str::from_utf8(name).ok()?.to_ascii_lowercase();
         self.by_name.get(&name).copied()
     }
 
-    /// One command.
+    /// Returns the entry of the command with this number.
     pub fn entry(&self, number: u16) -> Option<&CatalogEntry> {
         self.entries.get(usize::from(number))
     }
@@ -68,7 +70,7 @@ impl Catalog {
     }
 }
 
-/// The category of this name, whatever its case.
+/// Looks up a category by name, ignoring case.
 pub fn category(name: &[u8]) -> Option<Categories> {
     let is_it = |(_, known): &&(Categories, &str)| known.as_bytes().eq_ignore_ascii_case(name);
     Categories::ALL.iter().find(is_it).map(|(category, _)| *category)

@@ -10,19 +10,19 @@ pub use super::selector::KeyAccess as Access;
 pub struct Request<'a> {
     /// The number of the command or subcommand.
     pub command: u16,
-    /// May everybody run it, whatever the rules say (AUTH and the like)?
+    /// Whether every user may run the command regardless of ACL rules, as with AUTH.
     pub is_free: bool,
     /// The request.
     pub argv: &'a [&'a [u8]],
     /// The position of the argument after the names of command and subcommand.
     pub first_arg: usize,
-    /// Keys, and what is done with each.
+    /// The position of each key, and the kind of access that the request needs to it.
     pub keys: Vec<(usize, KeyAccess)>,
     /// Channels, and whether each is a pattern.
     pub channels: Vec<(usize, bool)>,
-    /// Databases, and the argument that names each.
+    /// The databases that the request uses, each with the position of the argument that names it.
     pub dbs: Vec<(usize, i64)>,
-    /// Does it touch all databases?
+    /// Whether the request accesses all databases.
     pub all_dbs: bool,
 }
 
@@ -43,7 +43,7 @@ impl User {
     /// Checks whether the user may run this request.
     ///
     /// # Errors
-    /// The denial from the selector that got furthest.
+    /// If every selector denies the request, returns the denial of the selector that passed the most checks.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denied> {
         let mut furthest = None;
         for selector in self.all_selectors() {

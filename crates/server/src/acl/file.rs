@@ -11,7 +11,7 @@ use super::selector::NewChannels;
 use super::user::User;
 use super::{Acl, is_name};
 
-/// The users of a file.
+/// Parses an ACL file into its users.
 ///
 /// # Errors
 /// All errors in the file, in one line. `name` is the file's name in that message.
@@ -71,7 +71,7 @@ fn in_file(error: &RuleError) -> String {
     }
 }
 
-/// The content of a file with all users.
+/// Serializes all users in the ACL file format.
 pub fn write(acl: &Acl) -> Vec<u8> {
     acl.users().flat_map(|user| [b"user ".as_slice(), &user.file_text(), b"\n"].concat()).collect()
 }

@@ -86,7 +86,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Notes a refusal; at most `max` entries are kept.
+    /// Records a denial. The log keeps at most `max` entries.
     pub fn add(&mut self, refusal: Refusal, client: String, now: UnixMillis, max: usize) {
         let is_same = |entry: &Entry| entry.refusal == refusal && now.0 - entry.created.0 <= SAME_MS;
         let known = self.entries.iter().position(is_same).and_then(|at| self.entries.remove(at));

@@ -1,6 +1,8 @@
-//! Access control: who may connect, and which commands, keys, channels and databases each user may touch.
-//! Deliberately absent: clients and what becomes of them when a user changes (`server::permission`), the commands ACL and AUTH
-//! (`commands`), files (`commands` and `reactor` read and write them). Called by those.
+//! Access control: which users may connect, and which commands, keys, channels and databases each user may access.
+//!
+//! This module does not handle clients or the effect of a user change on them (`server::permission`), the ACL and AUTH
+//! commands (`commands`), or file I/O (`commands` and `reactor`). Those modules are its callers.
+//!
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>
 
 pub mod catalog;
@@ -33,7 +35,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Only the default user, who may do everything without a password.
+    /// Creates an ACL with only the default user, which has all permissions and needs no password.
     pub fn new(catalog: Catalog) -> Acl {
         let default = User::default_user(&catalog);
         Acl { users: BTreeMap::from([(DEFAULT_USER.to_vec(), default)]), catalog, log: Log::default() }
@@ -62,12 +64,12 @@ impl Acl {
         self.users.insert(user.name.clone(), user);
     }
 
-    /// Removes a user. The default user stays. Returns whether there was one.
+    /// Removes a user and returns whether a user was removed. The default user is never removed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         name != DEFAULT_USER && self.users.remove(name).is_some()
     }
 
-    /// Replaces all users. Without a default user among them the present one stays.
+    /// Replaces all users. If `users` contains no default user, the current default user is kept.
     pub fn replace_all(&mut self, users: Vec<User>) {
         let default = self.users.remove(DEFAULT_USER);
         self.users = default.into_iter().chain(users).map(|user| (user.name.clone(), user)).collect();
@@ -80,10 +82,10 @@ impl Acl {
         }
     }
 
-    /// A copy of this user, or a new one, with these rules applied.
+    /// Returns a copy of the named user with `rules` applied, or a new user if the name is unknown.
     ///
     /// # Errors
-    /// The first invalid rule, and why. Nothing has changed.
+    /// Returns the first invalid rule and the reason. The ACL is not modified.
     pub fn edited(&self, name: &[u8], rules: &[&[u8]], new: NewChannels) -> Result<User, RuleError> {
         let merged = rules::merge(rules)?;
         let mut user = self.users.get(name).cloned().unwrap_or_else(|| User::new(name, &self.catalog, new));

@@ -53,12 +53,12 @@ impl Why {
 pub enum RuleError {
     /// The rule, and the reason why it is invalid.
     Rule(Vec<u8>, Why),
-    /// A parenthesis that is not closed, in the words from here on.
+    /// An opening parenthesis is never closed. Holds the arguments from that parenthesis on.
     Unmatched(Vec<u8>),
 }
 
 impl RuleError {
-    /// What is wrong, without the rule.
+    /// The error text without the offending rule.
     pub fn bare_text(&self) -> String {
         match self {
             RuleError::Rule(_, why) => why.text().to_owned(),
@@ -191,7 +191,7 @@ fn hash_text(hash: &[u8]) -> Result<String, Why> {
 fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) -> Result<(), Why> {
     let word = up_to_nul(rule);
     let is = |other: &str| word.eq_ignore_ascii_case(other.as_bytes());
-    // Patterns are not truncated at a zero byte, so that one containing it is rejected.
+    // A pattern is not truncated at a NUL byte, so that a pattern that contains NUL is rejected.
     let is_pattern = matches!(rule, [b'~' | b'%' | b'&', ..]) && !is("~*") && !is("&*");
     match if is_pattern { rule } else { word } {
         _ if is("allkeys") || is("~*") => selector.set_all_keys(),
@@ -242,7 +242,8 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
     Ok(())
 }
 
-/// Users from Redis 8 may have rules for these commands, which do not exist here.
+/// Whether this is a time series command. Russet lacks these, but ACL users imported from Redis 8 may name them in
+/// rules.
 fn is_time_series(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"@timeseries") || name.to_ascii_lowercase().starts_with(b"ts.")
 }

@@ -1,5 +1,5 @@
-//! A selector: which commands, on which keys, channels and databases. A user has one, and may have more: a request is
-//! allowed if a single selector allows all of it.
+//! An ACL selector: a set of allowed commands, keys, channels and databases. Every user has at least one selector. A
+//! request is allowed if a single selector allows all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ pub struct KeyAccess {
     pub writes: bool,
 }
 
-/// Keys that may be touched.
+/// A pattern of keys that the selector gives access to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPattern {
     /// A glob pattern.
@@ -47,7 +47,7 @@ pub struct Selector {
     allowed: Vec<u64>,
     /// Whether all commands are allowed, including future ones.
     all_commands: bool,
-    /// Did the rules start from all commands, rather than from none?
+    /// Whether the command rules start from `+@all` rather than from `-@all`.
     from_all: bool,
     /// The command rules that are still in effect since the last `+@all` or `-@all`, as ACL LIST shows them.
     rules: Vec<String>,
@@ -67,7 +67,7 @@ impl Selector {
         Selector { allowed: vec![0; catalog.len().div_ceil(64)], ..Selector::default() }
     }
 
-    /// Does it allow everything?
+    /// Whether the selector allows everything.
     pub fn is_unrestricted(&self) -> bool {
         self.all_commands && self.all_keys && self.all_channels && self.dbs.is_none()
     }
@@ -163,12 +163,13 @@ impl Selector {
         self.all_keys = false;
     }
 
-    /// Does it allow all keys?
+    /// Whether the selector allows all keys.
     pub fn has_all_keys(&self) -> bool {
         self.all_keys
     }
 
-    /// Allows keys of this pattern. The same pattern for reading and for writing becomes one for both.
+    /// Allows access to keys that match `pattern`. If the pattern is already present, the two kinds of access are
+    /// merged.
     pub fn add_keys(&mut self, pattern: &[u8], access: KeyAccess) {
         match self.keys.iter_mut().find(|known| known.pattern == pattern) {
             Some(known) => {
@@ -193,7 +194,7 @@ impl Selector {
     pub fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
         let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);
         let ends_in_star = |pattern: &[u8]| match pattern {
-            // In an unclosed class, the star is a literal.
+            // After a `[`, the `*` may be inside an unclosed character class, where it is a literal.
             [head @ .., b'*'] => !head.ends_with(b"\\") && !head.contains(&b'['),
             _ => false,
         };
@@ -203,7 +204,7 @@ impl Selector {
             })
     }
 
-    /// Is there a key that may be written?
+    /// Whether the selector allows writing to at least one key.
     pub fn writes_some_key(&self) -> bool {
         self.all_keys || self.keys.iter().any(|known| known.access.writes)
     }
@@ -226,7 +227,7 @@ impl Selector {
         self.all_channels = false;
     }
 
-    /// Does it allow all channels?
+    /// Whether the selector allows all channels.
     pub fn has_all_channels(&self) -> bool {
         self.all_channels
     }
@@ -238,7 +239,7 @@ impl Selector {
         }
     }
 
-    /// May this channel be used? A pattern to subscribe to must be one that is allowed, word for word.
+    /// Whether the selector allows this channel. A subscription pattern must be identical to an allowed pattern.
     pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let fits = |known: &Vec<u8>| {
             if is_pattern { known == channel } else { glob::is_match(known, channel, Case::Sensitive) }
@@ -246,7 +247,7 @@ impl Selector {
         self.all_channels || self.channels.iter().any(fits)
     }
 
-    /// Restricts it to these databases. `None` removes the restriction.
+    /// Restricts the selector to these databases. `None` removes the restriction.
     pub fn set_dbs(&mut self, dbs: Option<BTreeSet<i64>>) {
         self.dbs = dbs;
     }

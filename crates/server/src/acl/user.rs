@@ -10,7 +10,7 @@ use super::selector::{Grant, KeyAccess, NewChannels, Selector};
 pub struct User {
     /// The name.
     pub name: Vec<u8>,
-    /// May it log in?
+    /// Whether the user is enabled and may log in.
     pub is_on: bool,
     /// Is any password accepted (`nopass`)?
     pub no_password: bool,
@@ -18,14 +18,14 @@ pub struct User {
     pub skips_sanitizing: bool,
     /// SHA-256 of its passwords, in lower-case hexadecimal digits.
     pub passwords: Vec<String>,
-    /// What the rules outside parentheses allow.
+    /// The root selector, built from the rules outside parentheses.
     pub root: Selector,
     /// One selector for each parenthesized group of rules.
     pub selectors: Vec<Selector>,
 }
 
 impl User {
-    /// A new user, who may do nothing.
+    /// Creates a user with no permissions.
     pub fn new(name: &[u8], catalog: &Catalog, new: NewChannels) -> User {
         let mut user = User {
             name: name.to_vec(),
@@ -40,7 +40,7 @@ impl User {
         user
     }
 
-    /// The default user at first: on, without a password, allowed everything.
+    /// The initial default user: enabled, without a password, and with all permissions.
     pub fn default_user(catalog: &Catalog) -> User {
         let mut user = User::new(super::DEFAULT_USER, catalog, NewChannels::None);
         (user.is_on, user.no_password) = (true, true);
@@ -94,7 +94,7 @@ impl User {
         self.all_selectors().any(|selector| selector.allows_every_key(reading))
     }
 
-    /// May it use this channel, by any of its selectors?
+    /// Whether any of the user's selectors allows this channel.
     pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_selectors().any(|selector| selector.allows_channel(channel, is_pattern))
     }

@@ -26,11 +26,11 @@ use super::{deliver, script, sliced, write_error};
 pub(super) enum Mode {
     /// A client, directly.
     Client,
-    /// EXEC: the command may not wait.
+    /// The command is queued in a transaction, so it must not block.
     Transaction,
     /// A key became ready for a waiting client, and its command runs again.
     Unblocked,
-    /// A script: the script reads the reply, and the command may not wait.
+    /// A script calls the command. The script reads the reply, and the command must not block.
     Script,
 }
 
@@ -41,11 +41,11 @@ pub(super) enum Called {
     Done,
     /// The client must wait.
     Block(Box<Block>),
-    /// The request is to be offered again when another thread has prepared it.
+    /// The request must be dispatched again after a background thread has prepared it.
     Again,
     /// The command was EXEC: the queued commands must run.
     RunQueued,
-    /// The command's script is parked. The command ends when the script ends.
+    /// The command's script ran too long and is parked (suspended). The command completes when the script does.
     Parked,
     /// The command was SHUTDOWN, which neither transactions nor scripts may call.
     Shutdown(ShutdownRequest),
@@ -97,7 +97,7 @@ pub(super) fn call(
             })
         }
         Handler::Server(run) | Handler::ContainerOr(_, run) => {
-            // The client's output is lent to the reply, since the handler may look at any client.
+            // The output buffer is moved out of the client during the call, because the handler may access any client.
             let mut out = std::mem::take(&mut client.out);
             let now = server.now;
             let reply = Reply::new(silent.as_mut().unwrap_or(&mut out), proto);
@@ -130,7 +130,8 @@ pub(super) fn call(
             script::Ran::Parked => return Called::Parked,
             script::Ran::Done { failed: has_failed } => failed = has_failed,
         }
-        // The changes of the script's commands are gathered already. The script itself is not propagated.
+        // The writes of the script's commands are already collected for propagation. The script itself is not
+        // propagated.
         dirty_before = server.keyspace.dirty;
         wrote = server.propagation.offset() != offset_before;
     }
@@ -169,7 +170,7 @@ struct Call<'a> {
     out_before: usize,
     us: u64,
     failed: bool,
-    /// Has its script propagated anything?
+    /// Whether the command's script has propagated any writes.
     wrote: bool,
     has_script: bool,
 }
@@ -181,7 +182,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         *call;
     let command = server.commands.entry(id).command;
     if refused {
-        // A client that would have blocked has got the error instead.
+        // The client would have blocked, but has received an error instead.
         *called = Called::Done;
         end_wait(server, client_id);
     }
@@ -189,7 +190,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
     let shown = if server.redacted.is_empty() { Vec::new() } else { shown_argv(&mut server.redacted, argv) };
     let argv = if shown.is_empty() { argv } else { &shown };
     if !server.monitors.is_empty() {
-        // Monitors get script requests from `run_script`, and EXEC at the end of the transaction.
+        // Scripts are shown to monitors by `run_script`, and EXEC is shown at the end of the transaction.
         let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued | Called::Again);
         if is_shown && !command.info.flags.has(Flags::ADMIN) {
             let writes = command.info.flags.has(Flags::WRITE);
@@ -206,7 +207,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         if server.keyspace.dirty != dirty_before {
             deliver::propagate(&mut server.keyspace, &mut server.propagation, db, request, false);
         }
-        // A timeout reveals that the keys were empty.
+        // The client may get a timeout reply, which reveals that the keys were empty.
         return if matches!(called, Called::Block(_)) { Reveals::Reads } else { Reveals::Nothing };
     }
     if flags.has(ClientFlags::TRACKING) {
@@ -237,13 +238,14 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
     if let Some(before) = counted {
         statistics::note_slots(&mut StatsContext::of(server), index, id, request, &before);
     }
-    // EXEC is left out, because each of its commands holds back its own reply. A muted command that only reads has no
-    // reply to hold back.
+    // EXEC is excluded, because each queued command holds back its own reply. A read-only command whose reply is
+    // suppressed by CLIENT REPLY has no reply to hold back.
     let muted = flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     if mode == Mode::Script || muted && !wrote || matches!(called, Called::RunQueued) {
         return Reveals::Nothing;
     }
-    // A message is not data, and a sentinel's PING must not wait behind its hello message.
+    // Publishing a message does not count as a write: it changes no data, and the reply to a sentinel's PING must not
+    // be delayed by the sentinel's preceding hello message.
     if wrote && !command.info.flags.has(Flags::PUBSUB) { Reveals::Write } else { Reveals::Reads }
 }
 
@@ -314,7 +316,7 @@ fn run_script(
     }
 }
 
-/// Ends the command of a parked script, as `call` does for other commands. Its reply begins at `mark`.
+/// Completes the command that started a parked script, as `call` does for other commands. The reply begins at `mark`.
 pub(super) fn end_script(server: &mut Server, index: ClientIndex, before: &CallBefore, mark: Mark, failed: bool) {
     server.clock_us = server.host.mono_us();
     let us = server.clock_us.saturating_sub(before.start_us);
@@ -403,7 +405,7 @@ fn shown_argv<'a>(redacted: &mut Vec<usize>, argv: &[&'a [u8]]) -> Vec<&'a [u8]>
     shown
 }
 
-/// CLIENT REPLY SKIP mutes the reply of the next command, once.
+/// Advances the state of CLIENT REPLY SKIP, which suppresses the reply of the next command only.
 #[inline]
 fn advance_reply_skip(clients: &mut Clients, index: ClientIndex) {
     const SKIPS: ClientFlags = ClientFlags::REPLY_SKIP.or(ClientFlags::REPLY_SKIP_NEXT);

@@ -1,5 +1,5 @@
-//! The event loop's part of `value-compression`: its time budgets, the memory into which values may expand, and compressing
-//! inline where the job is too slow. Deliberately absent: the queues themselves (`keyspace::compression`).
+//! The event loop's part of `value-compression`: time budgets, the memory available for decompressed values, and inline
+//! compression when the background job falls behind. The compression queues are in `keyspace::compression`.
 
 use crate::base::host::Host;
 use crate::base::log;
@@ -14,16 +14,17 @@ use crate::time_share;
 const SLICE_US: u64 = 250;
 /// The interval between two slices of a scan, and between two polls of the job.
 const POLL_US: u64 = 1000;
-/// Frequently read strings stay plain in at most this fraction of the memory.
+/// Frequently read strings are kept uncompressed in at most `1 / HOT_DIVISOR` of the memory.
 const HOT_DIVISOR: usize = 10;
-/// The memory for frequently read strings that even a full cache provides is this fraction of the limit.
+/// Even a full cache reserves `1 / HOT_RESERVE_DIVISOR` of the memory limit for uncompressed, frequently read strings.
 const HOT_RESERVE_DIVISOR: usize = 100;
-/// After compression is turned off, values expand until this fraction of the limit is left for writes.
+/// After compression is turned off, values are decompressed until only `1 / RESERVE_DIVISOR` of the memory limit is
+/// left for writes.
 const RESERVE_DIVISOR: usize = 10;
-/// With more queued bytes, the event loop compresses before it admits further data.
+/// If more bytes than this are queued for compression, the event loop compresses inline before it accepts more data.
 const BACKLOG_BYTES: usize = 512 * 1024;
 
-/// Does the work that is due, for a slice of time.
+/// Runs pending compression work for one time slice.
 pub fn run(server: &mut Server) {
     let (now, start_us, limit) = (server.now.mono, server.host.mono_us(), server.memory.data_limit);
     if let Err(error) = server.keyspace.compression.start_job(&mut *server.host, &server.config.bio_cpulist.display()) {
@@ -55,12 +56,13 @@ pub fn run(server: &mut Server) {
     state.main_thread_us += end_us - start_us;
     let must_poll = state.bytes_in_flight() > 0 || !is_loading && state.can_scan();
     state.due_at = if has_more { Some(now) } else { must_poll.then(|| now.plus_us(POLL_US)) };
-    // The accounts have changed.
+    // The memory accounts have changed.
     server.eviction.safe_below = limit;
 }
 
-/// Slows a master's stream, an AOF or a slot import to the rate of compression, so that the data fit in the same memory
-/// as at their source. Called after each command, which need not reduce the backlog below `queued_before`.
+/// Throttles the replication stream, an AOF load or a slot import to the rate of compression, so that the data needs no
+/// more memory here than at its source. Called after each command. It does not have to reduce the queue below
+/// `queued_before`, the queue's size before the command.
 #[inline]
 pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: usize) {
     while keyspace.compression.queued_bytes() > queued_before.max(BACKLOG_BYTES) {
@@ -70,15 +72,15 @@ pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: u
     }
 }
 
-/// The queued bytes that a full cache with this limit tolerates before it compresses inline.
+/// The number of bytes that may be queued for compression before a full cache with this memory limit compresses inline.
 pub(super) fn backlog_bytes_max(limit: usize) -> usize {
     BACKLOG_BYTES.max(limit / 100)
 }
 
-/// Takes one step that may free memory in place of an eviction. False if there is none.
+/// Performs one compression step that may free memory instead of an eviction. Returns false if no such step exists.
 ///
-/// While keys can be evicted, a short queue is left to the job: it displaces few keys, and the same number all the time.
-/// A scan may find nothing for a long time, so it continues only if `may_scan`.
+/// While keys can be evicted, a short queue is left to the background job, because its memory displaces only a small,
+/// constant number of keys. A scan may find nothing for a long time, so it continues only if `may_scan` is set.
 pub(super) fn free_memory(
     keyspace: &mut Keyspace,
     limit: usize,
@@ -103,7 +105,8 @@ fn can_evict(keyspace: &Keyspace, policy: Option<EvictionPolicy>) -> bool {
     policy.is_some_and(|policy| !policy.volatile_only || keyspace.next_due().is_some())
 }
 
-/// The memory into which values may expand without endangering the process. Only the reserve for hot strings evicts.
+/// The memory available for decompressing values without risking the process's memory limit. Only the reserve for
+/// frequently read strings may cause evictions.
 fn free_bytes(server: &Server) -> usize {
     let usage = server.memory_usage();
     let below_limit = match server.memory.data_limit {

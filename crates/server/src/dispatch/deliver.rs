@@ -15,14 +15,14 @@ use crate::storage::{EntryRef, Type};
 
 use super::unblock;
 
-/// UNLINK as it is propagated for a key whose slot another master serves. Every server executes this spelling, and a
-/// Russet replica omits the `del` event. Its view of the slot's owner cannot decide that, since the bus and the stream
-/// are not ordered.
+/// The spelling of UNLINK that is propagated for a key whose slot has moved to another master. Any server executes it
+/// as a normal UNLINK; a Russet replica also omits the `del` notification. The replica cannot use its own view of the
+/// slot's owner for that, because the cluster bus and the replication stream are not ordered relative to each other.
 pub(crate) const UNLINK_MOVED: &[u8] = b"unLINK";
 
 /// Delivers everything that a command (or a slice of background work) left in the keyspace's queues.
 pub fn after_command(server: &mut Server) {
-    // Other clients learn of a parked script's changes when the script has ended.
+    // Other clients are notified of a parked script's changes only after the script has finished.
     if server.scripting.parked.is_some() {
         return;
     }
@@ -49,7 +49,7 @@ pub fn after_command(server: &mut Server) {
             swap_watched(keyspace, clients, watches, blocking, a, b);
         }
         for notification in std::mem::take(&mut server.keyspace.events.notifications) {
-            // The notification reveals a change of the current epoch.
+            // The notification reveals a write of the current commit epoch, so it is held until that epoch is released.
             let epoch = server.propagation.epoch();
             for_each_message(server.keyspace.events.notify_flags, &notification, |channel, payload| {
                 publish(server, Kind::Channel, channel, payload, epoch);
@@ -88,7 +88,7 @@ fn propagate_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
 }
 
 fn drain_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
-    /// The queue keeps its memory for this many keys, so that steady eviction does not allocate it each time.
+    /// The queue keeps capacity for this many keys, so that continuous eviction does not reallocate it each time.
     const KEPT: usize = 4;
     let is_enabled = propagation.enabled;
     for (db, key, why) in keyspace.events.vanished.drain(..).filter(|_| is_enabled) {
@@ -129,8 +129,8 @@ fn touch_watched(
     }
 }
 
-/// Notifies a key's watchers of its state after a change. A watcher's transaction will fail unless `is_same` accepts the
-/// state that the key had when it was watched.
+/// Checks the clients that WATCH a changed key. A watcher's transaction will fail unless `is_same` returns true for the
+/// state that the key had at WATCH time.
 fn review_watch(
     clients: &mut Clients,
     watches: &mut Watches,
@@ -267,8 +267,8 @@ pub(super) fn feed_monitors(server: &mut Server, index: ClientIndex, argv: &[&[u
     }
 }
 
-/// Gathers the effect of a command for propagation: the commands that its handler chose, or the request itself if it
-/// changed data. Returns whether anything was gathered.
+/// Collects a command's effect for propagation: the replacement commands that its handler chose, or else the request
+/// itself if it changed data. Returns whether anything was collected.
 pub(crate) fn propagate(
     keyspace: &mut Keyspace,
     propagation: &mut Propagation,
@@ -277,7 +277,7 @@ pub(crate) fn propagate(
     changed: bool,
 ) -> bool {
     let before = propagation.offset();
-    // An expired key that the command found was deleted before the command did anything.
+    // Expired keys that the command looked up were deleted before it ran, so their deletions are propagated first.
     propagate_vanished(keyspace, propagation);
     propagation.settle(db, argv, changed);
     propagation.offset() != before

@@ -1,4 +1,5 @@
-//! The gates between a request and its command: one function for each refusal, in Redis's order.
+//! Admission checks ("gates") that a request must pass before its command runs. Each reason for refusal has one
+//! function, and they run in the same order as in Redis.
 
 use crate::acl::Context;
 use crate::base::log;
@@ -36,7 +37,7 @@ pub(super) enum Verdict {
     Redirect(redirect::Refusal),
 }
 
-/// Commands that run at once in MULTI.
+/// Commands that execute immediately inside MULTI instead of being queued.
 pub(super) const NEVER_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "reset"];
 
 /// Passes a request through all gates.
@@ -122,7 +123,7 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
     if flags.has(ClientFlags::RESTRICTED)
         && !(flags.has(ClientFlags::PROXY_LINK) && proxy_link::is_exempt_from_acl(server.commands.entry(id)))
     {
-        // A refusal that is postponed would be logged twice.
+        // Postpone before `not_permitted` logs the ACL denial, or the retry would log it a second time.
         if server.proxy.busy_session(index).is_some()
             && permission::check(server, index, id, argv).is_err()
             && server.proxy.postpones(index)
@@ -193,8 +194,8 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         }
     }
     if server.tracking.clients > 0 {
-        // Tracking clients are told of evicted keys, and of keys removed from the tracking table, before the reply is
-        // sent.
+        // Tracking clients are notified of evicted keys, and of keys removed from the tracking table, before the reply
+        // is sent.
         tracking::forget_beyond_limit(server);
         deliver::after_command(server);
     }
@@ -236,8 +237,8 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         return Verdict::Refuse(is_busy(running.request.kind));
     }
     if server.pause.until.is_some() && is_paused(server, index, id, argv) {
-        // A write waits in its proxy instead, where it does not hold back the reads of other clients.
-        // A refusal would abort a watched transaction, whose link is not shared.
+        // The write is refused so that it waits in the proxy, where it does not delay other clients' reads on the
+        // shared link. A transaction with WATCH is exempt: a refusal would abort it, and its link is not shared.
         let is_watching = server.clients.get_at(index).is_some_and(|client| !client.watched.is_empty());
         if server.pause.writes_only && flags.has(ClientFlags::PROXY_LINK) && !is_watching {
             return Verdict::Refuse(CommandError::coded("TRYAGAIN Writes are paused"));
@@ -283,7 +284,8 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     Verdict::Pass
 }
 
-/// Sends a client that follows redirections to this replica's master: with writes, and with reads unless it is in READONLY.
+/// Redirects a client that supports redirections to this replica's master. Writes are always redirected; reads are
+/// redirected unless the client has sent READONLY.
 fn send_to_master(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
     let flags = server.clients.get_at(index).filter(|client| client.capa_redirect)?.flags;
     let reads = Flags::READONLY.or(Flags::SCRIPT_RUNNER);
@@ -294,13 +296,14 @@ fn send_to_master(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[
     }
     let master = server.replication.master.as_ref()?;
     Some(match server.replication.failover {
-        // The new master would redirect the client back here.
+        // Postpone during a failover, because the new master would redirect the client back here.
         Failover::InProgress { .. } => Verdict::Postpone,
         _ => Verdict::Redirect(redirect::Refusal::to_master(&master.host, master.port)),
     })
 }
 
-/// Disconnects a replica that sends a command: it would take the reply for a part of the replication stream.
+/// Disconnects a replica that sends a command, because the replica would parse the reply as part of the replication
+/// stream.
 #[cold]
 fn reject_replica(
     clients: &mut Clients,
@@ -325,7 +328,7 @@ fn reject_replica(
     Verdict::Stop
 }
 
-/// The error for writes of clients if they are refused at present: this is a replica, or too few replicas are
+/// The error for client writes if they are currently refused: this server is a replica, or too few replicas are
 /// connected.
 #[cold]
 pub fn not_writable(server: &Server) -> Option<CommandError> {
@@ -343,7 +346,8 @@ pub fn not_writable(server: &Server) -> Option<CommandError> {
     (!is_enough).then(|| CommandError::coded("NOREPLICAS Not enough good replicas to write."))
 }
 
-/// Is this the PSYNC of a master that recovers from this replica? The command checks that claim.
+/// Whether this is a PSYNC from a master that recovers its data from this replica. The PSYNC handler verifies that
+/// claim.
 fn is_recovery(replication: &Replication, clients: &Clients, index: ClientIndex, info: &CommandInfo) -> bool {
     let requester = clients.get_at(index).and_then(|client| replication.replicas.get(client.id.0));
     info.name == "psync" && requester.is_some_and(|requester| requester.offers.is_recovering)
@@ -372,7 +376,7 @@ fn needs_authentication(client: &Client, info: &CommandInfo) -> Option<CommandEr
         .then(|| CommandError::coded("NOAUTH Authentication required."))
 }
 
-/// Like `not_permitted`, for the request of a waiting client, which was permitted when it came.
+/// Like `not_permitted`, but rechecks the request of a blocked client, which was permitted when it arrived.
 #[inline]
 pub(super) fn still_permitted(
     server: &mut Server,
@@ -524,7 +528,7 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
         return false;
     }
     if !server.pause.writes_only {
-        // Such a pause cannot end early, because it blocks CLIENT UNPAUSE too.
+        // A pause of all commands cannot be lifted early, because it blocks CLIENT UNPAUSE too.
         return true;
     }
     if info.name == "publish" && server.is_voters_hello(argv[1]) {

@@ -11,11 +11,11 @@ use super::gates;
 pub(super) enum MovingKeys {
     /// The keys that the request names.
     Named,
-    /// Scripts may change any key, and so may writes without keys, like FLUSHALL.
+    /// All keys: scripts may change any key, and so may writes without key arguments, such as FLUSHALL.
     All,
 }
 
-/// The keys in flight for which this request must wait, because it may change them.
+/// The keys being migrated that this request must wait for, because it may change them.
 #[cold]
 pub(super) fn awaited_keys(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<MovingKeys> {
     let info = server.commands.entry(id).info();
@@ -39,8 +39,8 @@ pub(super) fn awaited_keys(server: &Server, index: ClientIndex, id: CommandId, a
     if needs_all { Some(MovingKeys::All) } else { needs_one.then_some(MovingKeys::Named) }
 }
 
-/// Must this request wait, because it may write to a slot that is being handed over? Scripts without keys may write anywhere, and so
-/// may writes without keys, like FLUSHALL.
+/// Whether the request must wait because it may write to a slot whose ownership is being transferred. Scripts and
+/// writes without key arguments, such as FLUSHALL, may write to any slot.
 #[cold]
 pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
@@ -89,7 +89,8 @@ pub(super) fn restored_slot(server: &Server, index: ClientIndex, info: &CommandI
     Some(server.keyspace.slot_in(server.clients.get_at(index)?.db, key))
 }
 
-/// Must this request wait, because it would move keys or a slot away from a query that has already restarted for that reason?
+/// Whether the request must wait because it would migrate keys or a slot while a search query is running that an
+/// earlier migration has already forced to restart.
 #[cold]
 pub(super) fn awaits_queries(search: &mut Search, commands: &CommandTable, id: CommandId, argv: &[&[u8]]) -> bool {
     let continues_migration = match commands.entry(id).full_name.as_str() {
@@ -100,7 +101,8 @@ pub(super) fn awaits_queries(search: &mut Search, commands: &CommandTable, id: C
     continues_migration && search.holds.postpones()
 }
 
-/// May this connection of another node send this request? It has no ACL user, and may only migrate slots.
+/// Whether a slot migration connection from another node may send this command. Such a connection has no ACL user, and
+/// may only migrate slots.
 pub(super) fn admits(full_name: &str) -> bool {
     matches!(full_name, "cluster|syncslots" | "auth" | "ping" | "quit")
 }

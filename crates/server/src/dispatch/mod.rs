@@ -1,5 +1,7 @@
-//! From a request to its effects: find the command, pass the gates in Redis's order, call the handler, deliver the
-//! effects. Deliberately absent: what commands do (`commands`), bytes of the wire (`resp`), sockets. Called by `node`.
+//! Request dispatch: look up the command, run the admission checks (gates) in Redis's order, call the handler, and
+//! deliver the effects.
+//!
+//! Command handlers (`commands`), the wire format (`resp`) and sockets are implemented elsewhere. Called by `node`.
 
 pub mod backpressure;
 pub mod call;
@@ -36,18 +38,19 @@ use crate::spec::Flags;
 use crate::storage::alloc::good_size;
 use gates::Verdict;
 
-/// What the connection does after a request.
+/// How the processing of a connection continues after a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     /// Continues with the next request.
     Next,
-    /// Takes no further request for now: it waits for keys, or is closing.
+    /// Stops processing requests for now, because the client is blocked or closing.
     Stop,
-    /// The request was not executed (the server is paused, or a thread prepares it) and must be offered again later.
+    /// The request was not executed and must be dispatched again later: the server is paused, or a background thread is
+    /// preparing the request.
     Postpone,
 }
 
-/// The result of dispatching a request. The caller hands the last two to the service that they belong to.
+/// The result of dispatching a request. The caller passes the last two variants to the responsible service.
 #[derive(Clone, Copy, Debug)]
 pub enum Dispatched {
     Done(Flow),
@@ -59,7 +62,7 @@ pub enum Dispatched {
 /// Executes one request of the client at `index`. Its reply is in the client's output afterwards.
 pub fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
     let dispatched = execute(server, index, argv, bigs);
-    // The remembered key points into the arguments, whose memory is used again after the request.
+    // The keyspace's cached key points into the arguments, whose memory is reused after the request.
     server.keyspace.forget_key();
     dispatched
 }
@@ -116,7 +119,8 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
     })
 }
 
-/// Answers a request that is not executed, after the replies that the proxy port still owes the client.
+/// Replies to a refused request. The reply is ordered after any replies to the client's forwarded requests (proxy
+/// port).
 #[cold]
 #[inline(never)]
 fn refuse(server: &mut Server, index: ClientIndex, id: Option<CommandId>, argv: &[&[u8]], why: Verdict) -> Dispatched {
@@ -137,7 +141,7 @@ fn refuse(server: &mut Server, index: ClientIndex, id: Option<CommandId>, argv: 
     Dispatched::Done(Flow::Next)
 }
 
-/// Does the client take further requests?
+/// Whether more requests of this client can be processed now.
 pub fn flow_of(clients: &Clients, index: ClientIndex) -> Flow {
     let stopped = ClientFlags::CLOSING
         .or(ClientFlags::CLOSE_AFTER_REPLY)
@@ -191,12 +195,13 @@ pub(crate) fn lookup_command(table: &CommandTable, argv: &[&[u8]]) -> Result<Com
     Ok(id)
 }
 
-/// Is this the beginning of an HTTP request? Someone may have made a browser send it, with commands in its body.
+/// Whether this is the start of an HTTP request. An attacker can make a browser send one with Redis commands in its
+/// body.
 fn is_other_protocol(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
-/// Closes the connection of a client that speaks HTTP, before commands in the HTTP body are executed.
+/// Closes the connection of a client that sends HTTP, before commands in the HTTP body are executed.
 #[cold]
 fn close_intruder(clients: &mut Clients, actions: &mut Vec<Action>, index: ClientIndex) -> Flow {
     if let Some(client) = clients.get_at(index) {
@@ -225,8 +230,8 @@ fn unknown_command(argv: &[&[u8]]) -> CommandError {
     CommandError::err(format!("unknown command '{name}', with args beginning with: {args}"))
 }
 
-/// Sends an error for a request that is not executed. In MULTI the transaction fails too: at once if the request is
-/// EXEC, otherwise when EXEC comes.
+/// Sends an error for a request that is not executed. Inside MULTI the transaction fails too: immediately if the
+/// request is EXEC, otherwise at the later EXEC.
 pub(crate) fn reject(server: &mut Server, index: ClientIndex, id: Option<CommandId>, error: &CommandError) {
     if let Some(id) = id {
         let entry = server.commands.entry_mut(id);

@@ -35,7 +35,8 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
             )));
         }
         _ if in_multi && !gates::NEVER_QUEUED.contains(&name) => {
-            // The masters see a transaction only at EXEC, too late for their own limit to protect this node.
+            // The transaction is queued on this node and reaches a master only at EXEC, so the master's memory limit
+            // cannot protect this node.
             let (bytes, limit) = (client.multi.as_ref().map_or(0, |multi| multi.allocated), server.memory.data_limit);
             if limit == 0 || bytes <= limit.max(server.memory.process_limit / 2) {
                 if limit > 0 && server.scripting.parked.is_none() {
@@ -108,14 +109,15 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     if name == "reset" {
         server.proxy.end_relay(index);
     }
-    // These touch no data, and must not get a redirection or this node's LOADING.
+    // These commands access no data, so they must not receive a redirection or this node's LOADING error.
     if is_aborted || matches!(name, "ping" | "echo" | "watch" | "multi" | "select") {
         return Verdict::Pass;
     }
     gates::check_state(server, index, id, argv)
 }
 
-/// May a transaction execute without a link, which would double its memory, if its pinned database is on this node?
+/// Whether a large transaction may execute locally if its pinned database is on this node. Forwarding it over a link
+/// would double its memory.
 fn is_long_and_plain(commands: &CommandTable, client: &Client) -> bool {
     const LONG_BYTES_MIN: usize = 1 << 20;
     let is_plain = |entry: &CommandEntry| {

@@ -1,4 +1,5 @@
-//! A master's side of a link from a proxy port: conditions, and the fence that keeps requests in order across retries.
+//! The master's side of a connection (link) from a proxy port. It checks the conditions that the proxy attaches to
+//! requests, and fences a slot after a refusal so that retried requests stay in order.
 
 use russet_protocols::internal::predecessor;
 
@@ -13,8 +14,8 @@ use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{Flags, Group};
 
-/// Does the proxy send this command on its own account? If MULTI were denied, the commands after it would
-/// execute one by one. `_PROXY SCAN` checks the permission for SCAN itself.
+/// Whether the proxy itself generates this command, which exempts it from ACL checks. If MULTI were denied, the
+/// commands after it would execute one by one. `_PROXY SCAN` does its own permission check for SCAN.
 pub(super) fn is_exempt_from_acl(entry: &CommandEntry) -> bool {
     matches!(entry.full_name.as_str(), "multi" | "asking" | "unwatch") || entry.full_name.starts_with("_proxy|")
 }
@@ -34,13 +35,15 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
     let (client, cluster) = (server.clients.get_at(index)?, server.cluster.as_ref()?);
     let (guard, slot) = (server.proxy.guards.get(&client.id)?, slot_of(server, client, id, argv)?);
     let (myself, entry) = (cluster.nodes().myself(), server.commands.entry(id));
-    // During a key-by-key migration, a key could escape a flush, or be on a master that no part is sent to.
+    // During a key-by-key migration, a flush could miss a key, or the key could be on a master that receives no part of
+    // the request.
     let may_miss_keys = || {
         let is_flush = entry.info().flags.has(Flags::WRITE);
         let is_unsafe = |slot| is_flush || cluster.migrating_to(slot).is_some_and(|node| node.slot_count == 0);
         entry.info().group != Group::Scripting && cluster.open_slots().into_iter().any(|(slot, ..)| is_unsafe(slot))
     };
-    // The source of a migration still has the keys for a moment. DBSIZE subtracts them.
+    // The source of a migration keeps the migrated keys briefly, so these commands could return them twice. DBSIZE
+    // subtracts such keys.
     let may_repeat_keys =
         || server.slot_moves.has_leftovers && matches!(entry.full_name.as_str(), "keys" | "randomkey");
     let holds = guard.scope.as_ref().is_none_or(|(_, condition)| match condition {
@@ -55,7 +58,8 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
     (!holds || guard.fenced.contains(&slot)).then(|| CommandError::coded("TRYAGAIN The slot is changing its master"))
 }
 
-/// The error if a script's command would cover this shard where the application means the database.
+/// The error for a script command that would apply only to this shard, although the application expects it to cover the
+/// whole database.
 pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandId) -> Option<CommandError> {
     let (entry, nodes) = (server.commands.entry(id), server.cluster.as_ref()?.nodes());
     let (name, uses_data) = (&entry.full_name, entry.info().flags.has(Flags::READONLY.or(Flags::WRITE)));
@@ -87,7 +91,7 @@ pub(super) fn return_message(server: &Server, running: &mut Running, id: Command
     Some(format!(":{}\r\n", server.pubsub.receiver_count(argv[1])).into_bytes())
 }
 
-/// The slot of a refused request that a proxy link may retry.
+/// The slot of a refused request, if the request came over a proxy link and may be retried.
 pub(super) fn retried_slot(
     server: &Server,
     index: ClientIndex,
@@ -116,7 +120,7 @@ pub(super) fn mark_refusal(
     client.out.tail().extend_from_slice(line.as_bytes());
 }
 
-/// The slot by which the proxy has routed a request. None for the commands that only frame a request.
+/// The slot by which the proxy routed a request. None for commands that only wrap another request.
 fn slot_of(server: &Server, client: &Client, id: CommandId, argv: &[&[u8]]) -> Option<Slot> {
     let entry = Some(server.commands.entry(id))
         .filter(|entry| !is_exempt_from_acl(entry) || entry.full_name == "_proxy|scan")?;

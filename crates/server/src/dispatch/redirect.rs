@@ -37,9 +37,10 @@ impl RedirectContext<'_> {
 /// Why this node does not serve a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The keys lie in several slots.
+    /// The keys are in different slots.
     CrossSlot,
-    /// SELECT would change the slot of a transaction or script, which the gates have admitted for its first database.
+    /// SELECT would switch a transaction or script to another slot, but the gates have checked it only for the slot of
+    /// its initial database.
     PinnedSelect,
     /// No node owns the slot.
     Unserved,
@@ -47,7 +48,8 @@ pub(crate) enum Refusal {
     Down { serves_reads: bool },
     /// The slot is moving, and only some of the keys are here.
     TryAgain,
-    /// The slot's migration was interrupted, and the target may have a copy of the key, which a write would leave behind.
+    /// The slot's migration was interrupted. The target may have a copy of the key, which a write here would not
+    /// update.
     InDoubt,
     /// The slot is moving to the node at this address, which may have the key already.
     Ask(Slot, String),
@@ -62,12 +64,12 @@ impl Refusal {
         Refusal::ToMaster(format!("{host}:{port}"))
     }
 
-    /// Was it caused by keys that are missing on this node?
+    /// Whether the refusal was caused by keys that are missing on this node.
     pub(super) fn depends_on_keys(&self) -> bool {
         matches!(self, Refusal::Ask(..) | Refusal::TryAgain)
     }
 
-    /// The line that the client reads.
+    /// The error that is sent to the client.
     pub(crate) fn error(&self) -> CommandError {
         let line = match self {
             Refusal::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot",
@@ -87,17 +89,17 @@ impl Refusal {
     }
 }
 
-/// The use that a request makes of its keys.
+/// How a request accesses its keys.
 #[derive(Clone, Debug, Default)]
 struct KeyAccess<'a> {
     slot: Option<Slot>,
-    /// The slot of the client's database, if that is pinned.
+    /// The slot that the client's database is pinned to, if any.
     pinned_slot: Option<Slot>,
     /// The keys, without shard channels.
     keys: SmallVec<[&'a [u8]; 16]>,
     is_cross_slot: bool,
     writes: bool,
-    /// Does the request name shard channels, which are no keys?
+    /// Whether the request names shard channels rather than keys.
     is_of_channels: bool,
     /// Does the request itself move keys to another node?
     is_migrate: bool,
@@ -136,7 +138,7 @@ impl<'a> KeyAccess<'a> {
     }
 }
 
-/// The slot of the client's database, if that is pinned.
+/// The slot that the client's database is pinned to, if any.
 #[inline]
 pub(crate) fn pinned_slot(keyspace: &Keyspace, clients: &Clients, index: ClientIndex) -> Option<Slot> {
     if keyspace.pinned_databases().is_empty() {
@@ -229,7 +231,8 @@ fn decide(
             return Some(Refusal::Down { serves_reads: serves_reads && !access.is_of_channels });
         }
     }
-    // The slot of a pinned database is open only if its migration predates the pinning. The database stays empty then.
+    // The slot of a pinned database can be importing or migrating only if that migration began before the database was
+    // pinned. In that case the database stays empty.
     let is_pinned = access.pinned_slot == Some(slot);
     let (leaves_to, comes_from) = (cluster.migrating_to(slot), cluster.importing_from(slot).filter(|_| !is_pinned));
     if is_pinned && leaves_to.is_some() {
@@ -248,7 +251,7 @@ fn decide(
             _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, client))),
         };
     }
-    // A client that was sent to the target may arrive after its demotion.
+    // A client that ASK redirected to the migration's target may arrive after the target has become a replica.
     let may_import = reads_here || cluster.nodes().myself().is_master();
     if comes_from.is_some() && may_import && (is_asking || flags.has(ClientFlags::ASKING)) {
         let is_torn = access.keys.windows(2).any(|pair| pair[0] != pair[1]) && count_missing() > 0;
@@ -260,7 +263,8 @@ fn decide(
     Some(Refusal::Moved(slot, shown_endpoint(cluster, owner, client)))
 }
 
-/// A node's address as redirections show it. If the host is empty, the client uses the host that it has asked.
+/// A node's address as it appears in redirections. An empty host means that the client should reuse the host it is
+/// connected to.
 fn shown_endpoint(cluster: &Cluster, node: &Node, client: &Client) -> String {
     let endpoint = cluster.endpoint(node, client.transport());
     format!("{}:{}", endpoint.host.unwrap_or_default(), endpoint.port)
@@ -273,7 +277,7 @@ pub(super) fn follow_asking(clients: &mut Clients, index: ClientIndex, info: &Co
     if !client.flags.has(ClientFlags::ASKING) || continues || matches!(info.name, "asking" | "multi") {
         return;
     }
-    // The flag stays until the next command, because the script of this command may need it.
+    // The ASKING flag stays set until the next command, because a script that this command runs may need it.
     client.flags = client.flags.or(ClientFlags::ASKED);
 }
 
@@ -321,7 +325,7 @@ pub(super) fn check_call(
     refuse("Script attempted to access keys that do not hash to the same slot")
 }
 
-/// Ends the wait of clients whose keys are served by another node since a change in the cluster, and redirects them.
+/// After a cluster change, unblocks and redirects the clients whose keys are now served by another node.
 pub fn redirect_blocked(server: &mut Server) {
     for id in server.clients.ids() {
         let blocked = server.clients.get(id).and_then(|client| client.blocked.as_ref());
@@ -357,8 +361,8 @@ pub(super) fn redirect_lease_waiter(server: &mut Server, id: ClientId) -> bool {
     refusal.is_some_and(|refusal| unblock_client(server, id, Some(&refusal.error().to_string())))
 }
 
-/// Sends the error for a request that this node does not serve. In MULTI the transaction fails too: at once if the
-/// request is EXEC, otherwise when EXEC comes.
+/// Sends the error for a request that this node does not serve. Inside MULTI the transaction fails too: immediately if
+/// the request is EXEC, otherwise at the later EXEC.
 pub(super) fn answer(server: &mut Server, index: ClientIndex, id: CommandId, refusal: &Refusal) {
     let entry = server.commands.entry_mut(id);
     entry.stats.rejected_calls += 1;
@@ -373,7 +377,8 @@ pub(super) fn answer(server: &mut Server, index: ClientIndex, id: CommandId, ref
         && server.keyspace.unsynced.is_active()
         && let Some(position) = server.clients.at(index).map(|client| client.out.position())
     {
-        // The deletion of a migrated key, or the opening of the slot, may be uncommitted.
+        // The reply is held because the deletion of a migrated key, or the start of the slot's migration, may not be
+        // committed yet.
         server.hold_output(index, position, server.propagation.epoch());
     }
     super::write_error(server, index, &refusal.error().to_string());

@@ -1,8 +1,8 @@
 //! Running a script: the commands that it may call, its effects, and what happens while it takes too long.
 //!
-//! A script that has run for `busy-reply-threshold` is parked: its Lua state is kept in `server.scripting.parked`, and
-//! the node continues with its turns. In these turns most commands are refused, and the script gets a slice of time in
-//! each.
+//! A script that has run for `busy-reply-threshold` is parked (suspended): its Lua state is kept in
+//! `server.scripting.parked`, and the event loop continues. While a script is parked, most commands are refused, and
+//! the script runs for one time slice in each turn.
 
 use smallvec::SmallVec;
 
@@ -36,7 +36,7 @@ pub(super) enum Ran {
 }
 
 /// Runs a script for the client at `index`. If `call` is given, the script may be parked; the command that runs it then
-/// ends later.
+/// completes in a later turn.
 ///
 /// # Errors
 /// If the script may not run.
@@ -49,7 +49,7 @@ pub(super) fn run(
     let is_out_of_memory = memory::is_exhausted(server);
     may_begin(server, &request, is_out_of_memory)?;
     let kind = request.kind;
-    // A script that is refused does not count as used.
+    // Mark the script as recently used only now, so that a refused script does not count as used.
     if let Some(sha) = &request.touched {
         server.scripting.scripts.touch(sha);
     }
@@ -61,7 +61,7 @@ pub(super) fn run(
         ClientBefore { db: client.db, proto: client.proto, flags: client.flags, out: std::mem::take(&mut client.out) };
     client.own_proto = Some(client.proto);
     client.flags = client.flags.or(ClientFlags::DENY_BLOCKING).or(ClientFlags::SCRIPT).without(
-        // The script reads the replies of its commands, whatever CLIENT REPLY says.
+        // The script must receive the replies of its commands, regardless of the CLIENT REPLY mode.
         ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP).or(ClientFlags::REPLY_SKIP_NEXT),
     );
     let client = client.id;
@@ -111,7 +111,7 @@ fn owned(argv: &[&[u8]]) -> Vec<Vec<u8>> {
     argv.iter().map(|arg| arg.to_vec()).collect()
 }
 
-/// Is a load in progress that blocks clients? Scripts then come from a file.
+/// Whether a data load that blocks clients is in progress. Any script that runs then is being replayed from a file.
 fn is_replaying(server: &Server) -> bool {
     server.persistence.loading.as_ref().is_some_and(|loading| !loading.serves())
 }
@@ -144,7 +144,8 @@ fn may_begin(server: &Server, request: &ScriptRequest, is_out_of_memory: bool) -
     Ok(())
 }
 
-/// Continues a script until it ends, has run too long, or has used up its slice of the turn. Returns how it ended, if it did.
+/// Continues a script until it finishes, has run too long, or has used up its time slice. Returns its result if it has
+/// finished.
 fn drive(
     server: &mut Server,
     index: ClientIndex,
@@ -154,7 +155,7 @@ fn drive(
 ) -> Option<End> {
     let mut turn = server.now;
     server.now = running.now;
-    // A script that was parked runs for at least one tick in its slice.
+    // A resumed script always makes some progress (at least one tick) in its time slice.
     let mut is_resumed = running.is_slow;
     let end = loop {
         running.step = match std::mem::replace(&mut running.step, Step::Tick) {
@@ -209,8 +210,8 @@ fn takes_too_long(host: &dyn Host, config: &Config, running: &mut Running, slice
     true
 }
 
-/// Ends a script: restores the client's state and writes the reply. Returns whether the script failed, and whether the
-/// client is gone.
+/// Finishes a script: restores the client's state and writes the reply. Returns whether the script failed, and whether
+/// the client has disconnected.
 fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -> (bool, bool) {
     let Running { request, engine, client: id, before, is_orphan, .. } = running;
     *server.scripting.engine(request.kind) = Some(engine);
@@ -273,8 +274,8 @@ pub(super) fn admission_flags(scripting: &Scripting, info: &CommandInfo, argv: &
     }
 }
 
-/// Gives the parked script its slice of the turn. If the script ends, returns its client, and whether the client is
-/// gone.
+/// Runs the parked script for one time slice. If the script finishes, returns its client and whether that client has
+/// disconnected.
 pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
     let mut running = server.scripting.parked.take()?;
     let id = running.client;
@@ -304,14 +305,14 @@ pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
     Some((id, is_orphan))
 }
 
-/// Keeps the rest of an EXEC until the script that interrupted it has ended.
+/// Stores the remaining commands of an EXEC until the parked script that interrupted it has finished.
 pub(super) fn leave_remaining(scripting: &mut Scripting, remaining: Remaining) {
     if let Some(running) = &mut scripting.parked {
         running.remaining = Some(remaining);
     }
 }
 
-/// An error as a reply to the script, counted among the error replies.
+/// Encodes an error as a reply to the script, and counts it in the error statistics.
 fn refused(stats: &mut Stats, error: &CommandError) -> Vec<u8> {
     let line = error.to_string();
     stats.count_error(&line);
@@ -355,7 +356,8 @@ fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, 
     server.keyspace.for_script = true;
     server.scripting.is_caller_read_only = running.is_read_only;
     if running.is_slow && matches!(server.commands.entry(id).full_name.as_str(), "time" | "info") {
-        // As in Redis, a script that waits for the clock ends after the busy threshold. Its keys still do not expire.
+        // As in Redis, the clock advances after the busy threshold, so that a script that polls the time can finish.
+        // Keys still do not expire during the script.
         server.catch_up_clocks();
     }
     call::call(server, index, id, &argv, &[], Mode::Script);
@@ -367,7 +369,8 @@ fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, 
     }
 }
 
-/// The bytes of a reply with shared values, or with a long reply, which may be practically endless.
+/// Copies a reply that contains shared values or an incrementally generated part into one buffer. The generated part
+/// may be practically unbounded.
 #[cold]
 fn flatten(stats: &mut Stats, mut out: Output) -> Vec<u8> {
     const LONG_REPLY_BYTES_MAX: u64 = 1 << 30;

@@ -9,8 +9,8 @@ use crate::scripting::{End, Engine, Kind, Libraries, Step};
 use crate::server::Server;
 use crate::server::scripting::{Freeing, Scripting};
 
-/// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so code
-/// that never ends stops it for ever.
+/// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so an
+/// infinite loop hangs Redis forever.
 const LOAD_US: u64 = 500_000;
 /// The limit for a library from a file or another server. A library that was accepted once must not be lost, or keep
 /// the server from starting, because the machine is slower or busier than it was then.
@@ -58,8 +58,8 @@ pub fn add_library_of_file(server: &mut Server, code: &[u8], on_existing: OnExis
     add_library(server, code, on_existing == OnExisting::Replace).map(drop)
 }
 
-/// Adds a library to `libraries`. The last argument holds its name, its whole code, and the part of the code that is
-/// Lua.
+/// Adds a library to `libraries`. The last argument holds the library's name, its full source, and the Lua part of the
+/// source.
 fn add_to(
     server: &Server,
     engine: &mut Engine,
@@ -109,8 +109,8 @@ pub fn restore_libraries(server: &mut Server, codes: &[Vec<u8>], on_library: OnL
         .iter()
         .map(|code| parse_metadata(code).map(|(name, lua)| (name, code.as_slice(), lua)))
         .collect::<Result<_, _>>()?;
-    // A new Lua state is made with the libraries that stay and the new ones. It replaces the old state only if all
-    // could be loaded.
+    // The retained and the new libraries are loaded into a new Lua state, which replaces the old state only if all of
+    // them load.
     let mut stays = Vec::new();
     if on_library != OnLibrary::Flush {
         for library in server.scripting.libraries.iter() {

@@ -15,14 +15,15 @@ use super::{backpressure, deliver, memory};
 const TURN_US: u64 = 250;
 /// A reply of up to this many bytes is completed within its command.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
-/// A reply of unknown length is also written at once if it ends within this many slices.
+/// A reply of unknown length is also completed within its command if it takes at most this many slices.
 const INLINE_SLICES_MAX: usize = 3;
-/// With this many runnable tasks, or pieces in the client's output, a reply is completed within its command.
+/// If this many tasks are runnable, or the client's output has this many pieces, a reply is completed within its
+/// command instead of being queued.
 const QUEUED_MAX: usize = 1024;
 /// How much of a paced reply is serialized in the last turn before a shutdown: about what a socket accepts.
 const SHUTDOWN_WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
-/// Starts the reply that a handler returned after `handler_us`.
+/// Starts serializing a sliced reply. `handler_us` is the time that the handler took.
 #[cold]
 pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply, argv: &[&[u8]], handler_us: u64) {
     let Some(client) = server.clients.at(index) else { return };
@@ -43,12 +44,13 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
     let start_us = std::mem::replace(&mut server.clock_us, server.host.mono_us());
     task.call.sliced_us = server.clock_us - start_us;
     if task.is_finished() {
-        // The key still shares every node, so dropping the snapshot frees nothing large.
+        // The snapshot still shares all its nodes with the key's value, so dropping it frees nothing large.
         task.release(&mut server.keyspace);
         task.append_to(&mut client.out);
         charge(&mut StatsContext::of(server), &task.call, 0);
     } else {
-        // Near a limit the reply is buffered instead, so that only its real length can disconnect the client.
+        // Near an output limit the reply is buffered in full, so that the client is disconnected only for the reply's
+        // actual length, not for an estimate.
         let (config, own_bytes) = (&server.config, client.memory_bytes());
         let limits = &config.client_output_buffer_limit;
         let limit = if client.is_subscriber() { &limits.pubsub } else { &limits.normal };
@@ -63,7 +65,7 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
     }
 }
 
-/// Serializes slices of the queued replies in turn, until the time budget is spent.
+/// Serializes slices of the queued replies round-robin, until the time budget is spent.
 #[cold]
 pub fn run(server: &mut Server) {
     let mut now_us = server.host.mono_us();
@@ -121,7 +123,7 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
         }
     }
     let Some(client) = cx.clients.get(call.client) else { return };
-    // `call` logs a command that reaches a threshold without its slices.
+    // `call` has already logged the command if the handler alone reached a threshold.
     let config = cx.config;
     let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
     let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);

@@ -12,7 +12,7 @@ use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::{Client, ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats};
 use crate::spec::Flags;
 
-/// The counters of calls. Functions that take it cannot change or propagate data.
+/// The statistics that a call updates. Functions that take this context cannot change or propagate data.
 pub(super) struct StatsContext<'a> {
     pub(super) stats: &'a mut Stats,
     pub(super) metrics: &'a mut Metrics,

@@ -1,7 +1,8 @@
-//! The gate of synchronous replication: a request for data runs only while this master holds its shard's record and a lease.
+//! The admission check for synchronous replication: a data request runs only while this master holds both a lease and
+//! its shard's in-sync record.
 //!
-//! A request that cannot run is postponed, so that a short interruption causes no errors. It is refused once the interruption has
-//! lasted for long. In both cases it has not been executed.
+//! A request that cannot run is postponed, so that a short interruption causes no errors. If the interruption persists,
+//! the request is refused. In neither case has it been executed.
 
 use crate::resp::CommandError;
 use crate::server::slot_migration::MoveState;
@@ -16,7 +17,8 @@ const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// A client's requests wait while this many bytes of its replies are held.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
-/// Commands that read functions, or by which tools decide that a slot may change its owner. Their flags name no data.
+/// Commands that depend on replicated state although their flags do not show it: they read function libraries, or tools
+/// use them to decide that a slot may change its owner.
 const UNFLAGGED: [&str; 5] =
     ["function|list", "function|dump", "cluster|setslot", "cluster|getkeysinslot", "cluster|countkeysinslot"];
 
@@ -36,8 +38,8 @@ pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv
     (is_blocked || is_moving) && is_affected(server, index, id, argv, is_blocked)
 }
 
-/// Like `must_wait`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not
-/// deferred to EXEC.
+/// Like `must_wait`, for a request whose redirection reveals that a key is missing. Inside MULTI, the redirection is
+/// sent immediately, whereas execution is deferred to EXEC.
 #[cold]
 pub(super) fn redirect_must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let needs_lease =
@@ -75,7 +77,8 @@ pub(super) fn delay(sync: &mut SyncReplication) -> Verdict {
     admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error)))
 }
 
-/// May this request use a slot that another shard serves by now? A write without keys may use any.
+/// Whether the request may access a slot that another shard now serves. A write without key arguments may access any
+/// slot.
 pub(super) fn touches_frozen_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
     let Some(sync) = server.sync_replication.as_ref().filter(|sync| sync.committed_epoch.is_some()) else {
         return false;

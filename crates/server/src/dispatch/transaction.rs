@@ -18,8 +18,8 @@ const CHECKED_OUTPUT_MIN: usize = 2 << 20;
 const CHECKED_OUTPUT_STEP: usize = 256 << 10;
 const REPLIES_TOO_LARGE: &str = "OOM no memory is left for this reply; the transaction's writes have executed";
 
-/// Runs the commands that MULTI queued, after EXEC's handler has checked that they may run. False if a script among
-/// them is parked; the rest then waits for its end.
+/// Runs the commands that MULTI queued, after EXEC's handler has checked that they may run. Returns false if one of
+/// them is a script that gets parked; the remaining commands then wait until it finishes.
 pub(super) fn run_queued(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> bool {
     let Some(client) = server.clients.at(index) else { return true };
     let exec = client.last_command;
@@ -102,7 +102,8 @@ fn final_read_count(server: &Server, queue: &std::collections::VecDeque<QueuedCo
     queue.iter().rev().take_while(|queued| server.commands.entry(queued.id).info().flags.has(Flags::READONLY)).count()
 }
 
-/// Ends the transaction. Its reply begins at `position`, its commands began at `begun_us`.
+/// Finishes the transaction. `position` is the output offset of its reply, and `begun_us` is when its first command
+/// started.
 fn end(
     server: &mut Server,
     index: ClientIndex,
@@ -136,7 +137,7 @@ fn end(
         let epoch = messages::known_to(&server.clients, &server.propagation, index);
         deliver::feed_monitors(server, index, argv, epoch);
     }
-    // The whole reply is sent at once, when its last part may be sent.
+    // The whole EXEC reply is held until its last part may be sent.
     server.hold_whole(index, position);
 }
 

@@ -1,8 +1,7 @@
-//! Clients that wait for keys: beginning the wait, serving the clients in the order in which they came, ending the wait
-//! at the timeout.
+//! Clients that block on keys: blocking them, serving them in arrival order, and timing them out.
 //!
-//! When you add a blocking command: its handler returns `Outcome::Block` while the client cannot be served, and must
-//! not have changed anything before. It runs again when one of its keys may serve the client.
+//! When you add a blocking command: its handler returns `Outcome::Block` if the client cannot be served, and must not
+//! have changed anything at that point. The handler runs again when one of its keys becomes ready.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +17,8 @@ use super::call::{self, Called};
 use super::deliver::after_command;
 use super::{find_command, gates, migration_gates, redirect, reject, sync_replication_gate};
 
-/// The most rounds that one command can cause. Serving a client may make another key ready; the limit breaks cycles.
+/// The maximum number of rounds of serving blocked clients after one command. Serving a client may make another key
+/// ready; the limit breaks cycles.
 const ROUNDS_MAX: usize = 1_000_000;
 /// The retry delay for a blocked client if another key of its command is being migrated.
 const MOVING_KEY_RETRY_US: u64 = 1000;
@@ -40,8 +40,9 @@ pub(super) fn block_client(server: &mut Server, index: ClientIndex, block: Block
     note_listeners(server);
 }
 
-/// May the fill that a client's CACHE.GET WAIT awaits be among the requests queued behind it? It may if the client
-/// holds the key's lease, or one that the key's holder waits for, directly or through other clients with queued requests.
+/// Whether a client blocked in CACHE.GET WAIT may be deadlocked, because the fill that it waits for could be among its
+/// own pipelined requests. That is possible if the client holds the key's lease. It is also possible if the key's lease
+/// holder waits for a lease of this client, directly or through other clients with queued requests.
 #[inline(never)]
 pub fn is_in_lease_deadlock(clients: &Clients, keyspace: &mut Keyspace, now: MonoTime, id: ClientId) -> bool {
     let mut waiter = id;
@@ -110,7 +111,7 @@ fn offer_key(server: &mut Server, db: DbIndex, key: &[u8], id: ClientId) -> Supp
     if may_serve { run_again(server, id) } else { Supply::Exhausted }
 }
 
-/// Runs a waiting client's command again. A client that is not served keeps its place in the queue.
+/// Runs a waiting client's command again. A client that is not served keeps its position in the queue.
 fn run_again(server: &mut Server, id: ClientId) -> Supply {
     let Some(index) = server.clients.index_of(id) else { return Supply::Remains };
     let Some(client) = server.clients.at(index) else { return Supply::Remains };

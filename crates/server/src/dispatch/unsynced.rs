@@ -17,11 +17,11 @@ pub(crate) struct Draft {
     pub(crate) position: u64,
     /// A mark at the start of the reply, if an error may replace the reply.
     pub(crate) mark: Option<Mark>,
-    /// Has the command changed anything, if only by deleting an expired key?
+    /// Whether the command changed any data, including by deleting an expired key.
     pub(crate) has_changed: bool,
 }
 
-/// The information that a reply, or the lack of one, gives its client.
+/// What a client can learn from a reply, or from the absence of a reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reveals {
     Nothing,
@@ -35,7 +35,7 @@ pub(crate) enum Reveals {
 /// `Server::hold_output` directly; every other reply that can reveal data must pass through here.
 ///
 /// If the reply would wait for a failing disk, an error replaces it. Then `record` counts and propagates the call; its
-/// argument says whether the reply was replaced. Last, the reply is held until what it reveals is durable.
+/// argument says whether the reply was replaced. Last, the reply is held until the writes that it reveals are durable.
 #[inline(always)]
 pub(crate) fn complete_reply(
     server: &mut Server,
@@ -55,8 +55,8 @@ pub(crate) fn complete_reply(
 }
 
 /// The epoch that must be durable before a reply is sent. `seen` is the newest unreleased epoch among the keys that the
-/// command looked up, or among all keys if it reads without naming any (`Unsynced::see_all`). Commands about the server,
-/// such as INFO and CONFIG, see none: their key counts are gauges.
+/// command looked up, or among all keys if it reads without naming any (`Unsynced::see_all`). Commands about the
+/// server, such as INFO and CONFIG, depend on no epoch, because their key counts are only metrics.
 #[inline(never)]
 fn awaited_epoch(server: &Server, reveals: Reveals, seen: CommitEpoch) -> Option<CommitEpoch> {
     let epoch = match reveals {
@@ -67,9 +67,9 @@ fn awaited_epoch(server: &Server, reveals: Reveals, seen: CommitEpoch) -> Option
     (epoch > CommitEpoch::NONE).then_some(epoch)
 }
 
-/// While the file cannot be written or synced, nobody knows when a write will be safe. A reply that would have to wait
-/// for that is replaced by an error. The reply begins at `mark`. Returns whether it was replaced. `changed`: the
-/// command changed something itself, such as deleting an expired key.
+/// Replaces the reply at `mark` with an error if it would have to wait for an AOF that cannot be written or fsynced,
+/// because that wait has no bound. Returns whether the reply was replaced. `changed` is true if the command itself
+/// changed data, for example by deleting an expired key.
 #[cold]
 fn refuse_unsynced(server: &mut Server, index: ClientIndex, mark: Mark, changed: bool) -> bool {
     let seen = server.keyspace.unsynced.seen();
@@ -117,7 +117,8 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
     }
 }
 
-/// The clients among those with held replies, and that of a parked script, that must never get their reply.
+/// The clients for which `is_doomed` says that their replies must never be sent. The candidates are the clients with
+/// held replies and the client of a parked script.
 fn doomed_clients(server: &Server, is_doomed: impl Fn(&Client) -> bool) -> Vec<ClientId> {
     let parked = server.scripting.parked.iter().filter_map(|running| server.clients.get(running.client));
     let held = server.held.iter().filter_map(|&index| server.clients.get_at(index));
@@ -128,7 +129,7 @@ fn doomed_clients(server: &Server, is_doomed: impl Fn(&Client) -> bool) -> Vec<C
 fn close_held(clients: &mut Clients, held: &mut Vec<ClientIndex>, actions: &mut Vec<Action>, ids: &[ClientId]) {
     for &id in ids {
         clients.close(actions, id, false);
-        // The client of a running command gets its output back afterwards.
+        // A running command restores its client's output afterwards, so that output is held permanently.
         clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, CommitEpoch::MAX)));
     }
     let closed: BTreeSet<ClientIndex> = ids.iter().filter_map(|&id| clients.index_of(id)).collect();

@@ -1,12 +1,14 @@
-//! Publish and subscribe: who listens to which channel, pattern or shard channel. Deliberately absent: delivering (dispatch
-//! writes the messages to the clients found here) and slots. Called by `commands`, `dispatch`.
+//! The pub/sub registry: which clients subscribe to each channel, pattern and shard channel.
+//!
+//! It does not deliver messages (`dispatch` writes them to the clients found here) or check slots. Called by `commands`
+//! and `dispatch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::glob::{self, Case};
 use crate::storage::alloc::good_size;
 
-/// A listener: the number of a client.
+/// A subscriber, identified by its client ID.
 pub type Listener = u64;
 
 /// The subscriptions of one client.
@@ -38,7 +40,8 @@ impl Subscriptions {
         }
     }
 
-    /// The set of this kind. Only `insert` and `remove` keep `memory_bytes` current.
+    /// The subscriptions of this kind. Changing the set directly does not update `memory_bytes`; `insert` and `remove`
+    /// do.
     pub fn of(&mut self, kind: Kind) -> &mut BTreeSet<Vec<u8>> {
         match kind {
             Kind::Channel => &mut self.channels,
@@ -101,7 +104,7 @@ impl Pubsub {
         }
     }
 
-    /// Notes a subscription.
+    /// Records a subscription.
     pub fn subscribe(&mut self, kind: Kind, name: &[u8], listener: Listener) {
         let listeners = self.of_mut(kind).entry(name.to_vec()).or_default();
         let is_first = listeners.is_empty();
@@ -110,7 +113,7 @@ impl Pubsub {
         }
     }
 
-    /// Forgets a subscription.
+    /// Removes a subscription.
     pub fn unsubscribe(&mut self, kind: Kind, name: &[u8], listener: Listener) {
         let all = self.of_mut(kind);
         let Some(listeners) = all.get_mut(name) else { return };
@@ -145,7 +148,7 @@ impl Pubsub {
             + self.matching(channel).iter().map(|(_, listeners)| listeners.len()).sum::<usize>()
     }
 
-    /// Names of this kind that have listeners, with their numbers.
+    /// The channels or patterns of this kind that have subscribers, each with its subscriber count.
     pub fn names(&self, kind: Kind) -> impl ExactSizeIterator<Item = (&[u8], usize)> {
         self.of(kind).iter().map(|(name, all)| (name.as_slice(), all.len()))
     }

@@ -18,7 +18,8 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
         let password = server.config.requirepass.to_vec();
         server.acl.set_default_password(&password);
     }
-    // New writes must not overtake those that a removed limit has queued.
+    // Keep the scheduler active, so that new writes cannot overtake writes that were queued under a limit that has just
+    // been removed.
     server.overload.is_scheduling |= changed.contains(&"user-limit") && server.overload.users.has_waiting();
     if changed.contains(&"requirepass") || changed.contains(&"user-limit") {
         permission::follow_users(server, None);
@@ -81,7 +82,7 @@ pub fn warn_of_shutdown_flags(config: &Config, directives: &[&str]) {
 /// replication log, an export or the in-sync set starts or stops.
 pub fn follow_consumers(server: &mut Server) {
     let aof = &mut server.persistence.aof;
-    // A replica passes its master's stream on, and adds no commands of its own.
+    // A replica forwards its master's stream, and adds no commands of its own.
     let has_stream = server.replication.is_active && server.replication.master.is_none();
     let enabled = aof.writer.is_some() || has_stream || !server.slot_moves.exports.is_empty();
     server.propagation.enabled = enabled;
@@ -90,7 +91,7 @@ pub fn follow_consumers(server: &mut Server) {
     let always = holds_back && server.config.appendfsync == AppendFsync::Always;
     let is_written = aof.writer.as_ref().is_none_or(|writer| writer.pending() == 0);
     let is_clean = is_written && !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
-    // Without `always` no reply waits, so the current epoch is released too.
+    // Unless `appendfsync` is `always`, no reply waits for an fsync, so the current epoch is released too.
     aof.released = match (always, is_clean) {
         (false, _) => server.propagation.epoch(),
         (true, true) => server.propagation.ended_epoch(),

@@ -1,4 +1,4 @@
-//! The INFO fields with which Redis divides the memory of replication.
+//! The INFO fields that break down replication memory, as Redis defines them.
 
 use super::{ClientId, Server};
 

@@ -12,10 +12,10 @@ pub struct Certificate {
 /// The certificates in use. A field is None if TLS runs without that certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Certificates {
-    /// Shown to clients that connect to this server.
+    /// The certificate presented to clients that connect to this server.
     pub server: Option<Certificate>,
-    /// Shown to servers that this server connects to.
+    /// The certificate presented to servers that this server connects to.
     pub client: Option<Certificate>,
-    /// The trusted authority that expires first.
+    /// The trusted CA certificate that expires first.
     pub ca: Option<Certificate>,
 }

@@ -18,23 +18,24 @@ pub type CommandResult = Result<Outcome, CommandError>;
 pub enum Outcome {
     /// The reply is written.
     Done,
-    /// Nothing is written: the client waits for keys. In MULTI the timeout's reply is written instead.
+    /// No reply is written yet: the client blocks on keys. In MULTI the timeout reply is written instead.
     Block(Box<Block>),
     /// The command has executed, and its reply is written when this event has happened.
     Wait(WaitReason),
-    /// Nothing is written: another thread writes the reply. In MULTI and scripts it is written at once.
+    /// No reply is written yet: a worker thread computes it. In MULTI and scripts it is computed immediately.
     Later(LongWork),
     /// The command has executed. The rest of its reply is serialized from a snapshot, in slices.
     Sliced(Box<SlicedReply>),
-    /// Nothing is written or changed: another thread fills `DataContext::prepared`, and the request then passes the gates and runs
-    /// once more. Never where the command may not wait.
+    /// No reply is written and no data is changed yet. A worker thread fills `DataContext::prepared`, and the request
+    /// then passes the gates and runs again. Must not be returned if the command may not block.
     Prepare(LongWork),
-    /// Nothing is written or changed: this function completes the command. For a data command whose rare case needs the
-    /// server. The function must neither fail nor change keys, and its time is not counted in the command's statistics.
+    /// No reply is written and no data is changed yet: this function completes the command. It is for data commands
+    /// that need the `Server` in a rare case. The function must neither fail nor change keys, and its time is not
+    /// counted in the command's statistics.
     WithServer(fn(&mut ServerContext<'_>) -> CommandResult),
     /// EXEC: run the client's queued commands.
     RunQueued,
-    /// Nothing is written: the script's result is the reply.
+    /// No reply is written yet: the script's result becomes the reply.
     RunScript(Box<ScriptRequest>),
     /// The reply is written; close the connection once it is sent.
     Close,
@@ -47,11 +48,12 @@ pub enum Outcome {
 pub enum WaitReason {
     /// Waits until all values discarded so far are freed. Not used in MULTI.
     LazyFree,
-    /// The AOF's thread has executed this many orders. In MULTI the reply comes at once.
+    /// Waits until the AOF thread has executed this many operations in total. In MULTI the reply is sent immediately.
     AofOrders(u64),
     /// Waits until the command's change is saved in nodes.conf. In MULTI the reply is sent at once.
     NodesConf,
-    /// The search task with this number has written the reply. Never where the command may not wait.
+    /// Waits until the search task with this number has written the reply. Must not be used if the command may not
+    /// block.
     Search(u64),
 }
 
@@ -71,7 +73,7 @@ impl Outcome {
     }
 }
 
-/// The function behind a command. The variants differ in what the function may see.
+/// The function behind a command. The variants differ in the state that the function can access.
 #[derive(Clone, Copy)]
 pub enum Handler {
     /// Works on keys of the selected database.

@@ -1,5 +1,5 @@
-//! What a handler gets to see. Handlers of data commands see keys; only handlers of server-side commands see the
-//! server.
+//! The contexts that are passed to command handlers. Data commands can access only keys; server-side commands can
+//! access the whole server.
 
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
@@ -18,21 +18,22 @@ pub type BigArg = (usize, Shared<Vec<u8>>);
 
 /// The context of a data command.
 pub struct DataContext<'a> {
-    /// The selected database; `db.at` leads to other databases, `db.keyspace()` to what all databases share.
+    /// The selected database. `db.at` gives access to other databases, and `db.keyspace()` to the state that all
+    /// databases share.
     pub db: Db<'a>,
     /// The request; `argv[0]` is the command's name as the client wrote it.
     pub argv: &'a [&'a [u8]],
     /// The reply. A handler that returns an error must not have written anything here.
     pub reply: Reply<'a>,
-    /// The frozen time.
+    /// The current time, which does not advance during the command.
     pub now: UnixMillis,
-    /// The limits that the operator set.
+    /// The server's configuration, including its limits.
     pub config: &'a Config,
     /// Is the command forbidden to wait (in MULTI and scripts)?
     pub deny_blocking: bool,
     /// May the client's user read every key?
     pub reads_every_key: bool,
-    /// Switches of DEBUG.
+    /// The switches that the DEBUG command sets.
     pub debug: &'a DebugSwitches,
     /// Kept from one run of the request to the next: see `Outcome::Prepare`.
     pub prepared: &'a mut Option<Prepared>,
@@ -46,20 +47,20 @@ impl DataContext<'_> {
         self.propagation.instead(self.db.index(), argv);
     }
 
-    /// Has this expiry time passed, so that the key can be deleted at once? False while commands of an append-only file
-    /// or a master are replayed: later commands may count on the key.
+    /// Whether this expiry time has passed, so that the key can be deleted immediately. Always false while commands
+    /// from an AOF or a master are replayed, because later commands may depend on the key.
     pub fn has_passed(&mut self, at: i64) -> bool {
         at <= self.now.0 && self.db.keyspace().policy.on_due != OnDue::Ignore
     }
 
-    /// Does the command come from a master or an append-only file? Such a command already states the result that it had
-    /// there.
+    /// Whether the command is replayed from a master or an AOF. The arguments of such a command already encode the
+    /// result of its original execution.
     pub fn is_repeated(&mut self) -> bool {
         self.db.keyspace().policy.on_due == OnDue::Ignore
     }
 
-    /// May a command grow a string to `len` bytes? A command from a master or the AOF has succeeded under the
-    /// `proto-max-bulk-len` that was in force there, so only the machine's memory bounds it.
+    /// May a command grow a string to `len` bytes? A command from a master or the AOF already passed the
+    /// `proto-max-bulk-len` check when it was first executed, so only the machine's memory limits it.
     #[inline]
     pub fn allows_string(&mut self, len: u64) -> bool {
         len <= self.config.proto_max_bulk_len
@@ -80,15 +81,16 @@ impl DataContext<'_> {
 
 /// The context of a server-side command.
 pub struct ServerContext<'a> {
-    /// The server. It holds the asking client too, whose output is lent to `reply` while the command runs.
+    /// The server, including the calling client. That client's output buffer is moved into `reply` while the command
+    /// runs.
     pub server: &'a mut Server,
     /// The client that sent the command.
     pub client: ClientId,
     /// The request.
     pub argv: &'a [&'a [u8]],
-    /// Where the reply goes.
+    /// The writer for the reply.
     pub reply: Reply<'a>,
-    /// The frozen time.
+    /// The current time, which does not advance during the command.
     pub now: Now,
     /// The command that runs.
     pub command: CommandId,
@@ -100,7 +102,7 @@ impl ServerContext<'_> {
     /// The client that sent the command. Its `out` is empty while the command runs: write to `reply`.
     ///
     /// # Panics
-    /// Never: the asking client exists while its command runs.
+    /// Never: the calling client exists while its command runs.
     pub fn client(&mut self) -> &mut Client {
         self.server.clients.get_mut(self.client).expect("the asking client is connected")
     }
@@ -157,12 +159,12 @@ impl<'a> Args<'a> {
     /// The next argument, an integer.
     ///
     /// # Errors
-    /// If there are no arguments left, or the argument is no integer.
+    /// If there are no arguments left, or the argument is not an integer.
     pub fn integer(&mut self) -> Result<i64, CommandError> {
         integer(self.required()?)
     }
 
-    /// Steps over the next argument if it is this word, in upper or lower case.
+    /// Consumes the next argument if it equals this word, ignoring case.
     pub fn take_word(&mut self, word: &str) -> bool {
         let is_word = self.argv.get(self.at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
         self.at += usize::from(is_word);
@@ -170,15 +172,15 @@ impl<'a> Args<'a> {
     }
 }
 
-/// A size of memory that the host has reported, or 4 GiB if it has reported none.
+/// Returns the memory size that the host reported, or 4 GiB if the size is unknown.
 pub fn known_memory(bytes: usize) -> usize {
     if bytes == 0 { 4 << 30 } else { bytes }
 }
 
-/// The number of a database: any integer of 32 bits, even if no such database exists.
+/// Parses a database number: any 32-bit integer, even if no such database exists.
 ///
 /// # Errors
-/// If the argument is no integer of 32 bits.
+/// If the argument is not a 32-bit integer.
 pub fn database_number(arg: &[u8]) -> Result<i64, CommandError> {
     let number = integer(arg)?;
     if i32::try_from(number).is_err() {
@@ -188,19 +190,19 @@ pub fn database_number(arg: &[u8]) -> Result<i64, CommandError> {
     Ok(number)
 }
 
-/// An argument that must be an integer.
+/// Parses an integer argument.
 ///
 /// # Errors
-/// If it is not.
+/// If the argument is not an integer.
 #[inline]
 pub fn integer(arg: &[u8]) -> Result<i64, CommandError> {
     crate::base::number::parse_i64(arg).ok_or(CommandError::NotInteger)
 }
 
-/// The timeout of a blocking command, given in seconds: milliseconds, rounded up; 0 for none.
+/// Parses a blocking command's timeout in seconds. Returns milliseconds, rounded up; 0 means no timeout.
 ///
 /// # Errors
-/// If the argument is no number, is negative, or the time is out of range.
+/// If the argument is not a number, is negative, or the time is out of range.
 pub fn timeout_ms(arg: &[u8], now: UnixMillis) -> Result<u64, CommandError> {
     let seconds = crate::base::number::parse_f64(arg).ok_or(CommandError::TimeoutNotFloat)?;
     if seconds < 0.0 {
@@ -216,7 +218,7 @@ pub fn timeout_ms(arg: &[u8], now: UnixMillis) -> Result<u64, CommandError> {
 /// The timeout of a blocking command that is given in whole milliseconds; 0 for none.
 ///
 /// # Errors
-/// If the argument is no integer, is negative, or the time is out of range.
+/// If the argument is not an integer, is negative, or the time is out of range.
 pub fn timeout_whole_ms(arg: &[u8], now: UnixMillis) -> Result<u64, CommandError> {
     let refusal = || CommandError::err("timeout is not an integer or out of range");
     let ms = crate::base::number::parse_i64(arg).ok_or_else(refusal)?;
@@ -226,10 +228,10 @@ pub fn timeout_whole_ms(arg: &[u8], now: UnixMillis) -> Result<u64, CommandError
     u64::try_from(ms).map_err(|_| CommandError::TimeoutNegative)
 }
 
-/// An argument that must be a number.
+/// Parses a floating-point argument.
 ///
 /// # Errors
-/// If it is not.
+/// If the argument is not a number.
 pub fn float(arg: &[u8]) -> Result<f64, CommandError> {
     crate::base::number::parse_f64(arg).ok_or(CommandError::NotFloat)
 }

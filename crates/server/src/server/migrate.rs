@@ -9,14 +9,14 @@ use crate::keyspace::DbIndex;
 
 use super::client::ClientId;
 
-/// The server that keys go to.
+/// The server that keys are migrated to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub host: String,
     pub port: u16,
 }
 
-/// One MIGRATE.
+/// One MIGRATE request.
 #[derive(Clone, Debug)]
 pub struct Transfer {
     /// Identifies the transfer for the waiting client. Never reused.
@@ -28,10 +28,10 @@ pub struct Transfer {
     pub target_db: i64,
     /// The target's inactivity timeout, in microseconds.
     pub silence_us_max: u64,
-    /// Do the keys stay here?
+    /// Whether the keys are kept on this server (COPY).
     pub copies: bool,
     pub replaces: bool,
-    /// AUTH with its arguments, or nothing.
+    /// The AUTH command with its arguments. Empty if no authentication was requested.
     pub auth: Vec<Vec<u8>>,
     /// Keys still to be sent.
     pub keys: VecDeque<Vec<u8>>,
@@ -50,7 +50,7 @@ pub enum Sent {
         key: Vec<u8>,
         /// Length of the value.
         bytes: usize,
-        /// Was the value sent in the form that most servers read?
+        /// Whether the value was sent in the portable DUMP format that most servers can read.
         is_wide: bool,
     },
 }
@@ -64,14 +64,14 @@ pub struct Way {
     pub is_greeted: bool,
     /// Did an earlier transfer use this connection? The other server may have closed it since.
     pub is_reused: bool,
-    /// Does the other server want values in the form that most servers read?
+    /// Whether the target needs values in the portable DUMP format that most servers can read.
     pub wants_wide: bool,
     /// The database that is selected on the target.
     pub selected: i64,
     /// The first transfer is running, and the others wait.
     pub transfers: VecDeque<Transfer>,
     pub sent: VecDeque<Sent>,
-    /// The beginning of a reply.
+    /// The bytes of a partially received reply.
     pub received: Vec<u8>,
     /// When the connection last made progress.
     pub active_at: MonoTime,
@@ -110,18 +110,19 @@ impl InFlight {
 /// All transfers.
 #[derive(Debug, Default)]
 pub struct Migrations {
-    /// By the number of the link.
+    /// The connections to target servers, by link number.
     pub ways: BTreeMap<u64, Way>,
     pub in_flight: InFlight,
-    /// Slots whose missing keys may still arrive (`service::cluster::repair`), and when the last one did.
+    /// Slots whose missing keys may still arrive (`service::cluster::repair`), each with the time when a key last
+    /// arrived.
     pub(crate) repairs: BTreeMap<Slot, MonoTime>,
-    /// The last client that counted the keys of an open slot, as a repair does first.
+    /// The last client that counted the keys of an importing or migrating slot, which is the first step of a repair.
     pub counted: Option<(ClientId, Slot)>,
     /// Are clients waiting to modify a key in flight?
     pub holds_clients: bool,
     /// Is a client waiting until no key is in flight? No further keys are sent until it has resumed.
     pub is_resting: bool,
-    /// The number of keys that have left this server. A search query restarts when it changes.
+    /// The number of keys that have left this server. A search query restarts when this number changes.
     pub(crate) moved_keys: u64,
     /// The last number given to a link or a transfer.
     pub last_number: u64,
@@ -134,7 +135,7 @@ impl Migrations {
         self.ways.values().flat_map(|way| &way.sent).map(of).sum()
     }
 
-    /// A number for a link or a transfer.
+    /// Allocates a new number for a link or a transfer.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number

@@ -61,7 +61,7 @@ use crate::tracking::Tracking;
 
 /// The version of Redis whose replies, files and protocol this server follows.
 pub const REDIS_VERSION: &str = "8.10.0";
-/// The version that files in Valkey's format name: the first version that knows all types in them.
+/// The version that is recorded in files of Valkey's format: the first Valkey version that supports all types in them.
 pub const VALKEY_VERSION: &str = "9.0.0";
 
 /// Facts about this process that are known from its start.
@@ -82,7 +82,7 @@ pub struct Identity {
     pub monotonic_clock: String,
 }
 
-/// An order to the reactor.
+/// An I/O operation that the node asks the reactor to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Close this connection. With `flush` the client's output is sent first.
@@ -108,7 +108,7 @@ pub struct ShutdownRequest {
     pub failover: bool,
     /// `cluster-failover-on-shutdown` applies.
     pub failover_by_default: bool,
-    /// The shutdown is refused if the server still owns slots.
+    /// The shutdown is refused if the server still owns slots (SAFE).
     pub safe: bool,
     pub abort: bool,
 }
@@ -142,17 +142,17 @@ pub enum HandOver {
 pub struct Eviction {
     /// Microseconds spent on eviction in this turn.
     pub spent_us: u64,
-    /// While the allocator's total is at most this, the data are within their limit. Every turn resets it to
-    /// that limit, because working memory may have been freed.
+    /// As long as the allocator's total is at most this value, the dataset is known to be within its limit. Every turn
+    /// resets the value to the dataset's limit, because working memory may have been freed.
     pub safe_below: usize,
-    /// Has no effect: messages about evicted keys are working memory.
+    /// Unused. Messages about evicted keys are accounted as working memory.
     pub told_bytes: usize,
     /// Bytes in use if eviction last stopped above `maxmemory` although more keys could be evicted; 0 otherwise.
     pub left_over: usize,
-    /// Since when memory has been above `maxmemory` for that reason.
+    /// Since when memory has been above `maxmemory` although more keys could be evicted.
     pub over_since: Option<MonoTime>,
-    /// Memory was exhausted when the current request came: nothing was left to evict. Decided once per request: all
-    /// commands of its script or EXEC use it.
+    /// Whether memory was over the limit with nothing left to evict when the current request arrived. It is decided
+    /// once per request, and applies to all commands of a script or transaction.
     pub is_exhausted: bool,
 }
 
@@ -176,7 +176,7 @@ pub struct DebugSwitches {
 }
 
 impl DebugSwitches {
-    /// Is this rule of synchronous replication in force?
+    /// Whether this rule of synchronous replication is enabled.
     #[inline]
     pub(crate) fn keeps(&self, rule: Rule) -> bool {
         self.broken_rule != Some(rule)
@@ -203,8 +203,8 @@ impl Default for DebugSwitches {
 /// Clients that wait for something other than a key.
 #[derive(Default)]
 pub struct Waiters {
-    /// Clients that wait for the append-only file's job, in order of arrival. The number says how many orders the job
-    /// must have executed.
+    /// Clients that wait for the AOF background job, in arrival order, each with the total number of operations that
+    /// the job must have executed.
     pub(crate) aof_orders: VecDeque<(u64, ClientId)>,
     /// Clients that wait for their writes to be synced (WAITAOF), with the propagation offset that must be durable.
     pub fsync: BTreeSet<(PropagationOffset, ClientId)>,
@@ -251,8 +251,8 @@ pub struct Server {
     pub migrations: migrate::Migrations,
     /// Atomic slot migrations from or to other masters.
     pub slot_moves: slot_migration::SlotMigrations,
-    /// Can writes of clients be refused or held back, because this is a replica, min-replicas-to-write or sync-replication
-    /// is set, or keys are being migrated?
+    /// Whether client writes may be refused or postponed: because this is a replica, min-replicas-to-write or
+    /// sync-replication is set, or keys are being migrated.
     pub limits_writes: bool,
     /// The snapshot that is being sent to replicas.
     pub sharing: Option<Sharing>,
@@ -280,7 +280,7 @@ pub struct Server {
     pub pending_writes: Vec<ClientIndex>,
     /// Clients that stopped waiting, and whose further requests must be executed.
     pub unblocked: Vec<ClientId>,
-    /// Clients that wait for discarded values to be freed, in order of arrival. The number says how many values must be
+    /// Clients that wait for lazy freeing, in arrival order, each with the total number of values that must have been
     /// freed.
     pub awaiting_freed: VecDeque<(u64, ClientId)>,
     /// Replies that other threads compute.
@@ -299,13 +299,13 @@ pub struct Server {
     pub pooled_bytes: usize,
     /// The requested shutdown, until it is executed.
     pub shutdown: Option<ShutdownRequest>,
-    /// The shutdown that a signal requested, until cron starts it. SHUTDOWN ABORT may cancel it before.
+    /// A shutdown that a signal has requested and cron has not started yet. SHUTDOWN ABORT can still cancel it.
     pub shutdown_asap: Option<ShutdownRequest>,
     /// The shutdown that waits until replicas have caught up.
     pub shutdown_wait: Option<ShutdownWait>,
     /// Has the server stopped serving clients? See `stop_serving`.
     pub is_over: bool,
-    /// Bytes in use when the server began.
+    /// Bytes in use at startup.
     pub startup_memory: usize,
     /// Indexes of the running command's arguments that logs and monitors must not show.
     pub redacted: Vec<usize>,
@@ -314,8 +314,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Stops executing requests: the last save is done, or the data are incomplete. Replies written before are still
-    /// sent, and then the connections close.
+    /// Stops executing requests, either because the final save is done or because the data is incomplete. Replies that
+    /// are already buffered are still sent, and then the connections close.
     pub fn stop_serving(&mut self) {
         self.is_over = true;
         for id in self.clients.ids() {
@@ -348,13 +348,13 @@ impl Server {
         self.actions.push(Action::Exit { code });
     }
 
-    /// Orders the reactor to close this connection. The client gets no further turn. With `flush` its output is sent
-    /// first; a later call without `flush` drops output that is still to be sent.
+    /// Asks the reactor to close this connection. No further requests of the client are executed. With `flush`, its
+    /// pending output is sent first; a later call without `flush` discards any output that is still unsent.
     pub fn close_client(&mut self, id: ClientId, flush: bool) {
         self.clients.close(&mut self.actions, id, flush);
     }
 
-    /// Lists a client for the next write step.
+    /// Adds a client to the list for the next write step.
     pub fn schedule_write(&mut self, index: ClientIndex) {
         self.clients.schedule_write(&mut self.pending_writes, index);
     }
@@ -379,8 +379,9 @@ impl Server {
         }
     }
 
-    /// Recomputes `limits_writes`, and sets how expired keys are treated. A replica hides them until its master deletes them.
-    /// While writes are paused they are hidden too. Commands that are being loaded see them as if they had no expiry.
+    /// Recomputes `limits_writes`, and sets how expired keys are treated. A replica hides expired keys until its master
+    /// deletes them. They are also hidden, not deleted, while writes are paused. During loading, commands see them as
+    /// if they had no expiry.
     pub fn update_write_restrictions(&mut self) {
         if self.is_replica() {
             self.keyspace.clear_leases(None);
@@ -421,7 +422,7 @@ impl Server {
         }
     }
 
-    /// Does this server follow a master?
+    /// Whether this server is a replica.
     #[inline]
     pub fn is_replica(&self) -> bool {
         self.replication.is_replica()
@@ -443,7 +444,8 @@ impl Server {
         self.keyspace.now = self.now.unix();
     }
 
-    /// `used_memory` of INFO. As in Redis, whose child process holds them, it omits the copies for a snapshot.
+    /// The `used_memory` field of INFO. It excludes values copied for a running snapshot, as in Redis, where the forked
+    /// child process holds them.
     pub fn used_memory(&self) -> usize {
         let aside = self.pooled_bytes + self.keyspace.snapshot_bytes_in_flight() + self.slot_moves.waiting_bytes();
         crate::storage::alloc::used_memory().saturating_sub(aside)

@@ -16,7 +16,8 @@ use super::{Client, ClientFlags, ClientId, ClientIndex, Clients, Server, Stats};
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
 
-/// The names that ACL rules may use: all commands of the table under their original names, then the absent ones.
+/// The names that ACL rules may use: all commands of the table under their original names, then the commands that this
+/// server does not implement.
 pub fn catalog(table: &CommandTable) -> crate::acl::Catalog {
     let there = table.iter().map(|(_, entry)| (entry.full_name.clone(), entry.info().all_categories()));
     let absent =
@@ -67,7 +68,7 @@ pub fn request_of<'a>(
             request.all_dbs = true
         }
         "copy" => {
-            // The last DB option counts, but the user must be allowed to use the database of each.
+            // Only the last DB option takes effect, but the user must have access to every database that is named.
             let words = (3..argv.len()).filter(|&at| argv[at].eq_ignore_ascii_case(b"db"));
             request.dbs.extend(words.filter_map(|at| number(at + 1)));
         }
@@ -88,7 +89,7 @@ pub fn request_of<'a>(
 pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
     let Some(client) = server.clients.get_at(index) else { return Ok(()) };
     let request = request_of(&server.commands, id, argv, i64::from(client.db.0), server.config.databases);
-    // The clients of a deleted user may do nothing until they are closed.
+    // The clients of a deleted user are denied every command until they are closed.
     server.acl.user(&client.user).map_or(Err(Denied::Command), |user| user.check(&request))
 }
 
@@ -148,7 +149,7 @@ pub fn note_failed_login(server: &mut Server, client: ClientId, object: &[u8], u
     note(server, index, Refusal { reason: Reason::Auth, context, object, user });
 }
 
-/// The part of a text that the log keeps: a refused client must not decide how much memory the log takes.
+/// Truncates a text for the ACL log, so that a denied client cannot control how much memory the log uses.
 fn logged(text: &[u8]) -> Vec<u8> {
     text.get(..LOGGED_MAX).unwrap_or(text).to_vec()
 }
@@ -204,8 +205,8 @@ pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
     restrict(&server.acl, client);
 }
 
-/// Logs the client in as the first user of `names`, taken from its certificate, that exists and is on. If there is
-/// none, the client keeps its user, and the failure is logged unless `names` is empty.
+/// Logs the client in by its TLS certificate, as the first user in `names` that exists and is enabled. If there is no
+/// such user, the client keeps its current user, and the failure is logged unless `names` is empty.
 pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>]) {
     let known = names.iter().find(|name| server.acl.user(name).is_some_and(|user| user.is_on));
     if let Some(user) = known {
@@ -225,7 +226,7 @@ pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>
     note(server, index, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
 }
 
-/// Makes the client the default user, authenticated only where no password is needed.
+/// Resets the client to the default user. It remains authenticated only if that user needs no password.
 pub fn log_out(server: &mut Server, id: ClientId) {
     let Some(client) = server.clients.get_mut(id) else { return };
     client.user = DEFAULT_USER.to_vec();
@@ -259,8 +260,8 @@ fn restrict(acl: &Acl, client: &mut Client) {
     }
 }
 
-/// Applies changes of users to all clients: closes subscribers that lost a channel and clients whose user was deleted.
-/// True if `asking` is one of these clients: its connection closes after the reply.
+/// Applies ACL user changes to all clients: closes subscribers that lost access to a channel, and clients whose user
+/// was deleted. Returns true if `asking` is one of these clients; its connection closes after the reply.
 pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
     let open = initial_flags(&server.acl).has(ClientFlags::AUTHENTICATED);
     let mut lost = Vec::new();

@@ -1,6 +1,9 @@
-//! Propagates writes to the AOF and the replicas: the original request, or a deterministic replacement. All commands of
-//! a turn are buffered as one run of RESP with the SELECTs between them; every byte of the run counts in the offset.
-//! Commands for only one kind of listener are marked.
+//! Propagates writes to the AOF and the replicas (the "listeners"), either as the original request or as a
+//! deterministic replacement.
+//!
+//! All commands of a turn are buffered as one contiguous run of RESP, including the SELECTs between them. Every byte of
+//! the run counts toward the propagation offset. Marks identify the commands that are meant for only one kind of
+//! listener.
 
 use std::collections::BTreeMap;
 
@@ -27,11 +30,11 @@ pub enum Listeners {
 /// Commands that must be propagated as one transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unit {
-    /// Where the commands begin in the run.
+    /// The offset in the turn's buffer at which the commands begin.
     start: usize,
     /// Number of commands so far.
     count: usize,
-    /// The database that was selected before the first of them.
+    /// The database that was selected before the unit's first command.
     selected: Option<DbIndex>,
 }
 
@@ -47,19 +50,19 @@ pub struct Propagation {
     instead_ends: Vec<(DbIndex, usize)>,
     /// All commands to propagate since the end of the last turn, in order.
     bytes: Vec<u8>,
-    /// Positions in `bytes` from which on commands go to these listeners. Before the first mark, all listeners get
-    /// them.
+    /// Offsets in `bytes`, each with the listeners that receive the commands from that offset on. Commands before the
+    /// first mark are sent to all listeners.
     marks: Vec<(usize, Listeners)>,
     /// The database that was selected last. With None the next command begins with a SELECT.
     selected: Option<DbIndex>,
     /// The offset of the last SELECT of each database.
     selected_at: BTreeMap<DbIndex, PropagationOffset>,
-    /// The slots that a CLUSTER SETSLOT in the stream names, also on a replica. True if the last one assigns the slot to
-    /// the shard's master.
+    /// The slots named by a CLUSTER SETSLOT in the replication stream; replicas record them too. The value is true if
+    /// the latest such command assigns the slot to this shard's master.
     pub slot_changes: BTreeMap<Slot, bool>,
     /// The unit that is open, if any.
     unit: Option<Unit>,
-    /// Bytes of all earlier turns.
+    /// The number of bytes propagated in all earlier turns.
     offset: u64,
     /// The last epoch that has ended.
     ended_epoch: CommitEpoch,
@@ -91,13 +94,13 @@ impl Run<'_> {
     }
 }
 
-/// A larger buffer is freed after use, and while it is copied.
+/// A buffer larger than this is not kept for reuse. It is freed incrementally while its contents are copied out.
 const BYTES_KEPT: usize = 4 << 20;
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
-/// Passes a buffer to `take`, and empties it. A large one is returned to the system meanwhile, which is slower
-/// than a plain copy, but keeps its bytes resident only once.
+/// Passes a buffer's contents to `take`, and empties the buffer. A large buffer is freed chunk by chunk as it is
+/// passed. That is slower than a plain copy, but its bytes are never resident twice.
 pub(crate) fn drain_in_chunks(buffer: &mut Vec<u8>, mut take: impl FnMut(&[u8])) {
     // An allocation can shrink in place only from its end.
     let mut chunks = Vec::new();
@@ -115,7 +118,7 @@ pub(crate) fn drain_in_chunks(buffer: &mut Vec<u8>, mut take: impl FnMut(&[u8]))
     }
 }
 
-/// Inserts `len` bytes for all listeners at `start` into the marks.
+/// Updates `marks` for an insertion, at offset `start`, of `len` bytes that all listeners receive.
 #[cold]
 fn insert_for_all(marks: &mut Vec<(usize, Listeners)>, start: usize, len: usize) {
     let after = marks.split_off(marks.partition_point(|&(at, _)| at < start));
@@ -187,8 +190,8 @@ impl Propagation {
     /// data.
     pub fn settle(&mut self, db: DbIndex, argv: &[&[u8]], changed: bool) {
         if !self.enabled {
-            // Writes are counted even without listeners: WAITAOF needs the count to know what an append-only file
-            // lacks.
+            // Writes are counted even without listeners, because WAITAOF needs the offset to determine which writes the
+            // AOF does not contain.
             self.offset += u64::from(changed);
         } else if self.listeners == Listeners::Nobody {
             self.instead.clear();
@@ -198,7 +201,8 @@ impl Propagation {
         {
             self.instead_ends.clear();
             self.begin_command(db);
-            // The earlier commands move in front of the large one, which is not copied to a second buffer.
+            // Prepend the earlier commands to the large command and swap the buffers, which avoids copying the large
+            // command to a second buffer.
             self.instead.splice(..0, self.bytes.drain(..));
             std::mem::swap(&mut self.bytes, &mut self.instead);
         } else if !self.instead_ends.is_empty() {
@@ -227,7 +231,8 @@ impl Propagation {
         if let Some(unit) = &mut self.unit {
             unit.count += 1;
             if unit.count == 2 {
-                // A unit with a second command becomes a transaction; its database is selected inside.
+                // When a unit gets its second command, it is wrapped in MULTI/EXEC. The SELECT is placed inside the
+                // transaction.
                 self.bytes.splice(unit.start..unit.start, MULTI.iter().copied());
                 if !self.marks.is_empty() {
                     insert_for_all(&mut self.marks, unit.start, MULTI.len());
@@ -262,7 +267,7 @@ impl Propagation {
         self.selected
     }
 
-    /// The offset of the last SELECT of this database.
+    /// Records which listeners receive the bytes that follow.
     pub(crate) fn selected_at(&self, db: DbIndex) -> Option<PropagationOffset> {
         self.selected_at.get(&db).copied()
     }
@@ -304,7 +309,8 @@ impl Propagation {
         }
     }
 
-    /// Takes the open unit out, so that it can continue in a later turn. No command may be buffered until then.
+    /// Suspends the open unit and returns it, so that it can be resumed in a later turn. No command may be buffered
+    /// until then.
     pub fn suspend_unit(&mut self) -> Option<Unit> {
         self.unit.take()
     }
@@ -323,7 +329,7 @@ impl Propagation {
         }
     }
 
-    /// Is a unit open that has commands? Ending the run here would split it.
+    /// Whether a unit with at least one command is open. Flushing the buffer now would split that transaction.
     pub fn is_within_unit(&self) -> bool {
         matches!(self.unit, Some(Unit { count: 1.., .. }))
     }

@@ -1,4 +1,4 @@
-//! The server's state of scripts: the cached scripts, the Lua states, and the running script.
+//! The server's scripting state: the cached scripts, the Lua states, and the running script.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub struct ClientBefore {
     pub out: Output,
 }
 
-/// The state saved at the start of a command, for completing it.
+/// State that is saved when a command starts, and is needed to complete the command after its script has finished.
 #[derive(Clone, Debug)]
 pub struct CallBefore {
     pub id: CommandId,
@@ -88,22 +88,22 @@ pub struct Running {
     pub is_read_only: bool,
     /// Was memory exhausted when the script began?
     pub is_out_of_memory: bool,
-    /// Has it called a command that writes?
+    /// Whether the script has called a write command.
     pub has_written: bool,
     /// Whether the script has run long enough that other clients get BUSY errors.
     pub is_slow: bool,
     /// Why the script must end, if it was killed.
     pub killed: Option<&'static str>,
-    /// Has the script been told that it was killed? Collecting its garbage may take a while, and is done in slices like
-    /// the script itself.
+    /// Whether the Lua state has been notified of the kill. Its garbage collection may take a while, and runs in time
+    /// slices like the script itself.
     pub is_told: bool,
     /// What the Lua state does next.
     pub step: Step,
-    /// The command that runs the script. It ends when the script ends.
+    /// The command that runs the script. It completes when the script finishes.
     pub call: Option<CallBefore>,
     /// The rest of the transaction that the script belongs to.
     pub remaining: Option<Remaining>,
-    /// The unit of propagation that was open when the script was suspended.
+    /// The propagation unit (atomic group of commands) that was open when the script was suspended.
     pub unit: Option<Unit>,
     /// The latest commit epoch whose writes the script may have seen.
     pub seen: CommitEpoch,
@@ -118,13 +118,15 @@ pub struct Scripting {
     pub scripts: ScriptCache,
     /// The libraries of FUNCTION LOAD.
     pub libraries: Libraries,
-    /// The Lua state of EVAL. None if it is not made yet, or if an EVAL script is running in it.
+    /// The Lua state of EVAL. None if it has not been created yet, or if an EVAL script is running in it.
     pub eval: Option<Box<Engine>>,
-    /// The Lua state of functions, None in the same cases.
+    /// The Lua state of functions. None if it has not been created yet, or if a function is running in it.
     pub functions: Option<Box<Engine>>,
-    /// A script that runs so long that other clients get their turns between its slices.
+    /// A long-running script that is suspended between time slices, so that the event loop can respond to other
+    /// clients.
     pub parked: Option<Box<Running>>,
-    /// May the script that called the running command only read? Meaningful while `Keyspace::for_script` is set.
+    /// Whether the script that called the running command is read-only. Meaningful only while `Keyspace::for_script` is
+    /// set.
     pub is_caller_read_only: bool,
     /// The state of `math.random`, which continues from script to script.
     pub random: Random,
@@ -141,9 +143,9 @@ pub struct ScriptMemory {
     pub functions: usize,
 }
 
-/// Bytes that a Lua state may use, unless half of the machine's memory is less. The limit bounds what a single
-/// instruction may walk through, and how much garbage may gather between two rounds of collection; other clients get
-/// their turns between these rounds.
+/// The memory limit of a Lua state in bytes, or half of the machine's memory if that is less. It bounds the data that a
+/// single Lua instruction can traverse, and the garbage that can accumulate between two collection cycles. Other
+/// clients are served between those cycles.
 const MEMORY_MAX: usize = 1 << 30;
 
 impl Scripting {
@@ -160,7 +162,7 @@ impl Scripting {
     pub(crate) fn allocated_bytes(&self) -> usize {
         let of = |engine: Option<&Engine>| engine.map_or(0, Engine::allocated_bytes);
         let parked = of(self.parked.as_ref().map(|running| &*running.engine));
-        // Size classes add up to a quarter to the sources.
+        // Allocator size classes add up to 25% to the memory of the sources.
         let sources = (self.scripts.bytes() + self.libraries.bytes()) / 4 * 5;
         of(self.eval.as_deref()) + of(self.functions.as_deref()) + parked + sources
     }
@@ -177,18 +179,18 @@ impl Scripting {
     }
 }
 
-/// When a flush frees the scripts. Another thread frees them in both cases.
+/// The mode of a script flush (SYNC or ASYNC). A background thread frees the scripts in both modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freeing {
     /// To the client, the flush appears complete before the reply.
     Sync,
-    /// Later. The scripts count among the lazily freed keys meanwhile.
+    /// The scripts are freed later, and count as pending lazy-free objects until then.
     Async,
 }
 
 impl Freeing {
-    /// The meaning of the word after a FLUSH command; without a word, the configured default. None if the word is
-    /// unknown.
+    /// Parses the SYNC or ASYNC argument of a FLUSH command. Without an argument, returns the configured default. None
+    /// if the argument is unknown.
     pub fn of(server: &Server, word: Option<&[u8]>) -> Option<Freeing> {
         match word {
             None if server.config.lazyfree_lazy_user_flush => Some(Freeing::Async),
@@ -224,7 +226,7 @@ impl Scripting {
         Engine::new(kind, memory_max, versions, self.random.clone()).map(Box::new)
     }
 
-    /// The Lua state of this kind, made at the first call. None if there is no memory for it.
+    /// The Lua state of this kind, created on first use. None if there is no memory for it.
     pub fn lua_engine(&mut self, kind: Kind, process_limit: usize) -> Option<&mut Engine> {
         if self.engine(kind).is_none() {
             *self.engine(kind) = self.new_engine(kind, process_limit);

@@ -19,7 +19,7 @@ pub trait Task {
     /// Runs one step. A task that fails has written nothing.
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError>;
 
-    /// Is the memory that its steps allocate charged to the task? False for tasks that change data.
+    /// Whether the memory that the steps allocate is charged to the task. False for tasks that change data.
     fn is_query(&self) -> bool {
         false
     }
@@ -47,7 +47,7 @@ pub struct Running {
     pub caller: Option<(ClientId, CommandId)>,
     pub proto: Proto,
     pub out: Output,
-    /// None while the task is in `Search::runnable`.
+    /// When the waiting task is woken. None while the task is in `Search::runnable`.
     pub wakes_at: Option<MonoTime>,
     /// The memory of a query, including `out`.
     pub charge: Charge,
@@ -65,13 +65,14 @@ pub struct Cursor {
     pub charge: Charge,
 }
 
-/// Where the reply of another node is put: its payload, or its error line.
+/// The cell that receives another node's reply: its payload, or its error line.
 pub(crate) type Inbox = Rc<RefCell<Option<Result<Vec<u8>, String>>>>;
 
 /// A connection to the client port of another master.
 pub struct Link {
     pub node: NodeId,
-    /// The credentials that the link was opened with. After a change, the link is left to become idle.
+    /// The credentials that the link was opened with. After they change, the link gets no new requests and becomes
+    /// idle.
     pub masteruser: Vec<u8>,
     pub masterauth: Vec<u8>,
     /// Requests that wait for the connection to open. None once it is open.
@@ -89,13 +90,15 @@ pub struct MigrationHold {
     _token: Rc<()>,
 }
 
-/// The holds of queries. A command waits only for the holds that exist when it arrives, so it cannot starve.
+/// The migration holds of running queries. A migration command waits only for the holds that exist when it arrives, so
+/// it cannot starve.
 #[derive(Default)]
 pub struct MigrationHolds {
     all: Vec<Weak<()>>,
     /// The holds that postponed commands wait for.
     awaited: Vec<Weak<()>>,
-    /// Did the awaited holds end in the last call of `remove_dropped`? All postponed commands pass before the next call.
+    /// Whether the last call of `remove_dropped` found all awaited holds released. If so, all postponed commands are
+    /// admitted before the next call.
     is_open: bool,
 }
 
@@ -120,7 +123,7 @@ pub struct Search {
 }
 
 impl Search {
-    /// A number for a task or a link.
+    /// Allocates a new number for a task or a link.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -136,14 +139,14 @@ impl Search {
 }
 
 impl Cursor {
-    /// Has its index been dropped or flushed?
+    /// Whether the cursor's index has been dropped or flushed.
     pub fn is_stale(&self, indexes: &Indexes) -> bool {
         self.index_id.is_some() && self.index_id != indexes.id_of(&self.index)
     }
 }
 
 impl MigrationHolds {
-    /// The gates check for holds only after the next `Server::update_write_restrictions`.
+    /// Acquires a hold. The gates check for holds only after the next `Server::update_write_restrictions`.
     pub fn acquire(&mut self) -> MigrationHold {
         let token = Rc::new(());
         self.all.push(Rc::downgrade(&token));

@@ -1,7 +1,7 @@
 //! Large replies that are serialized from a snapshot, in slices, after their command has executed.
 //!
-//! A handler returns a `SlicedReply`. It becomes a `Task`, which buffers slices, and a `Placeholder` in the client's
-//! output, which takes them from there. Deliberately absent: time budgets and statistics (`dispatch::sliced`).
+//! A handler returns a `SlicedReply`. That becomes a `Task`, which buffers the slices, and a `Placeholder` in the
+//! client's output, which reads them from the task. Time budgets and statistics are in `dispatch::sliced`.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,9 +19,9 @@ use crate::storage::{EntryRef, OwnedEntry, Value};
 
 use super::{ClientId, CommandId, Outcome};
 
-/// A handler writes a reply of fewer elements itself.
+/// A reply with fewer elements than this is written directly by its handler.
 pub const SLICED_ELEMENTS_MIN: usize = 1024;
-/// How far serialization runs ahead of a client that paces it.
+/// How many bytes serialization may run ahead of the client's reading, for a paced reply.
 pub(crate) const WINDOW_BYTES: usize = 128 * 1024;
 
 /// The state of a reply after a slice.
@@ -29,7 +29,7 @@ pub(crate) const WINDOW_BYTES: usize = 128 * 1024;
 pub enum Step {
     /// The header is written, and so are `done` of `total` elements.
     Streaming { done: usize, total: usize },
-    /// Like `Streaming`, from copies that take `memory_bytes` instead of a snapshot.
+    /// Like `Streaming`, but the elements come from copies that occupy `memory_bytes`, not from a snapshot.
     Draining { done: usize, total: usize, memory_bytes: usize },
     /// The header depends on the rest, so nothing can be sent yet. The producer holds `memory_bytes`.
     Counting { memory_bytes: usize },
@@ -53,7 +53,8 @@ type Producer = Box<dyn FnMut(&mut Keyspace, &mut Reply<'_>) -> Step>;
 /// The part of a reply that its handler has not written.
 pub struct SlicedReply {
     producer: Producer,
-    /// Shared with the producer, so that it can be measured, and freed by the lazy-free thread.
+    /// The snapshot of the value. It is shared with the producer, so that it can be measured here and freed by the
+    /// lazy-free thread.
     snapshot: Option<Rc<OwnedEntry>>,
 }
 
@@ -122,7 +123,7 @@ impl SlicedReply {
         })
     }
 
-    /// A reply from any producer.
+    /// Creates a sliced reply from an arbitrary producer.
     pub fn outcome(
         snapshot: Option<Rc<OwnedEntry>>,
         producer: impl FnMut(&mut Keyspace, &mut Reply<'_>) -> Step + 'static,
@@ -145,7 +146,8 @@ impl SlicedReplies {
         self.0.borrow().len()
     }
 
-    /// Queues a task, whose reply comes next in `out`. A snapshot above `pinned_bytes_max` is not kept for a slow client.
+    /// Queues a task, and appends a placeholder for its reply to `out`. A snapshot larger than `pinned_bytes_max` is
+    /// not kept alive for a slow client.
     pub(crate) fn add(&self, mut task: Task, out: &mut Output, pinned_bytes_max: usize) {
         if let Some(reply_bytes) = task.estimated_bytes() {
             // A slow client must not pin a value that is much larger than its reply. Such a reply is buffered without
@@ -284,7 +286,8 @@ impl LongReply for Placeholder {
         self.queue.push(&self.task);
     }
 
-    /// The snapshot stands in for the bytes that are not serialized yet.
+    /// A lower bound on the remaining bytes. The snapshot's size is used in place of the bytes that are not serialized
+    /// yet.
     fn left_bytes_min(&self) -> u64 {
         (self.memory_bytes() as u64).max(u64::from(!self.task.borrow().is_finished()))
     }

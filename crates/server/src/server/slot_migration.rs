@@ -87,9 +87,9 @@ impl MoveState {
 /// The reported status of a migration. Times are in Unix milliseconds, or -1 if unset.
 #[derive(Clone, Debug)]
 pub struct SlotMigration {
-    /// 40 hexadecimal digits.
+    /// The migration's name: 40 hexadecimal digits.
     pub name: String,
-    /// The name that CLUSTER MIGRATION IMPORT gave it, if that began it.
+    /// The task name, if CLUSTER MIGRATION IMPORT started the migration.
     pub task: String,
     pub is_import: bool,
     pub slots: SlotSet,
@@ -155,26 +155,26 @@ impl Commands {
     }
 }
 
-/// The connections on which a node of Redis 8 pulls slots from here.
+/// The connections over which a Redis 8 node pulls slots from this node.
 pub struct Puller {
-    /// Carries the writes to the slots since the keys were sent.
+    /// The connection that carries writes made to the slots after their keys were sent.
     pub stream: ClientId,
-    /// Carries the keys, until the last is sent.
+    /// The connection that carries the keys. None after the last key is sent.
     pub keys: Option<ClientId>,
 }
 
 /// A migration to another master.
 pub struct Export {
     pub about: SlotMigration,
-    /// None if this server has opened a link and pushes the slots.
+    /// The target's connections if it pulls the slots. None if this server has opened a link and pushes them.
     pub puller: Option<Puller>,
-    /// Represents that link in CLIENT LIST.
+    /// The pseudo-client that represents the outgoing link in CLIENT LIST.
     pub client: Option<ClientId>,
     /// Outstanding status replies: to AUTH, if there is a password, and to the request that starts the migration.
     pub replies_due: usize,
-    /// The beginning of a reply.
+    /// The bytes of a partially received reply.
     pub line: Vec<u8>,
-    /// Requests of the target.
+    /// Requests received from the target.
     pub requests: Stream,
     /// Slots that remain to be scanned, in reverse order.
     pub to_walk: Vec<Slot>,
@@ -192,7 +192,7 @@ pub struct Export {
     pub outbox_bytes: usize,
     /// Does the outbox end within a command?
     pub is_within_command: bool,
-    /// Bytes that the link was given and has not sent.
+    /// Bytes that were passed to the link but are not sent yet.
     pub unsent: usize,
     /// When the target was last heard from.
     pub heard_at: MonoTime,
@@ -205,7 +205,8 @@ pub struct Export {
     pub granted_at: Option<MonoTime>,
     /// When other nodes were asked whether the target has taken the slots.
     pub others_asked_at: Option<MonoTime>,
-    /// Do the records of the two shards' in-sync sets decide whether the target takes them, instead of a grant?
+    /// Whether the transfer of ownership is decided through the in-sync records of the two shards, instead of by a
+    /// grant from the source.
     pub is_offered: bool,
 }
 
@@ -223,9 +224,9 @@ pub struct Import {
     pub client: Option<ClientId>,
     pub heard_at: MonoTime,
     pub told_at: MonoTime,
-    /// When the snapshot was loaded, and the propagation offset at which a replica has it too.
+    /// When the snapshot was loaded, and the propagation offset that a replica must reach to have it too.
     pub loaded: Option<(MonoTime, PropagationOffset)>,
-    /// When all keys had arrived, with the commit epoch and the propagation offset at which they are safe.
+    /// When all keys had arrived, with the commit epoch and the propagation offset at which they are durable.
     pub complete: Option<(MonoTime, CommitEpoch, PropagationOffset)>,
     /// When the source was asked for the slots.
     pub asked_at: Option<MonoTime>,
@@ -247,7 +248,7 @@ pub struct Fetch {
     pub told_at: Option<MonoTime>,
 }
 
-/// One of these links.
+/// One of the links of a `Fetch`.
 pub struct FetchLink {
     pub number: u64,
     /// Unsent requests. Each waits for the previous reply, because the source sends some replies out of order.
@@ -310,7 +311,7 @@ pub struct SlotMigrations {
     pub ended: VecDeque<SlotMigration>,
     /// The number of finished exports, by the name of their final state.
     pub ended_exports: BTreeMap<&'static str, u64>,
-    /// The database that the stream of writes has selected, while there are exports.
+    /// The database that is selected in the stream of propagated writes. Maintained only while there are exports.
     pub selected: DbIndex,
     /// Slots of other nodes whose keys are still to be deleted here.
     pub leftovers: SlotSet,
@@ -320,14 +321,14 @@ pub struct SlotMigrations {
     pub holds_clients: bool,
     /// The number of keyspace flushes already handled.
     pub flushes_seen: u64,
-    /// DEBUG SLOTMIGRATION.
+    /// A test switch that DEBUG SLOTMIGRATION sets.
     pub prevent_pause: bool,
     pub prevent_failover: bool,
     pub last_number: u64,
 }
 
 impl SlotMigrations {
-    /// A number for a migration.
+    /// Allocates a new number for a migration.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -388,7 +389,8 @@ impl SlotMigrations {
         running.into_iter().map(|(_, about)| about).chain(&self.ended)
     }
 
-    /// Records a finished migration, and drops the oldest beyond `most`, except tasks that will be retried.
+    /// Records a finished migration. At most `most` entries are kept: the oldest are dropped, except tasks that will be
+    /// retried.
     pub fn note_ended(&mut self, about: SlotMigration, most: usize) {
         *self.ended_exports.entry(about.state.name()).or_default() += u64::from(!about.is_import);
         self.ended.push_front(about);

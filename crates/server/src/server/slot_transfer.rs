@@ -1,4 +1,5 @@
-//! Queries about the slot transfers in the records of in-sync sets. `service::sync_replication::transfer` has the protocol.
+//! Queries about the slot transfers that are stored in the shards' in-sync records. The protocol is in
+//! `service::sync_replication::transfer`.
 
 use super::{DebugSwitches, Server};
 use crate::base::slot::Slot;
@@ -13,7 +14,7 @@ use crate::replication::sync_replication::record::{Transfer, TransferStep};
 use crate::scripting::Libraries;
 use crate::server::sync_replication::SyncReplication;
 
-/// Does a migration to this node change the slots' owner through the records?
+/// Whether a migration to `target` transfers slot ownership through the in-sync records of the two shards.
 pub(crate) fn is_recorded(
     sync: Option<&SyncReplication>,
     cluster: Option<&Cluster>,
@@ -37,18 +38,19 @@ pub fn is_pending(sync_replication: Option<&SyncReplication>) -> bool {
         || sync_replication.is_some_and(|sync| !sync.transfers.finishing.is_empty())
 }
 
-/// The slots that this shard has offered, and must not serve.
+/// The slots that this shard has offered to another shard, and must not serve.
 pub(crate) fn frozen_slots(server: &Server) -> Option<Box<SlotSet>> {
     union(entries(server.sync_replication.as_deref()).filter(|transfer| transfer.step == TransferStep::Offered))
         .map(Box::new)
 }
 
-/// The slots that this shard has taken, whatever the bus says about them.
+/// The slots that this shard has taken over according to its in-sync record, regardless of their owner on the cluster
+/// bus.
 pub(crate) fn taken_slots(sync: Option<&SyncReplication>) -> Option<SlotSet> {
     union(entries(sync).filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))))
 }
 
-/// The slots whose keys must stay although another node is their owner on the bus.
+/// The slots whose keys must not be deleted, although the cluster bus names another node as their owner.
 pub(crate) fn protected_slots(server: &Server) -> SlotSet {
     let Some((sync, cluster)) =
         server.sync_replication.as_ref().zip(server.cluster.as_deref()).filter(|_| server.has_in_sync_set())
@@ -72,7 +74,7 @@ pub(crate) fn union<'a>(transfers: impl Iterator<Item = &'a Transfer>) -> Option
     (!slots.is_empty()).then(|| slots.into_iter().collect())
 }
 
-/// The transfers in every record of this shard that a quorum may have stored.
+/// The slot transfers from all of this shard's in-sync records that a quorum of voters may have stored.
 fn entries(sync: Option<&SyncReplication>) -> impl Iterator<Item = &Transfer> {
     let records =
         sync.into_iter().flat_map(|sync| sync.proposer.committed().into_iter().chain(sync.stored.own().active()));

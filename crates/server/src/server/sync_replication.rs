@@ -1,5 +1,5 @@
-//! A server's state for synchronous replication. It exists once the directive is set, a state file is found, or another node has
-//! asked this one to vote. `service::sync_replication` drives it; `dispatch` reads `Admission`.
+//! A server's state for synchronous replication. It is created when `sync-replication` is set, a state file is found,
+//! or another node asks this one to vote. `service::sync_replication` drives it; `dispatch` reads `Admission`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -32,68 +32,72 @@ pub struct SyncReplication {
     pub(crate) admission: Admission,
     pub status: Status,
     pub logged_status: Status,
-    /// The last epoch that every member has acknowledged. None while replies do not wait for replicas.
+    /// The last epoch that every member of the in-sync set has acknowledged. None while replies do not wait for
+    /// replicas.
     pub(crate) committed_epoch: Option<CommitEpoch>,
     /// Has this master stored its term and begun to commit its log?
     pub(crate) is_leading: bool,
-    /// When this node started, changed its role, began to lead, or had the directive set.
+    /// The latest time at which this node started, changed its role, began to lead, or had `sync-replication` set.
     pub(crate) began_at: MonoTime,
     /// Since when requests have had to wait.
     pub(crate) blocked_since: Option<MonoTime>,
-    /// Was this node promoted by its master's FAILOVER, which needs no sentinel's consent?
+    /// Whether this node was promoted by its master's FAILOVER command, which needs no approval from the sentinels.
     pub is_successor: bool,
-    /// Has the operator forced a takeover that this node is to begin as soon as it is a master?
+    /// Whether the operator has forced a takeover, which this node must begin as soon as it is a master.
     pub(crate) wants_takeover: bool,
-    /// A member whose data this master has, and when it last asked for a sync.
+    /// The sponsor (an in-sync member whose data this master has in full), and when it last asked for a sync.
     pub(crate) sponsor: Option<(Sponsor, MonoTime)>,
     /// The address of the member whose data this master has last failed to copy.
     pub(crate) failed_source: Option<String>,
-    /// Has this process not served yet? The voters may know of a record that its lost state file had.
+    /// Whether this process has yet to serve requests. Until then, the voters may know of a record that was in this
+    /// node's state file before the file was lost.
     pub(crate) is_starting: bool,
-    /// Does this node's membership rest only on an AOF after a crash, which may be a recent backup?
+    /// Whether this node's membership in the in-sync set is based only on an AOF loaded after a crash. That AOF could
+    /// be a recently restored backup.
     pub(crate) may_be_restored: bool,
-    /// Has a slot been opened or closed since the cluster's outputs were last executed?
+    /// Whether a slot's migrating or importing state has changed since the cluster's outputs were last processed.
     pub has_changed_slots: bool,
-    /// Does nodes.conf lack such a change? Acknowledgements wait, since a successor or a restart must not forget it.
+    /// Whether a change of a slot's migrating or importing state is not yet saved in nodes.conf. Acknowledgements wait
+    /// for the save, because the change must survive a restart or a failover.
     pub awaits_nodes_conf: bool,
     pub(crate) transfers: Transfers,
     /// The connections on which sentinels have voted.
     pub voter_clients: BTreeSet<ClientId>,
-    /// Shards of which no node is known, and since when.
+    /// Shards that have no known node, each with the time since when.
     pub orphans: BTreeMap<String, MonoTime>,
     pub(crate) timers: Timers,
     pub(crate) stats: Stats,
 }
 
-/// The progress of the state file.
+/// The progress of writing the state file.
 pub struct Saving {
     pub file: StateFile,
     pub(crate) is_needed: bool,
-    /// The number of the state file version that has the newest registers.
+    /// The number of the state file version that contains the newest voter registers.
     pub(crate) registers_number: u64,
     /// For each version of the state file that may be on disk: its number, and its claim about this node's data.
     pub(crate) claims: VecDeque<(u64, DataClaim)>,
     /// Messages, each with the state file version that must be written before it is sent.
     pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
-    /// A point of the AOF that becomes the proof once this epoch is fsynced.
+    /// A position in the AOF. Once this epoch is fsynced, it becomes the state file's proof that the data is complete.
     pub(crate) next_mark: Option<(CommitEpoch, AofMark)>,
     pub marked_at: MonoTime,
 }
 
-/// The conclusion that a restart would draw from a state file.
+/// What a restarted node would conclude about its data from the state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DataClaim {
-    /// The node is not a member.
+    /// The node is not a member of the in-sync set.
     Nothing,
-    /// This copy has everything that it acknowledged, because it acknowledges only what it has fsynced.
+    /// This copy of the data has every write that the node acknowledged, because it acknowledges only fsynced writes.
     Fsynced(CopyId),
-    /// The files of the last shutdown have everything.
+    /// The data files written at the last shutdown contain all acknowledged writes.
     Closed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recipient {
-    /// The voters, and every node that lacks the newest record.
+    /// The voters, and every node that lacks the newest in-sync record.
     Voters,
     /// A node of the cluster, by its id.
     Node(String),
@@ -101,20 +105,21 @@ pub enum Recipient {
     Instance(u64),
 }
 
-/// Which requests for data this master executes now.
+/// The state that decides which data requests this master may execute now.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     /// Does synchronous replication restrict requests?
     pub(crate) is_limited: bool,
-    /// Is this master free to serve, because it holds its shard's record or needs none?
+    /// Whether this master may serve requests, because it holds its shard's in-sync record or needs none.
     pub(crate) is_open: bool,
-    /// Requests wait from this time on, unless their connection has opted out.
+    /// When the lease expires. After that, requests wait unless their connection has opted out of synchronous
+    /// replication.
     pub(crate) lease_until: MonoTime,
     /// Are there fewer in-sync replicas than `min-sync-replicas`?
     pub(crate) lacks_replicas: bool,
     /// Slots that have been offered to another shard.
     pub(crate) frozen: Option<Box<SlotSet>>,
-    /// Requests have waited for too long, and get this error instead.
+    /// The error that requests receive instead of waiting, once they have waited too long.
     pub(crate) refusal: Option<String>,
     pub(crate) has_postponed: bool,
 }
@@ -130,11 +135,12 @@ pub struct Status {
 pub enum State {
     #[default]
     Off,
-    /// The directive is set, but replication is asynchronous.
+    /// `sync-replication` is set, but replication is asynchronous.
     Inactive,
     /// A master that is replicating synchronously.
     Active,
-    /// A master that waits for its replicas, in a cluster or group that has a voter without synchronous replication.
+    /// A master that waits for its replicas but cannot give the full guarantee, because a voter in its cluster or
+    /// Sentinel group does not support synchronous replication.
     Unguaranteed,
     /// A master whose requests wait.
     Waiting,
@@ -151,9 +157,10 @@ pub enum State {
 pub struct Transfers {
     /// The newest committed record of each shard that has a transfer with this one.
     pub(crate) announced: BTreeMap<String, Record>,
-    /// Imports by name whose keys have become visible in this epoch, which must commit before the slots are taken.
+    /// Imports by name, each with the epoch in which its keys became visible. That epoch must commit before this shard
+    /// takes the slots.
     pub(crate) finishing: BTreeMap<String, CommitEpoch>,
-    /// Did the committed record have taken slots at the last step?
+    /// Whether the committed record listed any slots as taken over in the previous step.
     pub had_taken: bool,
     pub frozen_since: Option<MonoTime>,
     /// Slots of a key-by-key migration that this master is to offer, each with the target's shard.
@@ -177,11 +184,11 @@ pub struct Timers {
     pub(crate) stepped_at: MonoTime,
     pub heartbeat_at: MonoTime,
     pub(crate) link_request_at: MonoTime,
-    /// When a member that may be promoted last asked for a sync, or the register last changed.
+    /// When a promotable member of the in-sync set last asked for a sync, or the voter register last changed.
     pub(crate) member_seen_at: MonoTime,
-    /// Before this time, a master outside the set does not recover from a member that may not be promoted.
+    /// Before this time, a master outside the in-sync set does not recover from a member that cannot be promoted.
     pub(crate) recovery_at: MonoTime,
-    /// Before this time, it does not copy a member's data.
+    /// Before this time, a master outside the in-sync set does not copy a member's data.
     pub(crate) copy_at: MonoTime,
     /// Until when this master asks the sentinels to replace it, because it is shutting down.
     pub(crate) leaving_until: MonoTime,
@@ -237,7 +244,8 @@ impl State {
 }
 
 impl SyncReplication {
-    /// The record that is in force for this node's shard: the one that it has committed as the master, or else the newest it knows.
+    /// The in-sync record that applies to this node's shard: the record that this node has committed as master, or else
+    /// the newest one that it knows.
     pub(crate) fn record(&self) -> Option<&Record> {
         self.proposer.committed().or(self.stored.own().active())
     }
@@ -252,14 +260,15 @@ impl SyncReplication {
         self.admission.is_limited && !self.admission.is_open
     }
 
-    /// Requests a step at the end of this turn.
+    /// Schedules a step of synchronous replication for the end of this turn.
     pub(crate) fn wake(&mut self) {
         self.timers.step_at = MonoTime(0);
     }
 }
 
 impl Server {
-    /// Does this server's shard have an in-sync set whose data another server may be serving now?
+    /// Whether this shard has an in-sync set and this server lacks the lease, so that another server may be serving the
+    /// data now.
     pub(crate) fn lacks_lease(&self) -> bool {
         self.sync_replication.as_ref().filter(|_| self.has_in_sync_set()).is_some_and(|sync| {
             self.is_replica() || !sync.admission.is_open || self.host.mono_us() >= sync.admission.lease_until.0
@@ -271,19 +280,22 @@ impl Server {
         self.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set)
     }
 
-    /// Is a message on this channel the hello of a sentinel that votes? Its votes follow on the same connection, so the
-    /// message waits neither for a pause nor for the replicas, to which the sentinel sends it too.
+    /// Whether a message on this channel is the hello message of a voting sentinel. The sentinel's votes follow on the
+    /// same connection and must not be delayed, so the message waits neither for a pause nor for the replicas. The
+    /// sentinel sends it to the replicas directly.
     pub fn is_voters_hello(&self, channel: &[u8]) -> bool {
         channel == HELLO_CHANNEL && self.cluster.is_none() && self.has_in_sync_set()
     }
 
-    /// Is this a master that replicates a member for the moment, to get its data back (`service::sync_replication::recovery`)?
+    /// Whether this master is temporarily replicating from an in-sync member to recover its data
+    /// (`service::sync_replication::recovery`).
     #[inline]
     pub fn is_recovering(&self) -> bool {
         self.replication.is_recovering()
     }
 
-    /// Is this a master that must not serve or delete keys, because another node may hold its shard's record?
+    /// Whether this is a master that must not serve or delete keys, because another node may hold its shard's in-sync
+    /// record.
     pub(crate) fn is_fenced(&self) -> bool {
         self.sync_replication.as_deref().is_some_and(SyncReplication::is_fenced)
     }
@@ -315,7 +327,7 @@ impl Server {
         epochs.any(|epoch| epoch > committed && client.is_sync_in(epoch))
     }
 
-    /// Is this rule of the protocol in force? Only the simulator disables one.
+    /// Is this rule of the synchronous replication protocol enabled? Only the simulator disables one.
     #[inline]
     pub(crate) fn keeps(&self, rule: Rule) -> bool {
         self.debug.keeps(rule)

@@ -53,7 +53,7 @@ pub struct CommandEntry {
     pub command: &'static Command,
     /// Where the command's keys are.
     pub key_place: KeyPlace,
-    /// Where the proxy port sends it.
+    /// Where the proxy port sends the command.
     pub(crate) route: Route,
     /// The container of a subcommand.
     pub parent: Option<CommandId>,
@@ -73,7 +73,7 @@ impl CommandEntry {
 /// All commands of a server.
 pub struct CommandTable {
     entries: Vec<CommandEntry>,
-    /// Open addressing over the lower-case name's hash; `u16::MAX` is empty.
+    /// An open-addressing hash table keyed by the lower-case name. `u16::MAX` marks an empty slot.
     slots: Vec<u16>,
     names: Vec<(Vec<u8>, CommandId)>,
     /// The `name_key` of each name.
@@ -112,7 +112,7 @@ impl CommandTable {
         CommandTable::without("", commands)
     }
 
-    /// A table of these commands that lacks one subcommand, by its full name.
+    /// Builds a table of these commands, omitting the subcommand whose full name is `absent`.
     pub fn without(absent: &str, commands: impl Iterator<Item = &'static Command>) -> CommandTable {
         let mut table = CommandTable { entries: Vec::new(), slots: Vec::new(), names: Vec::new(), keys: Vec::new() };
         for command in commands {
@@ -158,7 +158,7 @@ impl CommandTable {
         }
     }
 
-    /// The command of this name, whatever its case.
+    /// Looks up a command by name, ignoring case.
     #[inline]
     pub fn lookup(&self, name: &[u8]) -> Option<CommandId> {
         let (key, mask) = (name_key(name), self.slots.len() - 1);
@@ -178,7 +178,7 @@ impl CommandTable {
         }
     }
 
-    /// The subcommand of a container, whatever its case.
+    /// Looks up a subcommand of a container command, ignoring case.
     pub fn lookup_sub(&self, id: CommandId, name: &[u8]) -> Option<CommandId> {
         self.entry(id).subcommands.get(&name.to_ascii_lowercase()).copied()
     }
@@ -191,13 +191,13 @@ impl CommandTable {
         }
     }
 
-    /// One command.
+    /// The entry of a command.
     #[inline]
     pub fn entry(&self, id: CommandId) -> &CommandEntry {
         &self.entries[usize::from(id.0)]
     }
 
-    /// One command, for changing its counters.
+    /// Mutable access to a command's entry, for updating its counters.
     #[inline]
     pub fn entry_mut(&mut self, id: CommandId) -> &mut CommandEntry {
         &mut self.entries[usize::from(id.0)]

@@ -49,7 +49,7 @@ pub struct Found {
 
 struct Worker {
     orders: Sender<Order>,
-    /// The number of its unfinished orders.
+    /// The number of unfinished tasks sent to this worker.
     pending: usize,
 }
 
@@ -63,7 +63,7 @@ pub struct LongWorks {
 }
 
 impl LongWorks {
-    /// Gives a thread this work. Returns the number of the work.
+    /// Submits work to a worker thread, and returns the number that identifies it.
     ///
     /// # Errors
     /// Returns the work if no thread can be started.
@@ -136,7 +136,7 @@ impl Job for Working {
                     let mut out = Output::default();
                     (work.0)(&mut Reply::new(&mut out, proto));
                     alloc::publish_thread();
-                    // A node that is gone needs no reply.
+                    // Sending fails only if the node has shut down, in which case no reply is needed.
                     let _ = self.found.send(Found { client, number, reply: out.into_vec(), worker: Some(self.worker) });
                     (self.wake)();
                 }

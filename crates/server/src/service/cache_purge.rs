@@ -1,5 +1,5 @@
-//! CACHE.PURGE at the node that the client has asked. In a cluster, it asks the masters in rounds until each slot has
-//! been swept. Deliberately absent: the deletions (`sweep`).
+//! CACHE.PURGE on the node that received the command. In a cluster, this node sends the request to the masters in
+//! rounds until every slot has been purged. The deletions themselves are in `sweep`.
 
 use crate::base::account::{Account, Charge};
 use crate::base::slot::Slot;
@@ -18,9 +18,10 @@ use super::task::writes;
 
 /// A purge is refused while this many tasks run without a client. The other tasks are bounded by `maxclients`.
 const DETACHED_TASKS_MAX: usize = 256;
-/// Microseconds between rounds that complete no slot.
+/// The delay, in microseconds, after a round that completed no slot.
 const RETRY_US: u64 = 50_000;
-/// Such rounds are repeated for `cluster-node-timeout` and this many microseconds, which covers a failover.
+/// Rounds without progress are repeated for `cluster-node-timeout` plus this many microseconds, which is long enough
+/// for a failover.
 const ELECTION_US: u64 = 10_000_000;
 
 struct PurgeTask {
@@ -39,13 +40,13 @@ struct Rounds {
     left: SlotSet,
     /// The requests of the running round.
     calls: Option<Calls>,
-    /// When the first round without progress ended, counted from the last round that completed a slot.
+    /// When progress stalled: the end of the first round that completed no slot since the last round that did.
     stalled_at: Option<MonoTime>,
     deleted: u64,
     _charge: Charge,
 }
 
-/// Runs a purge as the rest of a command. A client that has turned replies off does not wait for it.
+/// Runs a purge to complete the current command. A client that has turned replies off does not wait for it.
 pub fn run_command(cx: &mut ServerContext<'_>, prefix: Prefix) -> CommandResult {
     let server = &*cx.server;
     if server.search.tasks.values().filter(|running| running.caller.is_none()).count() >= DETACHED_TASKS_MAX {
@@ -74,7 +75,8 @@ pub fn run_command(cx: &mut ServerContext<'_>, prefix: Prefix) -> CommandResult 
 
 impl Task for PurgeTask {
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
-        // Within the command, deletions in different slots would be propagated as one transaction.
+        // Start in a later step. Inside the command, deletions in different slots would be propagated as one
+        // transaction.
         if !std::mem::replace(&mut self.has_left_command, true) {
             return Ok(Step::Wait(server.now.mono));
         }
@@ -121,7 +123,8 @@ impl Rounds {
         }
     }
 
-    /// Completes with the number of deleted keys. If slots were migrating, the next round asks their targets.
+    /// Evaluates a finished round. When the purge is complete, returns the number of deleted keys. If slots were
+    /// migrating, the next round includes their targets.
     fn end_round(&mut self, cx: &mut SearchContext<'_>, results: Results) -> Result<Step<u64>, CommandError> {
         self.calls = None;
         let (left_before, mut cause) = (self.left.len(), None);

@@ -20,7 +20,7 @@ use super::event::Event;
 use super::replication::{master, recovery, replica, safety_copy};
 use super::{epoch, sync_replication};
 
-/// Writes the turn's commands to the file, before the replies are sent.
+/// Writes the turn's commands to the AOF, before the replies are sent.
 pub fn write_turn(server: &mut Server) {
     aof::settle(server);
     epoch::end(server);
@@ -54,7 +54,7 @@ pub fn wait_for_quick_sync(server: &mut Server) {
 pub fn step_sync_replication(server: &mut Server) {
     let now = MonoTime(server.host.mono_us());
     sync_replication::step(server, now);
-    // Completing a recovery sync changes the role, which requests another step.
+    // Completing a recovery sync changes this server's role, which schedules another step.
     recovery::step(server, now);
 }
 
@@ -93,8 +93,8 @@ pub fn route(server: &mut Server, event: Option<Event>) {
     }
 }
 
-/// Releases the replies, keys and waiting clients whose writes are safe. The turn's commands must be gathered before:
-/// otherwise a reply of the current epoch would seem to depend on no write.
+/// Releases the replies, keys and waiting clients whose writes are durable. The turn's commands must have been
+/// collected first; otherwise a reply of the current epoch would appear to depend on no write.
 pub(super) fn release(server: &mut Server) {
     if server.keyspace.unsynced.is_active() || !server.held.is_empty() {
         release_replies(server);
@@ -126,7 +126,7 @@ fn release_replies(server: &mut Server) {
     held.retain(|&index| {
         let Some(client) = server.clients.at(index) else { return false };
         let released = |client: &Client, epoch| if client.is_sync_in(epoch) { committed } else { on_disk };
-        // An epoch that wrote nothing depends on the earlier ones.
+        // A reply of an epoch without writes waits only for the earlier epochs.
         while client.holds.front().is_some_and(|&(_, epoch)| epoch.min(gathered) <= released(client, epoch)) {
             client.holds.pop_front();
         }

@@ -67,7 +67,7 @@ pub fn begin(
     total_bytes: u64,
     on_existing: OnExisting,
 ) -> Result<(), LoadError> {
-    // The keys of a file come in random order, so the first ones train dictionaries that suit all of them.
+    // Keys in a file are in random order, so compression dictionaries trained on the first keys suit all of them.
     server.keyspace.compression.retire_dictionaries();
     let source = match server.keyspace.compression.codec() {
         Some(codec) => Box::new(CompressingSource { source, codec, cpu_us: server.host.cpu_clock() }),

@@ -36,8 +36,8 @@ pub(super) fn end(server: &mut Server) {
     } else if is_logged {
         for (listeners, part) in run.parts() {
             if listeners == Listeners::AppendOnlyFile {
-                // Commands for the file alone are replaced by empty lines, which a replica ignores. So the offsets of
-                // the log stay equal to those of propagation.
+                // Commands meant only for the AOF are replaced by the same number of newlines, which a replica ignores.
+                // This keeps the replication log's offsets aligned with the propagation offsets.
                 server.replication.log.append(&vec![b'\n'; part.len()]);
             } else {
                 server.replication.log.append(part);
@@ -59,7 +59,7 @@ pub(super) fn end(server: &mut Server) {
         if run.is_for_all() {
             writer.gather_at(run.bytes, now, position, is_stream);
         } else {
-            // The epoch must end with a sync even if none of its commands is for the file.
+            // The epoch must end with an fsync even if none of its commands is written to the AOF.
             aof.unsynced = true;
             let mut commands = run.parts_for(Listeners::AppendOnlyFile).flatten().copied().collect();
             writer.gather_at(&mut commands, now, position, false);
@@ -103,8 +103,8 @@ fn request_acks(replication: &mut Replication, propagation: &mut Propagation) {
     }
 }
 
-/// The replication position to record in the file. A master's stream has the database that propagation has `selected`;
-/// with None its next command is a SELECT.
+/// The replication position to record in the AOF. On a master, the stream's database is `selected`, the one that
+/// propagation last selected; None means that the next command is a SELECT.
 pub(super) fn position(replication: &Replication, selected: Option<DbIndex>) -> Option<(&str, u64, u16)> {
     let (replid, offset, db) = replication.position()?;
     Some((replid, offset.0, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))

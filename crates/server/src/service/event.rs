@@ -1,4 +1,4 @@
-//! The events by which a subsystem reports to those above it. `commit::route` delivers them.
+//! The events that a subsystem reports to higher layers. `commit::route` delivers them.
 
 use crate::base::commit::ReplOffset;
 use crate::persistence::snapshot::SnapshotEnd;
@@ -12,6 +12,7 @@ pub enum Event {
     ReplicaOnline,
     /// Replicas have acknowledged more of the stream, or one that lagged has disconnected.
     Replicated,
-    /// This master lacks acknowledged writes. A member that cannot be promoted has them, up to `offset`.
+    /// This master lacks acknowledged writes. An in-sync member that cannot be promoted has those writes, up to
+    /// `offset`.
     BehindMember { host: String, port: u16, offset: ReplOffset },
 }

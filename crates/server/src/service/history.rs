@@ -1,4 +1,4 @@
-//! Starts and stops the replication log of a master, and relates its offsets to those of propagation.
+//! Starts and stops a master's replication log, and maps between its offsets and propagation offsets.
 
 use crate::base::log;
 use crate::replication::Replication;
@@ -29,7 +29,8 @@ pub fn activate(server: &mut Server) {
     aof::follow(server);
 }
 
-/// Relates the offsets of propagation to those of the stream. The log does not have this turn's commands yet.
+/// Aligns propagation offsets with the offsets of the replication stream. The log does not contain this turn's commands
+/// yet.
 pub(crate) fn align(replication: &mut Replication, propagation: &Propagation) {
     replication.base = replication.log.end().0 as i64 - propagation.ended_at().0 as i64;
 }

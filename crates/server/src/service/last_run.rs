@@ -1,4 +1,4 @@
-//! Keeps a cluster node's record of its run (`persistence::last_run`) up to date, and reads it at the start.
+//! Maintains the record of how a cluster node's process last ran (`persistence::last_run`), and reads it at startup.
 
 use std::path::Path;
 
@@ -28,8 +28,8 @@ pub(super) fn read(persistence: &mut Persistence, cluster: Option<&Cluster>, hos
     }
 }
 
-/// Rewrites the record after a save, a rewrite, a sync or a change of history. Until this process has served or synced, the
-/// previous record stays, so that another restart comes to the same conclusion.
+/// Rewrites the record after a save, a rewrite, a sync or a change of replication history. Until this process has
+/// served or synced, the previous record stays, so that another restart reaches the same conclusion.
 pub fn cron(
     persistence: &mut Persistence,
     replication: &mut Replication,
@@ -82,7 +82,7 @@ pub(super) fn note_shutdown(server: &Server) {
     let state = match &server.persistence.last_run {
         _ if server.cluster.is_none() => return,
         LastRun::FilesReplaced => return,
-        // The next process must continue to wait for the former master.
+        // Keep the recorded replica state, so that the next process continues to wait for the former master.
         LastRun::Crashed { state: state @ RunState::Replica(_), .. } if !server.is_replica() => state.clone(),
         LastRun::Crashed { .. } | LastRun::Stopped => RunState::Stopped,
     };

@@ -190,7 +190,8 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None
             }
             Loaded::End(report) => {
-                // Only the master's snapshot reveals that it runs Redis 8. A replica records that in its own snapshots.
+                // A replica can tell only from the snapshot that its master runs Redis 8. It records that fact in its
+                // own snapshots.
                 let is_redis_8 = state.from == LoadedFrom::Master
                     && !report.has_aux(full_sync::BEGAN_EMPTY)
                     && !report.predates_redis_8();
@@ -225,7 +226,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
     }
 }
 
-/// Replaces the dataset with the one that was loaded aside, or discards the latter if loading failed.
+/// Replaces the dataset with the one that was loaded separately, or discards the loaded one if loading failed.
 fn take_place(
     server: &mut Server,
     aside: LoadedAside,
@@ -503,7 +504,8 @@ fn adopt_rdb_file(cx: &mut PersistenceContext<'_>) -> bool {
     if is_linked {
         log::notice(&format!("Creating the append-only file from the data in {}", path.display()));
         aof.manifest = manifest;
-        // An operator may overwrite the RDB file in place, as `cp` does, so a rewrite soon gives the base its own file.
+        // An operator may overwrite the RDB file in place, as `cp` does, which would also change the hard-linked base.
+        // A rewrite is scheduled to give the base its own file.
         aof.rewrite_scheduled = true;
     }
     is_linked

@@ -1,4 +1,4 @@
-//! The part of the server that the AOF and snapshots work on.
+//! The subset of the server's state that the AOF and snapshots use.
 
 use crate::base::host::Host;
 use crate::base::time::Now;

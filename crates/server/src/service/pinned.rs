@@ -1,5 +1,6 @@
-//! Keeps keys away from nodes that would assign them to other slots. Two values of `cluster-pinned-databases` may meet
-//! only while the databases in which they differ are empty, which allows a change by rolling restart.
+//! Prevents keys from reaching nodes that would assign them to different slots. Nodes with different values of
+//! `cluster-pinned-databases` may exchange data only while the databases in which they differ are empty. This allows
+//! changing the value with a rolling restart.
 
 use crate::base::commit::{PropagationOffset, ReplOffset};
 use crate::base::log;
@@ -22,11 +23,11 @@ pub(super) fn check_loaded(keyspace: &Keyspace, recorded: PinnedDatabases) -> Re
     ))
 }
 
-/// Checks that a replica may have this node's keys. `None` stands for one that has sent no REPLCONF.
+/// Checks that a replica may receive this node's keys. `replica` is `None` if the client has sent no REPLCONF.
 ///
 /// # Errors
-/// If the replica would assign keys to other slots. A client that only fetches a snapshot is always accepted.
-/// Replicas recognize this refusal by the name of the directive in its text.
+/// If the replica would assign keys to different slots. A client that only fetches a snapshot is always accepted.
+/// Replicas recognize this refusal by the directive's name in the error text.
 pub fn check_replica(keyspace: &Keyspace, replica: Option<&Replica>) -> Result<(), String> {
     let declared = replica.map(|replica| replica.pinned).unwrap_or_default();
     match keyspace.conflicting_database(declared) {
@@ -40,8 +41,9 @@ pub fn check_replica(keyspace: &Keyspace, replica: Option<&Replica>) -> Result<(
     }
 }
 
-/// May this client continue the stream from `offset`? Not across writes to a database in which it differs, even if that
-/// is empty again: a replica that lacks the database would apply them to another one.
+/// Whether this client may resume the stream from `offset`. It may not if the stream since then has writes to a
+/// database for which its `cluster-pinned-databases` differs, even if that database is empty again. A replica that
+/// lacks the database would apply the writes to another one.
 pub fn may_resume(server: &Server, client: ClientId, offset: ReplOffset) -> bool {
     let declared = server.replication.replicas.get(client.0).map(|replica| replica.pinned).unwrap_or_default();
     last_conflicting_select(server, declared).is_none_or(|at| server.replication.offset_of(at) < offset)

@@ -8,7 +8,7 @@ use crate::server::Server;
 
 const INTERVAL_US: u64 = 5_000_000;
 
-/// Logs all work for which an interval has ended after `since`.
+/// Logs the progress of each operation whose logging interval has elapsed after `since`.
 pub fn log_progress(server: &Server, since: MonoTime) {
     let now = server.now.mono;
     log_snapshot(&server.persistence, since, now);
@@ -40,7 +40,7 @@ fn is_due(started: MonoTime, since: MonoTime, now: MonoTime) -> bool {
     now.since(started) / INTERVAL_US > since.since(started) / INTERVAL_US
 }
 
-/// A total of zero is unknown.
+/// Formats the progress. A total of zero means that the total is unknown.
 fn fraction(done: u64, total: u64, unit: &str) -> String {
     match done.saturating_mul(100).checked_div(total) {
         Some(percent) => format!("{done} of {total} {unit} ({percent}%)"),

@@ -1,5 +1,5 @@
-//! Commands from the master or the AOF that fail here, which means that the data may have diverged: they are logged,
-//! counted in `unexpected_error_replies`, and handled as `propagation-error-behavior` says.
+//! Handles commands from the master or the AOF that fail on this server, which means that the data may have diverged.
+//! They are logged, counted in `unexpected_error_replies`, and handled according to `propagation-error-behavior`.
 
 use crate::base::log;
 use crate::config::PropagationErrorBehavior;

@@ -9,7 +9,7 @@ use crate::server::client::messages::{BACKLOG_MIN, note_output_at, publish, send
 use crate::server::proxy::{Until, View};
 use crate::server::{ClientFlags, ClientIndex, Server};
 
-/// Below this, the account is within any budget's reserve.
+/// While the proxy's memory account is below this many bytes, it fits within any budget and is not checked.
 const UNCHECKED_BYTES_MAX: usize = 256 * 1024;
 /// Microseconds until the next delivery to a client that is not reading.
 const PAUSED_US: u64 = 5000;
@@ -19,7 +19,7 @@ pub fn run(server: &mut Server) {
     while let Some(index) = server.proxy.poll_ready(server.now.mono) {
         serve(server, index);
     }
-    // As in Redis, a message follows the publisher's reply. No client has resumed yet.
+    // As in Redis, a message is delivered after the publisher's reply. No client has been resumed yet at this point.
     for message in server.proxy.take_due_messages() {
         publish(server, Kind::Channel, &message.channel, &message.payload, CommitEpoch::NONE);
         if let Some(cluster) = &mut server.cluster {
@@ -27,7 +27,8 @@ pub fn run(server: &mut Server) {
         }
     }
     server.proxy.is_short_of_memory = false;
-    // A shared link must be read whatever one client does, and the size of a reply is unknown until it arrives.
+    // Memory can only be limited after the fact: a shared link must be read even if one of its clients is not reading,
+    // and the size of a reply is unknown until it arrives.
     while server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX
         && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
     {
@@ -72,7 +73,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
             break;
         }
         let (out, rng, retention) = (&mut client.out, &mut server.rng, &mut server.keyspace.garbage.retention);
-        // A subscriber could get a message in the middle of an incomplete reply.
+        // A subscriber's reply is never streamed, because a message could arrive in the middle of the incomplete reply.
         let may_begin = is_short_of_memory && client.subscriptions.is_none();
         let has_written = session.poll_reply(out, rng, retention)
             || session.may_have_long_reply() && session.poll_long_reply(out, rng, retention, may_begin);
@@ -81,7 +82,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
         }
         client.last_interaction = server.now.mono;
         if client.out.len() >= BACKLOG_MIN && backpressure::pause_if_backlogged(server, index) {
-            // The node ends the pause if a write is waiting.
+            // Resume the client, so that the node can lift the output pause if a write is waiting.
             server.unblocked.push(id);
         }
     }
@@ -104,7 +105,8 @@ fn serve(server: &mut Server, index: ClientIndex) {
         server.unblocked.push(id);
     } else if client.flags.has(ClientFlags::EOF) || client.flags.has(ClientFlags::READ_PAUSED) && session.needs_client()
     {
-        // Resuming closes a departed client that has nothing left to execute, or reads its socket to see a close.
+        // Resuming the client closes it if it has disconnected and has nothing left to execute. Otherwise its socket is
+        // read, which detects a disconnection.
         server.unblocked.push(id);
     }
     if must_unpark {

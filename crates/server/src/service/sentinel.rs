@@ -17,9 +17,9 @@ use crate::server::client::messages;
 use crate::server::{Action, Server};
 use crate::service::sync_replication::SyncContext;
 
-/// The code of a script that could not be started: it is not tried again.
+/// The exit code that is reported for a script that could not be started. With this code, the script is not retried.
 const NOT_STARTED: i32 = 2;
-/// The code of a process that SENTINEL SIMULATE-FAILURE ends.
+/// The exit code of a process that SENTINEL SIMULATE-FAILURE terminates.
 const CRASHED: u8 = 99;
 
 /// Executes all pending outputs. Messages are sent at the end of the turn, and thus after the configuration is written.
@@ -85,7 +85,7 @@ pub fn apply_outputs(server: &mut Server) {
     }
 }
 
-/// Writes the configuration file with what the sentinel must remember. The lines of users stay as they are.
+/// Writes the sentinel's persistent state to its configuration file. The ACL user lines are preserved.
 fn write_config(
     sentinel: Option<&Sentinel>,
     host: &mut dyn Host,
@@ -99,7 +99,7 @@ fn write_config(
     // A sentinel's empty `save` setting is not the operator's choice, so it is not written.
     let config = Config { save: Config::default().save, ..config.clone() };
     let mut owned = vec![Owned { name: "sentinel", lines, key: option_and_master }];
-    // With an ACL file the users are kept there.
+    // If an ACL file is configured, the users are stored there instead.
     if config.aclfile.is_empty() {
         owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }

@@ -22,7 +22,8 @@ use super::{aof, commit, snapshot, snapshot_queue, sync_replication};
 
 /// The reply to SHUTDOWN if the server does not shut down.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
-/// Without clients, a former master lingers only this long, for the other nodes to learn of its successor.
+/// If no clients are connected, a demoted master stays up only this long, so that the other nodes learn of its
+/// successor.
 const IDLE_LINGER_US: u64 = 300_000;
 
 /// Starts a shutdown requested by the client at `index` or by a signal. The client gets a reply only if the server does
@@ -124,7 +125,7 @@ fn can_wait(server: &Server) -> bool {
 }
 
 fn has_lagging(server: &mut Server) -> bool {
-    // The log offset must include this turn's writes. A parked script began during the wait, so it only reads.
+    // The log offset must include this turn's writes. A parked script has none: it started while writes were paused.
     if server.scripting.parked.is_none() {
         aof::write_now(server);
     }
@@ -171,7 +172,8 @@ fn is_leaving(server: &mut Server) -> bool {
         wait.hand_over = if is_replica { HandOver::Done(lingers_until) } else { HandOver::None };
     }
     if is_replica {
-        // A client disconnected during its first request, as in a topology refresh, may wait for a long timeout.
+        // Stop accepting connections: a client that is disconnected during its first request, such as a topology
+        // refresh, may wait for a long timeout.
         server.host.refuse_clients();
         return true;
     }
@@ -186,8 +188,8 @@ fn linger_us(server: &Server) -> u64 {
     server.config.shutdown_linger as u64 * 1000
 }
 
-/// Have the clients had time to learn of the new master? Most do so from a redirection, and none from a closed
-/// connection.
+/// Whether clients have had time to learn of the new master. Most learn it from a redirection; a closed connection
+/// gives them no such information.
 fn has_lingered(server: &Server, until: MonoTime) -> bool {
     let now = server.now.mono;
     let is_application =
@@ -196,7 +198,7 @@ fn has_lingered(server: &Server, until: MonoTime) -> bool {
     now >= until || may_end_early && !server.clients.iter().any(is_application)
 }
 
-/// Must a shutdown by a signal wait? The first rewrite of the AOF cannot be abandoned.
+/// Whether a shutdown requested by a signal must wait for the initial AOF rewrite, which cannot be aborted.
 pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
     let aof = &server.persistence.aof;
     aof.state == AofState::WaitRewrite && aof.is_rewriting() && !request.force
@@ -350,7 +352,7 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
             log::warning("Exiting despite errors, because FORCE was specified.");
         }
     }
-    // This follows the save, because a supervisor may kill a server that refuses to exit.
+    // This check comes after the RDB save, because a supervisor may kill a server that refuses to exit.
     if server.config.appendonly
         && server.persistence.aof.state == AofState::WaitRewrite
         && !is_forced
@@ -366,8 +368,8 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     true
 }
 
-/// Is the rewrite that enables or repairs the AOF outstanding? The next start would load older files, in preference to
-/// the final RDB snapshot.
+/// Whether the rewrite that enables or repairs the AOF is unfinished. If so, the next startup would load older AOF
+/// files instead of the final RDB snapshot.
 fn is_aof_incomplete(server: &Server) -> bool {
     let aof = &server.persistence.aof;
     server.config.appendonly && (aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_)))

@@ -173,7 +173,8 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiti
     let file = FileSink::new(cx.host.disk(), &temp, &path, incremental, cx.host.breathe());
     let propagation = &cx.propagation;
     if cx.persistence.is_ahead || propagation.offset() != propagation.ended_at() {
-        // The data does not match the offset: after a restart, a replica could resume and miss the remaining writes.
+        // Omit the replication position, because the data does not match the offset: after a restart, a replica could
+        // resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     }
     workers::for_writer(cx, RdbWriter::new(options, Box::new(file)), Purpose::Rdb, how.urgency())
@@ -421,7 +422,8 @@ pub(super) fn end_if_written(cx: &mut PersistenceContext<'_>) -> Option<Event> {
 /// Records the result of an RDB save. Any other snapshot is reported to its consumer.
 fn finish(cx: &mut PersistenceContext<'_>, end: SnapshotEnd) -> Option<Event> {
     let running = cx.persistence.running.take()?;
-    // Free the key names recorded for the snapshot's holds, which are not charged to any memory account.
+    // Free the key names that were recorded for the values retained by the snapshot. They are not charged to any memory
+    // account.
     cx.keyspace.garbage.retention.prune();
     if running.purpose != Purpose::Rdb {
         return Some(Event::SnapshotEnded(Box::new(running), end));
@@ -470,7 +472,7 @@ pub(super) fn cancel_for_good(persistence: &mut Persistence, keyspace: &mut Keys
 /// later file, or the process may exit before the writer deletes it.
 fn remove_cancelled_file(persistence: &mut Persistence, host: &dyn Host) {
     if let Some(temp) = persistence.temp_file.take() {
-        // The file may also be gone already.
+        // The file may already have been removed.
         let _ = host.disk().remove(&temp);
     }
 }

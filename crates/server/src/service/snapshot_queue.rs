@@ -1,5 +1,5 @@
-//! Only one snapshot runs at a time. This module decides who gets the next one: replicas, a postponed save, a backup, an
-//! AOF rewrite, and then a scheduled save.
+//! Only one snapshot runs at a time. This module starts the next one, in this order of priority: a full sync for
+//! replicas, a postponed save, a backup, an AOF rewrite, a scheduled save.
 
 use crate::base::log;
 use crate::keyspace::SnapshotStep;
@@ -49,7 +49,7 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
         return Err(SaveRefusal::Failed("only a part of the data is loaded".to_owned()));
     }
     wait_until_free(server);
-    // A background save that waits for its turn is not needed after this one.
+    // This save makes a queued background save unnecessary.
     server.persistence.rdb_waits = false;
     snapshot::begin(server, Waiting::Yes)?;
     snapshot::complete_save(&mut PersistenceContext::of(server))
@@ -58,7 +58,7 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
 /// Aborts a full sync or an AOF rewrite of data that were flushed, so that `save_now` need not wait for it.
 #[must_use]
 pub(crate) fn abort_obsolete(cx: &mut PersistenceContext<'_>) -> Option<super::event::Event> {
-    // Otherwise the AOF or a backup depends on this very rewrite.
+    // A rewrite with a temporary incremental file is not aborted, because the AOF or a backup depends on it.
     let is_optional = cx.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| !rewrite.incremental_is_temp);
     if is_optional && !cx.persistence.backup.state.needs_files() {
         rewrite::abandon(cx);

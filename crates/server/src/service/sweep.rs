@@ -28,7 +28,7 @@ const EXAMINE_NS: usize = 50;
 /// Records of the lease table that one step examines.
 const STEP_RECORDS: usize = 128;
 
-// These three types are part of `search::protocol`, whose rules for changes apply.
+// The next three types are part of `search::protocol`, and its rules for compatible changes apply to them.
 
 /// The keys that CACHE.PURGE deletes.
 #[derive(Clone, Serialize, Deserialize)]
@@ -75,10 +75,12 @@ pub(super) struct Sweep {
 /// The passes in their order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
-    /// Precedes the keys, so that no old token can fill a key that has been visited.
+    /// The pass over lease records. It runs before the pass over keys, so that an old lease token cannot fill a key
+    /// that has already been visited.
     Records,
     Keys,
-    /// CACHE.INVALIDATE or expiry may have turned an old key into a stale copy after the first pass.
+    /// The pass over stale copies. CACHE.INVALIDATE or expiry may have turned an old key into a stale copy after the
+    /// first pass.
     StaleCopies,
 }
 
@@ -148,7 +150,7 @@ impl Sweep {
         Ok(None)
     }
 
-    /// Abandons the slots that this node cannot write now, and notes the targets of the migrating ones.
+    /// Drops the slots that this node cannot write now, and records the targets of migrating slots.
     fn follow_slots(&mut self, server: &Server, cluster: &Cluster) {
         let Some(slots) = &mut self.slots else { return };
         if outage(server).is_some() {
@@ -166,7 +168,7 @@ impl Sweep {
             }
         }
         server.migrations.repairs.keys().for_each(|slot| abandoned.insert(*slot));
-        // Another shard may already serve the granted and the frozen slots.
+        // Another shard may already serve slots that were granted or offered to it.
         let granted = server.slot_moves.exports.values().filter(|export| export.about.state == MoveState::Granted);
         let frozen = server.sync_replication.as_ref().and_then(|sync| sync.admission.frozen.as_deref());
         for other in granted.map(|export| &export.about.slots).chain(frozen).chain([&abandoned]) {
@@ -174,13 +176,13 @@ impl Sweep {
         }
     }
 
-    /// Returns the hash at which the pass continues.
+    /// Drops lease records of this kind for one step. Returns the hash at which the pass continues.
     fn drop_records(&self, keyspace: &mut Keyspace, kind: RecordKind) -> Option<u64> {
         let from = self.skip_other_slots()?;
         keyspace.db(self.db).drop_records(&self.prefix.bytes, kind, from, STEP_RECORDS)
     }
 
-    /// Returns the hash at which the pass continues.
+    /// Deletes keys for one step. Returns the hash at which the pass continues.
     fn delete_keys(
         &mut self,
         keyspace: &mut Keyspace,
@@ -247,7 +249,7 @@ impl Sweep {
         swept
     }
 
-    /// Includes the request, which has a copy of the prefix and a list of the slots.
+    /// The sweep's memory, including its request, which holds a copy of the prefix and a list of slots.
     fn memory_bytes(&self) -> usize {
         let slots = self.slots.as_ref().map_or(0, |slots| slots.len() * size_of::<u16>());
         size_of::<Sweep>() + 2 * self.prefix.bytes.len() + slots + self.targets.len() * size_of::<(Slot, NodeId)>()

@@ -16,9 +16,10 @@ use super::PersistenceContext;
 /// Each worker needs at least this many bytes to process. For a snapshot, that also keeps its buffers small relative to
 /// the data.
 const BYTES_PER_WORKER: u64 = 32 << 20;
-/// More workers would wait for the thread that scans or inserts the keys.
+/// The maximum number of workers. More would only wait for the thread that scans or inserts the keys.
 const WORKERS_MAX: usize = 11;
-/// In the background, the other CPUs may belong to other processes.
+/// The maximum number of workers for a background job, which is lower because the other CPUs may belong to other
+/// processes.
 const BACKGROUND_WORKERS_MAX: usize = 3;
 
 /// Gives the writer of a snapshot its workers.
@@ -28,7 +29,8 @@ pub(super) fn for_writer(
     purpose: Purpose,
     urgency: Urgency,
 ) -> Box<RdbWriter> {
-    // Beside commands, the workers' buffers must leave most of `working-memory` to the values that the snapshot retains.
+    // While commands are being served, the workers' buffers must leave most of `working-memory` for the values that the
+    // snapshot retains.
     let bytes_max = match cx.config.working_memory {
         bytes @ 1.. if urgency == Urgency::Low => bytes as usize,
         _ => usize::MAX,
@@ -69,12 +71,13 @@ fn start(
         breathe.iter().for_each(|breathe| breathe());
     });
     let (workers, mut jobs) = Workers::new(count, urgency, cpu_list, after_task);
-    // The job completes with any number of workers.
+    // A failure to spawn is ignored, because the job completes with any number of workers.
     let _ = jobs.try_for_each(|job| host.spawn("rdb-worker", job));
     Some(workers)
 }
 
-/// One CPU is for the job itself. In the background, the threads that serve clients keep theirs.
+/// The number of workers to start. One CPU is reserved for the job itself. For a background job, the CPUs of the
+/// threads that serve clients are reserved too.
 fn count(cpus: usize, serving_threads: usize, bytes: u64, urgency: Urgency) -> usize {
     let (reserved, count_max) =
         if urgency == Urgency::Low { (1 + serving_threads, BACKGROUND_WORKERS_MAX) } else { (1, WORKERS_MAX) };

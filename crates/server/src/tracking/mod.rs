@@ -8,7 +8,7 @@ use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
 use crate::storage::alloc::good_size;
 
-/// A client, by its number.
+/// A tracking client, identified by its client ID.
 pub type Reader = u64;
 
 /// Keys with their hashes, and the sorted readers of each.
@@ -17,7 +17,7 @@ pub type Keys = BTreeMap<(u64, Vec<u8>), Vec<Reader>>;
 /// Bytes of a set with one reader.
 const READERS_BYTES: usize = 112;
 
-/// What changed under one prefix since the last broadcast.
+/// The changes under one prefix since the last broadcast.
 #[derive(Debug, Default)]
 struct Prefix {
     readers: BTreeSet<Reader>,
@@ -30,7 +30,7 @@ struct Prefix {
 pub struct Broadcast {
     /// The subscribed clients.
     pub readers: Vec<Reader>,
-    /// Which keys changed, and who changed them.
+    /// The changed keys, each with the client that changed it.
     pub changed: Vec<(Vec<u8>, Option<Reader>)>,
 }
 
@@ -48,9 +48,9 @@ pub struct Tracking {
     lengths: BTreeMap<usize, usize>,
     /// The prefixes with changes since the last broadcast.
     changed: BTreeSet<Vec<u8>>,
-    /// Clients that track.
+    /// The number of clients that have tracking enabled.
     pub clients: usize,
-    /// Clients that have ever tracked and are still there.
+    /// The number of connected clients that have ever enabled tracking.
     pub readers: usize,
 }
 
@@ -83,7 +83,7 @@ impl Tracking {
     /// An estimate of the memory of the table.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        /// A B-tree entry at the usual load of two thirds, and the smallest list of readers.
+        /// The memory of a B-tree entry at the typical fill factor of two thirds, plus the smallest list of readers.
         const KEY_BYTES: usize = 128;
         self.keys.len() * KEY_BYTES + self.key_bytes + (self.items - self.keys.len()) * 12
     }
@@ -97,7 +97,7 @@ impl Tracking {
         self.note_read_and_prune(key, reader, |_| true);
     }
 
-    /// As `note_read`. Before the key's list of readers grows, those that have disconnected are removed from it.
+    /// Like `note_read`, but removes disconnected clients from the key's list of readers before that list has to grow.
     pub fn note_read_and_prune(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
         let place = self.place_of(key);
         let readers = self.keys.entry(place).or_default();

@@ -14,7 +14,7 @@ use crate::storage::alloc::good_size;
 
 use super::ClientId;
 
-/// The reply to a client whose timeout ends, or that may not wait because it is in MULTI.
+/// The reply for a blocked client that times out, or for a client that cannot block because it is in MULTI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutReply {
     Null,
@@ -31,7 +31,7 @@ pub enum TimeoutReply {
     Searched {
         number: u64,
     },
-    /// OK, once the append-only file's job has executed the client's orders.
+    /// OK, once the AOF background job has executed the operations that the client requested.
     CarriedOut,
     /// OK, once nodes.conf holds the client's change.
     NodesSaved,
@@ -39,7 +39,7 @@ pub enum TimeoutReply {
     Migrated {
         number: u64,
     },
-    /// An error: not all replicas know of the change of a slot (CLUSTER SETSLOT).
+    /// An error: not all replicas have acknowledged the slot change (CLUSTER SETSLOT).
     SlotUntold,
     /// An error: the two shards have not agreed on a slot's new owner (CLUSTER SETSLOT).
     SlotNotTransferred,
@@ -47,8 +47,8 @@ pub enum TimeoutReply {
     ShuttingDown,
     /// This integer (WAIT).
     Int(i64),
-    /// Two integers (WAITAOF): whether this server's AOF is fsynced up to this propagation offset, and the number of
-    /// replicas whose AOF is.
+    /// Two integers (WAITAOF): whether this server has fsynced its AOF up to this propagation offset, and how many
+    /// replicas have done so.
     Synced {
         offset: PropagationOffset,
     },
@@ -59,7 +59,8 @@ pub enum TimeoutReply {
 }
 
 impl TimeoutReply {
-    /// Had the command done its work when its client began to wait? Then it is counted already, and nothing else ends the wait.
+    /// Whether the command had already executed when its client blocked. If so, the call is already counted in the
+    /// command statistics.
     pub fn is_afterwards(self) -> bool {
         matches!(self, TimeoutReply::Freed | TimeoutReply::CarriedOut | TimeoutReply::NodesSaved)
             || matches!(self, TimeoutReply::Found { .. } | TimeoutReply::Searched { .. })
@@ -89,7 +90,7 @@ pub struct ReplicaWait {
     pub place: WaitPlace,
 }
 
-/// Where a write must have arrived before the wait ends.
+/// Where a write must be stored before the client is unblocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitPlace {
     /// In the replicas' memory (WAIT).
@@ -119,15 +120,16 @@ pub struct SlotChange {
 pub struct Block {
     /// The keys to wait for. Any one of them may serve the client.
     pub keys: Vec<Vec<u8>>,
-    /// The type that a key must have to serve the client. With `None` only the timeout ends the wait.
+    /// The type that a key must have to serve the client. With `None`, only the timeout unblocks the client.
     pub wanted: Option<Type>,
     /// Milliseconds until the timeout; 0 for none.
     pub timeout_ms: u64,
-    /// The reply when the timeout ends.
+    /// The reply to send on timeout.
     pub timeout_reply: TimeoutReply,
     /// Does the command also run again when the key is deleted or changes its type (XREADGROUP)?
     pub unblock_on_nokey: bool,
-    /// The consumer group, if the client waits only for its new entries. When one such client finds none, so would the rest.
+    /// The consumer group, if the client waits only for new entries of that group. If one such client finds no entries,
+    /// the other clients of the group need not be tried.
     pub group: Option<Box<[u8]>>,
     /// The request to run again, if it differs from the one that the client sent (XREAD `$`).
     pub request: Option<Vec<Vec<u8>>>,
@@ -144,7 +146,7 @@ pub struct Blocked {
     pub db: DbIndex,
     /// Its request, to run again.
     pub argv: Vec<Vec<u8>>,
-    /// When the timeout ends.
+    /// When the client times out.
     pub deadline: Option<MonoTime>,
     /// When the command runs again though none of its keys changed.
     pub retry_at: Option<MonoTime>,
@@ -154,7 +156,7 @@ impl Blocked {
     /// An estimate of the memory of the request, and of its keys here and in `Blocking`.
     fn memory_bytes(&self) -> usize {
         const KEY_ENTRY_BYTES: usize = 176;
-        // A wait without keys is small, and need not pass `Blocking::add`.
+        // A wait without keys uses little memory, and may never have been registered with `Blocking::add`.
         if self.block.keys.is_empty() {
             return 0;
         }
@@ -163,13 +165,14 @@ impl Blocked {
         size_of::<Blocked>() + keys + self.argv.iter().map(of).sum::<usize>()
     }
 
-    /// The next time at which the client needs attention: its timeout or its retry.
+    /// The next time at which the client must be woken: its timeout or its retry.
     fn wakes_at(&self) -> Option<MonoTime> {
         self.deadline.into_iter().chain(self.retry_at).min()
     }
 }
 
-/// Clients of one class compete for the same change of a key. Once one cannot be served, the rest need no attention.
+/// Clients of the same class compete for the same change to a key. Once one of them cannot be served, the rest are
+/// skipped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WaitClass {
     wanted: Option<u8>,
@@ -177,7 +180,8 @@ pub(crate) struct WaitClass {
     group: Option<Box<[u8]>>,
 }
 
-/// The clients of one class that wait for a key, by serial. A key's queues are sorted by class.
+/// The clients of one class that wait for a key, in arrival order (by serial number). A key's queues are sorted by
+/// class.
 #[derive(Debug)]
 struct Queue {
     class: WaitClass,
@@ -204,7 +208,7 @@ impl Blocking {
         self.bytes
     }
 
-    /// Notes that a client waits.
+    /// Registers a blocked client.
     pub fn add(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes += blocked.memory_bytes();
         self.last_serial += 1;
@@ -228,7 +232,7 @@ impl Blocking {
         }
     }
 
-    /// Notes that a client has stopped waiting.
+    /// Unregisters a client that is no longer blocked.
     pub fn remove(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes = self.bytes.saturating_sub(blocked.memory_bytes());
         let (class, serial) = (blocked.block.class(), self.serials.remove(&client).unwrap_or_default());
@@ -271,7 +275,7 @@ impl Blocking {
         waiters.into_iter().map(|&(_, client)| client).collect()
     }
 
-    /// The first client of each class that waits for a key, by serial.
+    /// The first client of each class that waits for a key, in arrival order.
     pub(crate) fn firsts(&self, key: &(DbIndex, Vec<u8>)) -> BTreeMap<(u64, ClientId), WaitClass> {
         let queues = self.by_key.get(key).into_iter().flatten();
         queues.filter_map(|queue| Some((*queue.clients.front()?, queue.class.clone()))).collect()

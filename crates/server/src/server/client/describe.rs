@@ -1,4 +1,4 @@
-//! A client in one line, as CLIENT LIST and the log show it.
+//! Formats the one-line description of a client for CLIENT LIST and the log.
 
 use crate::resp::Proto;
 
@@ -7,8 +7,8 @@ use crate::server::{Client, ClientFlags, Server};
 /// Replies up to this size are shown as one buffer (`obl`), longer replies as a list (`oll`).
 const BUFFER_MAX: usize = 16 * 1024;
 
-/// The size of the reply buffer that CLIENT LIST shows. Clients share a pool of buffers here; this is the size that a
-/// buffer of the client's own would have after the latest replies.
+/// The reply buffer size that CLIENT LIST shows. Russet's clients share a buffer pool, so this is the size that a
+/// per-client buffer would have after the latest replies.
 fn buffer_size(peak: usize) -> usize {
     peak.next_power_of_two().clamp(1024, BUFFER_MAX)
 }
@@ -23,7 +23,7 @@ pub fn flag_letters(client: &Client) -> String {
     if letters.is_empty() { "N".to_owned() } else { letters }
 }
 
-/// The line about a client, without a line end.
+/// The CLIENT LIST line for a client, without a line terminator.
 pub fn describe(server: &Server, client: &Client) -> String {
     let now = server.now.mono;
     let seconds = |since| now.since(since) / 1_000_000;

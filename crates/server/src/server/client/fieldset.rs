@@ -17,7 +17,7 @@ pub struct Fieldset {
 }
 
 impl Fieldset {
-    /// A set of the given names. None if a name comes twice.
+    /// Creates a fieldset from `names`. Returns None if a name occurs twice.
     pub fn new(names: &[&[u8]]) -> Option<Fieldset> {
         let mut fields: Vec<(Box<[u8]>, u32)> = names.iter().map(|name| (*name).into()).zip(0..).collect();
         fields.sort_unstable_by(|a, b| compare_names(&a.0, &b.0));

@@ -13,20 +13,21 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub struct Partial {
     /// The bytes.
     pub buf: Vec<u8>,
-    /// Bytes of `buf` that are executed: the next request begins here. Zero while it has long arguments.
+    /// The number of executed bytes in `buf`, which is the offset of the next request. Zero while that request has long
+    /// arguments.
     pub done: usize,
     /// How far the next request is parsed.
     pub parser: Parser,
-    /// Long arguments complete so far.
+    /// The request's long arguments that have been read completely.
     pub bigs: Vec<Shared<Vec<u8>>>,
-    /// The long argument being read, with its line end.
+    /// The long argument that is being read, including its trailing CRLF.
     pub big: Option<Incoming>,
     /// The input after `buf`. All chunks but the last are full. Empty while there are long arguments.
     pub backlog: VecDeque<Vec<u8>>,
 }
 
 impl Partial {
-    /// Adds newly read bytes. `is_stopped` says that they cannot be executed for now.
+    /// Appends newly read bytes. `is_stopped` is true if they cannot be executed yet.
     pub fn append(&mut self, mut bytes: &[u8], is_stopped: bool) {
         let is_long = is_stopped && self.buf.len() >= CHUNK_BYTES && self.bigs.is_empty() && self.big.is_none();
         if self.backlog.is_empty() && !is_long {
@@ -55,7 +56,7 @@ impl Partial {
         self.buf.len() - self.done + backlog
     }
 
-    /// The memory that holds them.
+    /// The capacity of the buffers that hold the unexecuted bytes.
     pub(super) fn buffer_capacity(&self) -> usize {
         self.buf.capacity() + self.backlog.len() * CHUNK_BYTES
     }

@@ -1,4 +1,4 @@
-//! Writing to clients: errors to the client that asks, messages to any client, and the limits on pending output.
+//! Writing to clients: error replies to the calling client, messages to any client, and the limits on pending output.
 
 use crate::base::account::Account;
 use crate::base::commit::CommitEpoch;
@@ -15,14 +15,15 @@ use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Se
 
 /// A client with this many unsent bytes has a backlog.
 pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
-/// The account of pushes is checked after this many bytes for clients with a backlog.
+/// The memory account for push messages is checked each time this many bytes have been queued for clients with a
+/// backlog.
 const PUSH_CHECK_BYTES: usize = 256 * 1024;
 /// The memory overhead of sharing a message: per recipient, and per message.
 const REFERENCE_BYTES: usize = 32;
 const SHARED_BYTES: usize = 128;
 
-/// Writes an error line to a client and counts it. A replica is disconnected instead: it would take the line for a part of
-/// the replication stream.
+/// Writes an error line to a client and counts it. A replica is disconnected instead: it would parse the line as part
+/// of the replication stream.
 pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
     if server.stats.count_error(line) {
         crate::base::log::warning(
@@ -78,9 +79,10 @@ pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], 
     receivers
 }
 
-/// Sends one push message to several clients, and returns how many got it. It is encoded once, and stored once.
+/// Sends one push message to several clients, and returns how many received it. The message is encoded and stored once.
 ///
-/// A short message is copied instead while there are few: copies are faster to send, and are gone after this turn.
+/// While push messages use little memory, a short message is copied to each client instead: copies are faster to send,
+/// and are freed at the end of this turn.
 fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, elements: &[&[u8]]) -> usize {
     if listeners.is_empty() {
         return 0;
@@ -114,7 +116,7 @@ fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
 }
 
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
-/// message waits until `epoch` is released. False if the client is gone.
+/// message waits until `epoch` is released. Returns false if the client has disconnected.
 pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
     let Some(index) = server.clients.index_of(id) else { return false };
     match server.clients.at(index) {
@@ -132,8 +134,8 @@ pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl F
     }
 }
 
-/// Sends a message to any client at once, between its replies. The message waits until `epoch` is released. False if
-/// the client is gone.
+/// Sends a message to any client at once, between its replies. The message waits until `epoch` is released. Returns
+/// false if the client has disconnected.
 pub fn send_now(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
     server.clients.index_of(id).is_some_and(|index| send_now_at(server, index, epoch, write))
 }
@@ -170,8 +172,9 @@ fn send_now_at(
     true
 }
 
-/// While the account of pushes is exhausted, disconnects monitors and tracking clients that have stopped reading and have
-/// no output limit, the largest backlog first. `client-output-buffer-limit` alone decides for all other recipients.
+/// While the memory account for push messages is over its budget, disconnects monitors and tracking clients that have
+/// stopped reading and have no output limit, largest backlog first. All other recipients are subject only to
+/// `client-output-buffer-limit`.
 #[cold]
 pub(crate) fn limit_pushes(server: &mut Server) {
     server.memory.pushed_bytes = 0;
@@ -187,7 +190,7 @@ pub(crate) fn limit_pushes(server: &mut Server) {
     let mut backlogs: Vec<_> =
         unlimited.map(|client| (client.unread_pushes.min(client.out.len()), client.id)).collect();
     backlogs.sort_unstable();
-    // Small backlogs are not what has exhausted the account.
+    // Stop once the remaining backlogs are too small to be the reason that the account is over its budget.
     let mut total: usize = backlogs.iter().map(|(bytes, _)| bytes).sum();
     while total > budget.bytes / 8
         && let Some((bytes, id)) = backlogs.pop()

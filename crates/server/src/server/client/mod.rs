@@ -1,5 +1,5 @@
-//! A client: one connection's settings, subscriptions, buffers and blocking state. Deliberately absent: its socket.
-//! Used by all higher layers.
+//! The state of a client connection: settings, subscriptions, buffers and blocking state. The socket itself belongs to
+//! the reactor. Used by all higher layers.
 
 pub mod blocking;
 pub mod describe;
@@ -38,10 +38,11 @@ use tracking::TrackingOptions;
 pub use usage::ClientUsage;
 use watch::WatchedKey;
 
-/// An I/O thread reports a client's written bytes only when they exceed this, so that short replies need no report.
+/// An I/O thread reports that it has written a client's output only if the output exceeds this many bytes, so short
+/// replies cause no report.
 pub const UNREPORTED_BYTES_MAX: usize = 16 * 1024;
 
-/// The number of a client. A process never uses a number twice.
+/// The ID of a client. A process never reuses an ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
@@ -118,7 +119,7 @@ impl ClientFlags {
     pub const PEER: ClientFlags =
         ClientFlags::REPLICA.or(ClientFlags::MASTER).or(ClientFlags::SLOT_SOURCE).or(ClientFlags::SLOT_TARGET);
 
-    /// The flags that are set in both.
+    /// The flags that are set in both `self` and `others`.
     pub const fn of(self, others: ClientFlags) -> ClientFlags {
         ClientFlags(self.0 & others.0)
     }
@@ -141,9 +142,9 @@ pub struct QueuedCommand {
 /// A transaction between MULTI and EXEC.
 #[derive(Clone, Debug, Default)]
 pub struct MultiState {
-    /// The commands so far.
+    /// The commands queued so far.
     pub queue: Vec<QueuedCommand>,
-    /// Bytes of their arguments.
+    /// The total length of the queued commands' arguments.
     pub bytes: usize,
     /// The allocated size of the arguments.
     pub allocated: usize,
@@ -155,19 +156,20 @@ pub struct Client {
     pub id: ClientId,
     pub db: DbIndex,
     pub proto: Proto,
-    /// The client's own protocol, while a script runs for it and `proto` is the protocol of the script's calls.
+    /// The client's RESP version, saved while the client runs a script. During the script, `proto` holds the version
+    /// for the script's calls.
     pub own_proto: Option<Proto>,
     pub flags: ClientFlags,
     pub out: Output,
     pub partial: Option<Box<Partial>>,
-    /// The input after `partial`, while the client waits in the scheduler.
+    /// Input that follows `partial` and is waiting in the overload scheduler.
     pub queued: Option<Box<Queued>>,
     pub multi: Option<Box<MultiState>>,
     pub watched: Vec<WatchedKey>,
     pub subscriptions: Option<Box<Subscriptions>>,
     pub blocked: Option<Box<Blocked>>,
     pub tracking: Option<Box<TrackingOptions>>,
-    /// Field names that HIMPORT PREPARE has stated.
+    /// The sets of field names that HIMPORT PREPARE has defined.
     pub fieldsets: Option<Box<Fieldsets>>,
     /// The result of the work that another thread does for the current request.
     pub prepared: Option<Prepared>,
@@ -182,7 +184,7 @@ pub struct Client {
     pub lib_ver: Vec<u8>,
     pub user: Vec<u8>,
     pub user_index: UserIndex,
-    /// The part of its commands and bytes that has been charged to its user's limit.
+    /// The commands and bytes of this client that have already been charged to its user's rate limit.
     pub charged: Consumption,
     pub addr: String,
     pub laddr: String,
@@ -198,37 +200,38 @@ pub struct Client {
     /// Bytes of the running request, and of its arguments alone. Set only while CLIENT LIST or CLIENT INFO writes its
     /// reply.
     pub request_bytes: (usize, usize),
-    /// When its output first exceeded the soft limit.
+    /// When the client's output first exceeded the soft limit.
     pub soft_limit_since: Option<MonoTime>,
-    /// The memory of this client that is included in the sum for maxmemory-clients.
+    /// The amount that this client currently contributes to the total that `maxmemory-clients` limits.
     pub counted_memory: usize,
-    /// Its part of `Clients::usage`.
+    /// This client's contribution to `Clients::usage`.
     pub usage: ClientUsage,
-    /// The output position from which a backlog is next checked against its budget.
+    /// The output position at which the client's unsent output is next checked against its budget.
     pub next_output_check: u64,
-    /// An upper bound of the pushes in its output.
+    /// An upper bound on the bytes of push messages in the client's output.
     pub unread_pushes: usize,
-    /// Pairs of output position and epoch (`service::commit`), in order. Output from the position on is held back
-    /// until the epoch is released.
+    /// Pairs of output position and commit epoch (`service::commit`), in order. The output starting at each position is
+    /// held back until its epoch is released.
     pub holds: VecDeque<(u64, CommitEpoch)>,
-    /// The last held epoch when the client opted out of synchronous replication. Replies up to it still wait for the replicas.
+    /// The last epoch that held a reply when the client opted out of synchronous replication. Replies up to this epoch
+    /// still wait for the replicas.
     pub last_sync_epoch: CommitEpoch,
-    /// The offset of propagation after its last write.
+    /// The propagation offset after the client's last write.
     pub write_offset: PropagationOffset,
-    /// Is it in the list of clients whose output is to be written?
+    /// Whether the client is in the list of clients whose output is to be written.
     pub pending_write: bool,
     /// The I/O thread that serves its socket; 0 is the main thread.
     pub io_thread: u16,
-    /// Output that was passed to that thread and has not been reported as written.
+    /// Bytes of output that were passed to the client's I/O thread and have not been reported as written.
     pub bytes_in_flight: usize,
-    /// The most bytes that waited to be sent since `buf_peak_since`.
+    /// The peak size of the unsent output since `buf_peak_since`.
     pub buf_peak: usize,
     /// When the measurement of `buf_peak` began.
     pub buf_peak_since: MonoTime,
 }
 
 impl Client {
-    /// How this client is connected, which selects the addresses and ports of cluster nodes that it is given.
+    /// The client's transport. It determines which addresses and ports of cluster nodes are reported to the client.
     pub fn transport(&self) -> ClientTransport {
         let is_ipv6 = self.addr.starts_with('[') && !self.addr.starts_with("[::ffff:");
         ClientTransport { is_tls: self.flags.has(ClientFlags::TLS), is_ipv6 }
@@ -240,7 +243,7 @@ impl Client {
         self.own_proto.unwrap_or(self.proto)
     }
 
-    /// Does its output of this epoch wait for the in-sync replicas, if there are any?
+    /// Whether the client's output of this epoch must wait for the in-sync replicas, if there are any.
     #[inline]
     pub(crate) fn is_sync_in(&self, epoch: CommitEpoch) -> bool {
         !self.flags.has(ClientFlags::ASYNC_REPLICATION) || epoch <= self.last_sync_epoch
@@ -252,7 +255,7 @@ impl Client {
         self.holds.front().map_or(self.out.len(), |&(position, _)| self.out.len_before(position))
     }
 
-    /// Output that its I/O thread still holds, as far as limits count it.
+    /// The bytes of output held by the client's I/O thread that count toward output limits.
     #[inline]
     pub fn detached_bytes(&self) -> usize {
         if self.bytes_in_flight > UNREPORTED_BYTES_MAX { self.bytes_in_flight } else { 0 }
@@ -285,7 +288,8 @@ impl Client {
         })
     }
 
-    /// All memory that this client causes. A long argument counts with its announced length before its bytes arrive.
+    /// The total memory attributed to this client. A long argument counts with its announced length even before its
+    /// bytes arrive.
     pub fn memory_bytes(&self) -> usize {
         let multi = self.multi.as_ref().map_or(0, |multi| multi.bytes + multi.queue.capacity() * 32);
         let watched: usize = self.watched.iter().map(|(_, key)| key.capacity() + 64).sum();
@@ -315,23 +319,24 @@ impl Client {
         fieldsets.map(|(name, set)| name.capacity() + set.memory_bytes + 64).sum()
     }
 
-    /// Will it be closed in this turn? A client that is closed only after its output is written can stay for any time, so
-    /// CLIENT LIST, CLIENT KILL and limits still apply to it.
+    /// Whether the client will be closed in this turn. False for a client that closes only after its output is written:
+    /// that can take arbitrarily long, so CLIENT LIST, CLIENT KILL and limits still apply to it.
     pub fn is_gone(&self) -> bool {
         self.flags.of(ClientFlags::CLOSING.or(ClientFlags::FLUSHING)) == ClientFlags::CLOSING
     }
 
-    /// Is it in a mode in which RESP2 allows only pub/sub commands?
+    /// Whether the client is a subscriber, which in RESP2 may only send pub/sub commands.
     pub fn is_subscriber(&self) -> bool {
         self.subscriptions.as_ref().is_some_and(|subscriptions| !subscriptions.is_empty())
     }
 
-    /// Has it named itself as sentinels do?
+    /// Whether the client has set the kind of connection name that sentinels use.
     pub fn is_sentinel(&self) -> bool {
         self.name.starts_with(b"sentinel-")
     }
 
-    /// Is it blocked in SHUTDOWN? Such a client takes the close of its connection for the server's exit.
+    /// Whether the client is blocked in SHUTDOWN. Such a client interprets the closing of its connection as the
+    /// server's exit.
     pub fn awaits_exit(&self) -> bool {
         self.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == blocking::TimeoutReply::ShuttingDown)
     }
@@ -363,7 +368,7 @@ pub struct Clients {
     next_id: u64,
     /// The sum of all clients' `usage`.
     usage: ClientUsage,
-    /// The part of that sum from clients with `OUTPUT_PAUSED`.
+    /// The part of `usage` that belongs to clients with `OUTPUT_PAUSED`.
     paused_usage: ClientUsage,
 }
 
@@ -415,7 +420,7 @@ impl Clients {
         }
     }
 
-    /// Clears `OUTPUT_PAUSED`. The caller continues with the client's input.
+    /// Clears `OUTPUT_PAUSED`. The caller must then resume processing the client's input.
     pub(crate) fn resume_output(&mut self, index: ClientIndex) {
         if let Some(client) = self.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
             client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
@@ -424,12 +429,13 @@ impl Clients {
         }
     }
 
-    /// Counts the working memory of a client again. Not while its requests execute: its input is lent out then.
+    /// Recomputes a client's working memory. Do not call this while the client's requests execute, because its input
+    /// buffer is moved out during that time.
     pub fn recount(&mut self, index: ClientIndex) {
         self.update(index, Client::measure);
     }
 
-    /// Counts the output of a client again.
+    /// Recomputes the memory of a client's output.
     pub fn recount_output(&mut self, index: ClientIndex) {
         self.update(index, |client| client.measure_output(client.usage));
     }
@@ -450,7 +456,7 @@ impl Clients {
         self.by_id.get(&id).copied()
     }
 
-    // The name in version 0.1.0.
+    // The name of `index_of` in version 0.1.0, kept for compatibility.
     #[doc(hidden)]
     pub fn place(&self, id: ClientId) -> Option<ClientIndex> {
         self.index_of(id)
@@ -462,13 +468,13 @@ impl Clients {
         self.by_index.get_mut(index.as_usize())?.as_deref_mut()
     }
 
-    /// The client at an index, to read.
+    /// Shared access to the client at an index.
     #[inline]
     pub fn get_at(&self, index: ClientIndex) -> Option<&Client> {
         self.by_index.get(index.as_usize())?.as_deref()
     }
 
-    /// One client.
+    /// The client with this ID.
     pub fn get(&self, id: ClientId) -> Option<&Client> {
         self.by_index[self.by_id.get(&id)?.as_usize()].as_deref()
     }
@@ -483,13 +489,13 @@ impl Clients {
         self.by_id.values().filter_map(|&index| self.by_index[index.as_usize()].as_deref())
     }
 
-    /// The numbers of all clients, the oldest first.
+    /// The IDs of all clients, oldest first.
     pub fn ids(&self) -> Vec<ClientId> {
         self.by_id.keys().copied().collect()
     }
 
-    /// The client with the next higher number after `id`; after the last client, the first. For walks that continue in
-    /// a later turn.
+    /// The client with the next higher ID after `id`, wrapping around to the first client. Used by iterations that
+    /// continue in a later turn.
     pub fn next_after(&self, id: ClientId) -> Option<ClientId> {
         let after = (std::ops::Bound::Excluded(id), std::ops::Bound::Unbounded);
         self.by_id.range(after).next().or_else(|| self.by_id.iter().next()).map(|(&id, _)| id)

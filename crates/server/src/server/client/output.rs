@@ -24,7 +24,7 @@ impl OutputContext<'_> {
     }
 }
 
-/// Lists a client with output for the turn's write step, and checks its limit.
+/// Adds a client with output to the list for the turn's write step, and checks its output limit.
 #[inline(always)]
 pub(crate) fn schedule(cx: &mut OutputContext<'_>, index: ClientIndex) {
     let Some(client) = cx.clients.at(index) else { return };
@@ -48,12 +48,12 @@ pub(super) fn check_limit(cx: &mut OutputContext<'_>, index: ClientIndex, deferr
     let now = cx.now.mono;
     let Some(client) = cx.clients.at(index) else { return };
     if client.flags.has(ClientFlags::PEER.or(ClientFlags::PROXY_LINK)) {
-        // Replicas have their own limit, on the part of the stream that is kept for them. A proxy link serves many
-        // clients, whose node applies the limit to each.
+        // Replicas have their own limit, which applies to the part of the replication stream retained for them. A proxy
+        // link carries replies for many clients, and the proxy's node applies the limit to each of those clients.
         return;
     }
-    // A long reply counts with its full length, though parts of it are written later: Redis would hold all of it at
-    // once.
+    // A long reply counts with its full length even if parts of it are serialized later, because Redis would buffer all
+    // of it at once.
     let bytes = (client.out.limited_bytes() + client.detached_bytes() + deferred_bytes) as u64;
     let bytes = bytes.saturating_add(client.out.unwritten_bytes_min());
     let limits = &cx.config.client_output_buffer_limit;

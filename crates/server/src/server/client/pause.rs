@@ -11,9 +11,9 @@ pub enum PauseCause {
     Client,
     /// A shutdown is waiting for the replicas to catch up.
     Shutdown,
-    /// A replica is to take over.
+    /// A failover to a replica is in progress.
     Failover,
-    /// This node has been promoted, and nodes.conf does not say so yet.
+    /// This node has been promoted, but the promotion is not yet saved in nodes.conf.
     Promotion,
 }
 
@@ -32,12 +32,13 @@ pub struct Pause {
     pub until: Option<MonoTime>,
     /// Are only writes held back?
     pub writes_only: bool,
-    /// The pause of each cause; the fields above follow from them.
+    /// The pause of each cause, as `(until, writes_only)`. The fields above are derived from these.
     causes: [Option<(MonoTime, bool)>; CAUSES.len()],
 }
 
 impl Pause {
-    /// Ends the pause of a cause. Clients resume at the end of the turn, unless another cause holds them.
+    /// Lifts the pause with this cause. Clients resume at the end of the turn, unless a pause with another cause is
+    /// active.
     pub(crate) fn end(&mut self, now: MonoTime, cause: PauseCause) {
         if self.causes[place_of(cause)].take().is_some() {
             self.until = Some(now);
@@ -50,7 +51,7 @@ impl Pause {
         (0..CAUSES.len()).rev().find(active).map_or("none", |at| CAUSES[at].1)
     }
 
-    /// Is a CLIENT PAUSE in force?
+    /// Whether a CLIENT PAUSE is active.
     pub fn is_by_client(&self) -> bool {
         self.causes[place_of(PauseCause::Client)].is_some()
     }
@@ -83,12 +84,13 @@ impl Server {
         self.update_write_restrictions();
     }
 
-    /// Ends the pause of a cause. Clients resume at the end of the turn, unless another cause holds them.
+    /// Lifts the pause with this cause. Clients resume at the end of the turn, unless a pause with another cause is
+    /// active.
     pub fn end_pause_of(&mut self, cause: PauseCause) {
         self.pause.end(self.now.mono, cause);
     }
 
-    /// Recomputes the pause state after a pause has ended. False if none has.
+    /// Recomputes the pause state if a pause has ended. Returns false if no pause has ended.
     pub fn follow_pause(&mut self) -> bool {
         if self.pause.until.is_none_or(|until| self.now.mono < until) {
             return false;

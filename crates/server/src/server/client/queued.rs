@@ -1,5 +1,6 @@
-//! The reads of a client that wait in the scheduler. Each keeps its position in the order of arrival, so that a later
-//! write on this connection cannot overtake an earlier one on another.
+//! Socket reads of a client that are waiting in the overload scheduler. Each read keeps its position in the global
+//! arrival order, so that a later write command on this connection cannot overtake an earlier one on another
+//! connection.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use super::{Client, ClientFlags};
 use crate::server::overload::{Arrival, Lane, Ticket};
 use crate::storage::alloc::good_size;
 
-/// A longer query buffer is not examined, because that would take too long.
+/// A query buffer longer than this is not examined, because that would take too long.
 const EXAMINED_BYTES_MAX: usize = 128 * 1024;
 
 /// `ClientFlags::QUEUED` is set while `reads` is not empty.
@@ -25,7 +26,7 @@ pub struct QueuedRead {
     pub bytes: Box<[u8]>,
     pub arrival: Arrival,
     pub lane: Lane,
-    /// Is it known to end with a complete request?
+    /// Whether the read is known to end at a request boundary.
     pub is_aligned: bool,
 }
 

@@ -1,15 +1,16 @@
-//! Finds the clients that have stopped reading. The size of a backlog is no such evidence: one large reply or a burst of
-//! messages gives the fastest reader a backlog too.
+//! Detects clients that have stopped reading. The size of the unsent output does not show this, because one large reply
+//! or a burst of messages creates a backlog even for the fastest reader.
 
 use std::collections::BTreeMap;
 
 use super::{Client, ClientFlags, ClientId, Clients};
 
-/// Stalls are measured in cron runs, because a client cannot read during a slow command. A stall lasts one second's
-/// worth of runs, and at least this many.
+/// The minimum number of cron runs without progress before a client counts as stalled; otherwise one second's worth of
+/// runs is required. Stalls are measured in cron runs rather than time, because a client cannot read while a slow
+/// command blocks the server.
 const RUNS_MIN: u32 = 3;
 
-/// For each client with unsent output: the bytes that it has taken, and the runs of cron until it counts as stalled.
+/// For each client with unsent output: the bytes sent to it so far, and the cron runs left until it counts as stalled.
 #[derive(Debug, Default)]
 pub(crate) struct StalledClients(BTreeMap<ClientId, (u64, u32)>);
 

@@ -13,13 +13,13 @@ use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 
 /// The channel on which RESP2 clients get invalidation messages.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
-/// The most keys that are removed from the tracking table at a time when it is too long.
+/// The maximum number of keys removed at a time from a tracking table that exceeds its limit.
 const FORGET_MAX: usize = 1000;
 
 /// A client's options of CLIENT TRACKING.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrackingOptions {
-    /// The client that gets the messages instead.
+    /// The client that receives the invalidation messages instead of this one (REDIRECT).
     pub redirect: Option<ClientId>,
     /// Does the client get messages for all keys with its prefixes, whether it has read them or not?
     pub broadcast: bool,
@@ -29,9 +29,9 @@ pub struct TrackingOptions {
     pub opt_out: bool,
     /// The client gets no messages about its own changes.
     pub no_loop: bool,
-    /// What CLIENT CACHING set for the next command.
+    /// The YES or NO that CLIENT CACHING set for the next command.
     pub caching: Option<bool>,
-    /// The client's prefixes. No prefix begins with another, except with the empty one.
+    /// The client's prefixes. No prefix starts with another one, unless that other prefix is empty.
     pub prefixes: BTreeSet<Vec<u8>>,
     /// Bytes of memory that the prefixes take.
     pub prefix_bytes: usize,
@@ -76,7 +76,7 @@ pub fn disable(server: &mut Server, id: ClientId) {
 }
 
 /// Turns tracking off for a client that is about to be removed. A client that only turns tracking off may turn it on
-/// again, and is then told of changes to keys that it read before.
+/// again, and is then notified of changes to keys that it read before.
 pub fn leave(server: &mut Server, id: ClientId) {
     disable(server, id);
     if !server.clients.get_mut(id).is_some_and(|client| client.has_tracked) {
@@ -96,7 +96,7 @@ pub fn follow(server: &mut Server) {
         !server.watches.is_empty() || server.tracking.is_active() || server.blocking.nokey_count() > 0;
 }
 
-/// After a command of a tracking client: notes the keys that it has read.
+/// Records the keys that a tracking client's command has read.
 #[cold]
 pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
@@ -120,7 +120,8 @@ pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv
     forget_beyond_limit(server);
 }
 
-/// Removes keys above tracking-table-max-keys (0: no limit) from the table, and tells the clients that read them.
+/// Removes keys in excess of `tracking-table-max-keys` (0: no limit) from the table, and sends invalidations to the
+/// clients that read them.
 pub fn forget_beyond_limit(server: &mut Server) {
     let max = match server.config.tracking_table_max_keys as usize {
         0 => return,
@@ -134,7 +135,8 @@ pub fn forget_beyond_limit(server: &mut Server) {
 
 /// Handles the change of a key. `by` is the client that changed it.
 pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
-    // A client does not know which keys its script changed, so broadcasts tell it of these changes even with NOLOOP.
+    // A client does not know which keys its script changed, so it receives broadcast invalidations for them even with
+    // NOLOOP.
     let knows =
         |id: &ClientId| !server.clients.get_mut(*id).is_some_and(|client| client.flags.has(ClientFlags::SCRIPT));
     server.tracking.note_change(key, by.filter(knows).map(|id| id.0));
@@ -195,7 +197,7 @@ fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
         return tell_of_broken_redirect(server, id, target);
     };
     let is_resp3 = receiver.message_proto() == crate::resp::Proto::Resp3;
-    // In RESP2 a message may only be sent to a client that is subscribed: other clients would take it for a reply.
+    // In RESP2 a message may only be sent to a client that is subscribed: other clients would parse it as a reply.
     if !is_resp3 && (redirect.is_none() || !receiver.is_subscriber()) {
         return;
     }

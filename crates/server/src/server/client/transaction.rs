@@ -1,4 +1,4 @@
-//! Ending a transaction without running it, and releasing watched keys.
+//! Discarding a transaction, and releasing watched keys.
 
 use super::tracking;
 use crate::server::{ClientFlags, ClientIndex, Server};
@@ -13,7 +13,7 @@ pub fn unwatch(server: &mut Server, index: ClientIndex) {
     tracking::follow(server);
 }
 
-/// Ends a transaction without running it.
+/// Discards a transaction without running it.
 pub fn discard(server: &mut Server, index: ClientIndex) {
     if let Some(client) = server.clients.at(index) {
         client.multi = None;

@@ -10,23 +10,25 @@ const TLS_SESSION_BYTES: usize = 12 * 1024;
 const WATCH_BYTES: usize = 288;
 /// The estimated memory of a client's entry in the scheduler.
 const QUEUED_BYTES: usize = 256;
-/// The most that one client's unwritten replies count as unread, so that sums do not overflow.
+/// The cap on the bytes that one client's not yet serialized replies add to `ClientUsage::unread`. It keeps sums from
+/// overflowing.
 const UNWRITTEN_MAX: u64 = 1 << 30;
 
-/// Bytes by purpose.
+/// The working memory of clients in bytes, by purpose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientUsage {
     /// The connection itself.
     pub connection: usize,
     /// Unexecuted requests, including a queued transaction.
     pub input: usize,
-    /// The part of `input` that cannot wait: the request that is arriving, and a queued transaction.
+    /// The part of `input` that needs more data before it can execute: a partially received request, and a queued
+    /// transaction.
     pub unfinished: usize,
     /// The part of `input` that waits in the scheduler.
     pub queued: usize,
-    /// The memory of unsent replies, without the strings that they share.
+    /// The memory of unsent replies, excluding shared strings.
     pub replies: usize,
-    /// The memory of unsent pushes, without the strings that they share.
+    /// The memory of unsent push messages, excluding shared strings.
     pub pushes: usize,
     /// The output of a replica or another node.
     pub peer: usize,
@@ -62,7 +64,7 @@ impl Client {
         self.sendable() + self.out.unwritten_bytes_min().min(UNWRITTEN_MAX) as usize
     }
 
-    /// `usage`, with the output measured again. Buffers that an I/O thread holds carry their own charge.
+    /// Returns `usage` with the output fields recomputed. Buffers held by an I/O thread are accounted for separately.
     #[inline(always)]
     pub(super) fn measure_output(&mut self, usage: ClientUsage) -> ClientUsage {
         let bytes = self.out.owned_bytes();

@@ -16,7 +16,7 @@ use crate::server::{
     Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, Server, Stats, WaitReason, Waiters,
 };
 
-/// Writes the reply for a client whose wait ends without a key.
+/// Writes the reply for a client that is unblocked without being served from a key.
 pub fn write_timeout(
     replication: &Replication,
     aof: &Aof,
@@ -58,13 +58,13 @@ pub fn write_timeout(
     }
 }
 
-/// Is the append-only file on the disk up to this offset of propagation?
+/// Whether the AOF is fsynced up to this propagation offset.
 fn is_synced(aof: &Aof, offset: PropagationOffset) -> bool {
     aof.state != AofState::Off && aof.synced_offset >= offset
 }
 
 impl ReplicaWait {
-    /// The reply at the end of the wait.
+    /// The reply to send when the wait ends.
     pub fn reply(self) -> TimeoutReply {
         match self.place {
             WaitPlace::Memory => TimeoutReply::Acknowledged { offset: self.offset },
@@ -92,8 +92,8 @@ pub fn woken(server: &mut Server, id: ClientId) {
     server.unblocked.push(id);
 }
 
-/// Ends a client's wait without serving it, with `error` or else the reply of its timeout. False if the client does not
-/// wait.
+/// Unblocks a client without serving it. The client receives `error` if given, or else its timeout reply. Returns false
+/// if the client is not blocked.
 pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) -> bool {
     let Some(index) = server.clients.index_of(id) else { return false };
     let Some(client) = server.clients.at(index) else { return false };
@@ -120,8 +120,8 @@ pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) ->
     true
 }
 
-/// Counts the call of a waiting client as done, and lets the client wait on, without a timeout, until `answer` is called with
-/// this reply.
+/// Counts a blocked client's call as completed, but keeps the client blocked, without a timeout, until `answer` is
+/// called with this reply.
 pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
     let Some(index) = server.clients.index_of(id) else { return };
     let Some(mut blocked) = server.clients.at(index).and_then(|client| client.blocked.take()) else { return };
@@ -147,7 +147,7 @@ fn wait_for(clients: &mut Clients, index: ClientIndex, reply: TimeoutReply) -> O
     Some(client.id)
 }
 
-/// Ends the wait of a client that waits for this reply, with the reply or with `error`.
+/// Unblocks a client that waits for `reply`, and sends it that reply, or `error` if given.
 fn answer(server: &mut Server, id: ClientId, reply: TimeoutReply, error: Option<&str>) {
     if waits_for(server, id, reply) {
         unblock_client(server, id, error);
@@ -222,7 +222,8 @@ pub fn wake_freed(server: &mut Server) {
     }
 }
 
-/// Lets another thread write a client's reply. Where it cannot, or the client may not wait, the reply is written at once.
+/// Has a worker thread compute a client's reply. If no thread is available or the client may not block, the reply is
+/// written immediately.
 pub fn offload(
     clients: &mut Clients,
     long_works: &mut LongWorks,
@@ -249,7 +250,8 @@ pub fn offload(
     }
 }
 
-/// Lets another thread prepare the second run of a client's request. Without a thread that run comes at once.
+/// Has a worker thread do preparatory work, after which the client's request runs again. If no thread is available, the
+/// request runs again immediately.
 pub fn prepare(clients: &Clients, long_works: &mut LongWorks, host: &mut dyn Host, index: ClientIndex, work: LongWork) {
     let Some(client) = clients.get_at(index) else { return };
     if long_works.begin(host, client.id, client.proto, work).is_err() {
@@ -273,14 +275,14 @@ pub fn wake_found(server: &mut Server) {
     }
 }
 
-/// Makes a client wait until the append-only file's job has executed this many requests.
+/// Blocks a client until the AOF background job has executed `orders` operations in total.
 pub fn wait_for_orders(clients: &mut Clients, waiters: &mut Waiters, index: ClientIndex, orders: u64) {
     if let Some(id) = wait_for(clients, index, TimeoutReply::CarriedOut) {
         waiters.aof_orders.push_back((orders, id));
     }
 }
 
-/// Answers the clients whose AOF orders have been executed.
+/// Replies to the clients whose requested AOF operations have been executed.
 pub fn wake_aof_waiters(server: &mut Server, done: u64) {
     while let Some(&(orders, id)) = server.waiters.aof_orders.front()
         && done >= orders
@@ -290,7 +292,7 @@ pub fn wake_aof_waiters(server: &mut Server, done: u64) {
     }
 }
 
-/// Sends an error to the client that waits for exactly this number of orders.
+/// Sends an error to the client that waits for the AOF operation with exactly this sequence number.
 pub fn refuse_aof_waiter(server: &mut Server, orders: u64, error: &str) {
     if let Some(at) = server.waiters.aof_orders.iter().position(|&(awaited, _)| awaited == orders)
         && let Some((_, id)) = server.waiters.aof_orders.remove(at)
@@ -299,7 +301,7 @@ pub fn refuse_aof_waiter(server: &mut Server, orders: u64, error: &str) {
     }
 }
 
-/// Sends an error to all clients that wait for orders.
+/// Sends an error to all clients that wait for AOF operations.
 pub fn refuse_aof_waiters(server: &mut Server, error: &str) {
     for (_, id) in std::mem::take(&mut server.waiters.aof_orders) {
         answer(server, id, TimeoutReply::CarriedOut, Some(error));
@@ -311,7 +313,7 @@ pub fn wake_synced(server: &mut Server, offset: PropagationOffset, id: ClientId,
     answer(server, id, TimeoutReply::Synced { offset }, error);
 }
 
-/// Makes a client wait until nodes.conf holds what it changed.
+/// Blocks a client until its change is saved in nodes.conf.
 pub fn wait_for_nodes_conf(
     clients: &mut Clients,
     awaiting_nodes_conf: &mut VecDeque<(Option<u64>, ClientId)>,
@@ -322,7 +324,7 @@ pub fn wait_for_nodes_conf(
     }
 }
 
-/// Answers a client whose change of the cluster is in nodes.conf, or with `error` could not be written there.
+/// Replies to a client whose cluster change has been saved in nodes.conf, or sends `error` if saving failed.
 pub fn wake_nodes_saved(server: &mut Server, id: ClientId, error: Option<&str>) {
     answer(server, id, TimeoutReply::NodesSaved, error);
 }
@@ -332,7 +334,8 @@ pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Opti
     answer(server, id, TimeoutReply::Migrated { number }, error);
 }
 
-/// Resumes the clients that CLIENT PAUSE or a key in flight has held. Their requests pass the gates again.
+/// Resumes the clients that were postponed by CLIENT PAUSE or by a key being migrated. Their requests pass the gates
+/// again.
 pub fn resume_paused(server: &mut Server) {
     for id in std::mem::take(&mut server.waiters.postponed) {
         if let Some(client) = server.clients.get_mut(id)
@@ -344,7 +347,7 @@ pub fn resume_paused(server: &mut Server) {
     }
 }
 
-/// Counts a call that ends without being served.
+/// Counts the call of a blocked client that is unblocked without being served.
 fn count_unserved(
     clients: &mut Clients,
     stats: &mut Stats,
@@ -361,7 +364,7 @@ fn count_unserved(
     stats.failed_calls += u64::from(failed);
 }
 
-/// Ends the wait of a client that is about to be removed.
+/// Removes the blocking state of a client that is about to be removed.
 pub fn forget_blocked(server: &mut Server, id: ClientId) {
     let blocked = server.clients.get_mut(id).and_then(|client| client.blocked.take());
     if let Some(blocked) = blocked {
@@ -371,7 +374,7 @@ pub fn forget_blocked(server: &mut Server, id: ClientId) {
     }
 }
 
-/// Tells the keyspace how many keys clients wait for.
+/// Updates the keyspace's count of keys that clients are blocked on.
 pub fn note_listeners(server: &mut Server) {
     server.keyspace.events.blocked_keys = server.blocking.key_count();
     tracking::follow(server);

@@ -57,14 +57,14 @@ impl Watches {
         self.by_key.len()
     }
 
-    /// Notes that a client watches a key whose state is `state`. False if the client watched it already.
+    /// Registers a client as a watcher of a key whose state is `state`. Returns false if the client already watches it.
     pub fn add(&mut self, db: DbIndex, key: &[u8], client: ClientId, state: Watched) -> bool {
         let watchers = self.by_key.entry((db, key.to_vec())).or_default();
         let missing = watchers.binary_search_by_key(&client, |watcher| watcher.client).err();
         missing.map(|position| watchers.insert(position, Watcher { client, state })).is_some()
     }
 
-    /// Notes that a client no longer watches a key.
+    /// Unregisters a client as a watcher of a key.
     pub fn remove(&mut self, place: &WatchedKey, client: ClientId) {
         if let Some(watchers) = self.by_key.get_mut(place) {
             if let Ok(position) = watchers.binary_search_by_key(&client, |watcher| watcher.client) {
@@ -87,8 +87,8 @@ impl Watches {
         Some(watchers[watchers.binary_search_by_key(&client, |watcher| watcher.client).ok()?].state)
     }
 
-    /// Tells the watchers of a key that its state is `after`. Where `is_same` says that this is no change from the
-    /// watcher's old state, the watcher keeps `after`; for the others `on_change` is called.
+    /// Compares a key's new state, `after`, with the state that each of its watchers recorded. If `is_same` accepts the
+    /// recorded state, it is replaced by `after`. Otherwise `on_change` is called for that watcher.
     pub fn review(
         &mut self,
         place: &WatchedKey,

@@ -18,7 +18,7 @@ pub struct LogEntry {
     pub id: u64,
     /// Seconds since the epoch.
     pub time: i64,
-    /// Microseconds, or bytes.
+    /// The duration in microseconds or the size in bytes, depending on the kind of log.
     pub value: u64,
     pub argv: Vec<Vec<u8>>,
     pub client_addr: String,

@@ -1,5 +1,6 @@
-//! Recent load, for the console's charts: five minutes by the second, and one hour in steps of ten seconds. Other nodes
-//! read it with INFO. Recording starts when `http-port` is set or at the first such request.
+//! Recent load history for the console's charts: five minutes at one-second resolution, and one hour at ten-second
+//! resolution. Other nodes read it with INFO. Recording starts when `http-port` is set, or when INFO first requests the
+//! history.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,8 @@ use super::latency::Histogram;
 use crate::base::time::MonoTime;
 use crate::server::{KeyPlace, Server};
 
-/// `requests` to `errors` count the events of the `elapsed_ms` before `unix_ms`.
+/// The columns of a sample. Those from `requests` to `errors` count the events in the `elapsed_ms` milliseconds before
+/// `unix_ms`.
 const COLUMNS: [&str; 16] = [
     "unix_ms",
     "elapsed_ms",
@@ -132,7 +134,8 @@ impl Series {
 impl Totals {
     fn of(server: &Server) -> Totals {
         let (mut latency, keys) = (Histogram::default(), &server.keyspace.stats);
-        // On a quiet server, the console's own requests would otherwise be all that the percentiles show.
+        // Only commands with keys are included. On a quiet server, the console's own requests would otherwise dominate
+        // the percentiles.
         let with_keys = server.commands.iter().filter(|(_, entry)| entry.key_place != KeyPlace::Nowhere);
         with_keys
             .filter_map(|(_, entry)| entry.stats.histogram.as_deref())

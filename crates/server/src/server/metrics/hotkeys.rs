@@ -1,6 +1,6 @@
-//! Hot keys, for `INFO hotkeys`, which is always on and samples requests, and for HOTKEYS sessions.
+//! Hot key detection for `INFO hotkeys`, which is always on and samples requests, and for HOTKEYS sessions.
 //!
-//! Both count in a [`Sketch`] of bounded size, which retains every key with a significant share of the load.
+//! Both count keys in a [`Sketch`] of bounded size, which retains every key with a significant share of the load.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,27 +21,27 @@ use crate::server::{CommandId, Server};
 
 /// On average, one in this many requests is sampled.
 const SAMPLE_RATIO: u64 = 64;
-/// Keys that a sketch holds before it drops the lighter half.
+/// The number of keys that a sketch holds before it drops the half with the lowest weights.
 const KEYS_MAX: usize = 1024;
-/// Bytes that are kept of a key.
+/// The maximum number of bytes stored of each key.
 const KEY_BYTES_MAX: usize = 128;
-/// INFO names the hot keys of the present period and the one before.
+/// The length of a sampling period. INFO reports the hot keys of the current and the previous period.
 const PERIOD_US: u64 = 30_000_000;
-/// Keys that INFO names.
+/// The number of keys that INFO reports.
 const SHOWN: usize = 10;
 
-/// A key and what it cost, by two measures.
+/// A key and its cost in two metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HotKey {
     /// The first bytes of the key.
     pub key: Box<[u8]>,
     /// Its database.
     pub db: DbIndex,
-    /// Requests and their bytes, or microseconds and bytes.
+    /// The key's cost: requests and bytes for INFO, or microseconds and bytes for a HOTKEYS session.
     pub weights: [u64; 2],
 }
 
-/// The heaviest keys of a stream of requests.
+/// An approximate summary of the keys with the highest cost in a stream of requests.
 #[derive(Debug, Default)]
 pub struct Sketch {
     /// The tracked keys, indexed by hash.
@@ -50,7 +50,7 @@ pub struct Sketch {
 }
 
 impl Sketch {
-    /// Adds what a request cost to a key with this hash.
+    /// Adds a request's cost to the key with this hash.
     pub fn add(&mut self, hash: u64, db: DbIndex, key: &[u8], weights: [u64; 2]) {
         let hash = hash.wrapping_add(u64::from(db.0).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         for (total, weight) in self.totals.iter_mut().zip(weights) {
@@ -68,7 +68,7 @@ impl Sketch {
         self.keys.insert(hash, HotKey { key: key[..key.len().min(KEY_BYTES_MAX)].into(), db, weights });
     }
 
-    /// Forgets the keys whose share of both measures together is at most the median.
+    /// Drops the keys whose combined share of the two metrics is at most the median.
     #[cold]
     fn forget_half(&mut self) {
         let scale = self.totals.map(|total| 1.0 / total.max(1) as f64);
@@ -79,7 +79,7 @@ impl Sketch {
         self.keys.retain(|_, key| score(key) > median);
     }
 
-    /// Adds all that another sketch holds.
+    /// Merges another sketch into this one.
     fn merge(&mut self, other: &Sketch) {
         for (hash, key) in &other.keys {
             let known = self.keys.entry(*hash).or_insert_with(|| HotKey { weights: [0; 2], ..key.clone() });
@@ -92,7 +92,7 @@ impl Sketch {
         }
     }
 
-    /// The sum of a measure over all keys, forgotten ones too.
+    /// The sum of one metric over all keys, including dropped keys.
     pub fn total(&self, measure: usize) -> u64 {
         self.totals[measure]
     }
@@ -116,7 +116,7 @@ pub struct SessionOptions {
     pub net: bool,
     /// The number of keys to report.
     pub count: usize,
-    /// When the session ends by itself.
+    /// The session's duration, after which it stops automatically.
     pub duration_us: Option<u64>,
     /// One in this many requests is counted.
     pub sample_ratio: u64,
@@ -127,14 +127,14 @@ pub struct SessionOptions {
 /// The cost of requests: microseconds and bytes.
 type Cost = [u64; 2];
 
-/// A session of HOTKEYS, running or over.
+/// A HOTKEYS session, running or finished.
 #[derive(Debug)]
 pub struct Session {
     pub options: SessionOptions,
     pub started: Now,
-    /// When it ended.
+    /// When the session ended.
     ended: Option<MonoTime>,
-    /// Processor time of this process at its start and its end, in milliseconds: user and system.
+    /// The CPU time of this process at the start and at the end of the session, in milliseconds: user and system.
     pub cpu_ms: [[u64; 2]; 2],
     pub keys: Sketch,
     /// The cost of all requests with keys, of those for the selected slots, and of the sampled ones among these.
@@ -145,7 +145,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// When it ended, if it has.
+    /// When the session ended, if it has.
     pub fn end(&self, now: MonoTime) -> Option<MonoTime> {
         let due = self.options.duration_us.map(|us| MonoTime(self.started.mono.0 + us));
         self.ended.or(due.filter(|due| now >= *due))
@@ -179,7 +179,7 @@ impl Session {
     }
 }
 
-/// The server's view of its hot keys.
+/// The state of hot key detection.
 #[derive(Debug)]
 pub struct HotKeys {
     /// Requests left until the next sample.
@@ -318,7 +318,7 @@ pub fn cpu_ms(host: &mut dyn Host) -> [u64; 2] {
     [user, sys].map(|seconds| (seconds * 1000.0) as u64)
 }
 
-/// The section of INFO.
+/// Writes the `hotkeys` section of INFO.
 pub(crate) fn write(metrics: &mut Metrics, config: &Config, now: MonoTime, out: &mut String) {
     let is_tracking = config.hotkeys_tracking;
     let hotkeys = &mut metrics.hotkeys;

@@ -21,8 +21,8 @@ use crate::server::certificates::Certificates;
 use crate::server::client::Client;
 use crate::server::{ClientFlags, ClientId, Server};
 
-/// A section: the name by which clients ask for it, its heading, which other requests show it, and the function that
-/// writes its text.
+/// An INFO section: the name that clients request, its heading, which other INFO arguments include it, and the function
+/// that writes its text.
 type Section = (&'static str, &'static str, Shown, Writer);
 
 /// The function that writes a section.
@@ -36,7 +36,7 @@ enum Writer {
     Hotkeys,
 }
 
-/// Which requests show a section besides those that name it.
+/// Which INFO requests include a section, besides those that name it explicitly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shown {
     /// Requests without arguments, and those for `default`, `all` or `everything`.
@@ -118,7 +118,8 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
     text
 }
 
-/// The text for a client of the proxy port. Libraries read these fields to choose a protocol, or to find other nodes.
+/// The INFO text for a client of the proxy port, edited to look like that of a standalone server. Client libraries read
+/// the edited fields to choose a protocol or to discover other nodes.
 pub fn as_standalone(text: &str) -> String {
     let lines = text.split_inclusive('\n').map(|line| match line.split_once(':').map_or("", |(name, _)| name) {
         "redis_mode" => "redis_mode:standalone\r\n",
@@ -285,12 +286,12 @@ pub struct MemoryUse {
     pub allocator: AllocatorStats,
     pub process: ProcessFacts,
     pub budget: Budget,
-    /// The data, without the answer that is being written.
+    /// The memory of the dataset, excluding the reply that is being written.
     pub data: usize,
 }
 
 impl MemoryUse {
-    /// Measures the server. `answer_bytes`, the memory of the answer that is being written, is left out.
+    /// Measures the server's memory. `answer_bytes`, the memory of the reply that is being written, is excluded.
     pub fn of(server: &mut Server, answer_bytes: usize) -> MemoryUse {
         let used = server.used_memory().saturating_sub(answer_bytes);
         let budget = server.memory_budget();
@@ -315,8 +316,8 @@ impl MemoryUse {
         }
     }
 
-    /// The name, the bytes and the budget of the data, of all working memory, and of each account. A budget of zero is
-    /// no limit.
+    /// The name, usage in bytes and budget of the dataset, of total working memory, and of each memory account. A
+    /// budget of zero means no limit.
     pub fn accounts(&self, server: &Server) -> impl Iterator<Item = (&'static str, usize, usize)> + use<> {
         let budget = self.budget;
         let shown = move |bytes: usize| if budget.bytes == UNLIMITED { 0 } else { bytes };
@@ -329,13 +330,13 @@ impl MemoryUse {
         totals.into_iter().chain(accounts)
     }
 
-    /// Percent of the memory gained since the start that is data.
+    /// The dataset as a percentage of the memory allocated since startup.
     pub fn dataset_percent(&self) -> f64 {
         let net = self.used.saturating_sub(self.startup);
         if net == 0 { 0.0 } else { (self.dataset as f64 * 100.0 / net as f64).min(100.0) }
     }
 
-    /// Percent of the peak that is in use.
+    /// Current memory usage as a percentage of the peak.
     pub fn peak_percent(&self) -> f64 {
         ratio(self.used, self.peak) * 100.0
     }
@@ -418,7 +419,8 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "mem_clients_normal": memory.clients_normal;
         "mem_cluster_links": server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
         "mem_aof_buffer": server.persistence.aof.writer.as_ref().map_or(0, |writer| writer.pending());
-        // Tools that read `jemalloc` here expect its arenas to be defragmented on request.
+        // Does not claim to be `jemalloc`, because tools would then expect jemalloc's on-demand defragmentation of
+        // arenas.
         "mem_allocator": "russet";
         "mem_overhead_db_hashtable_rehashing": 0;
         "active_defrag_running": server.keyspace.defrag.running_percent;
@@ -635,7 +637,7 @@ fn write_stats(server: &Server, out: &mut String) {
     }
 }
 
-/// Turns of the reactor that took longer than a millisecond. Redis has no such section.
+/// Writes the section on event loop turns that took longer than a millisecond. Redis has no such section.
 fn write_stalls(server: &Server, out: &mut String) {
     let stalls = &server.stats.stalls;
     fields! { out;

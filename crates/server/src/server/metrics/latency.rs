@@ -113,7 +113,8 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// Notes an event of `ms` at `at`, if the threshold (ms; 0: off) is reached.
+    /// Records an event that took `ms` milliseconds at time `at`, if it reaches `threshold_ms`. A threshold of 0
+    /// disables recording.
     pub fn add_if_slow(&mut self, event: &'static str, ms: u64, threshold_ms: u64, at: i64) {
         if threshold_ms == 0 || ms < threshold_ms {
             return;

@@ -15,14 +15,14 @@ mod sync_replication_info;
 use crate::base::time::Now;
 use crate::config::Config;
 
-/// What is recorded about commands and events, beyond the plain counters in `stats`.
+/// Statistics about commands and events, in addition to the plain counters in `stats`.
 pub struct Metrics {
     pub commandlog: commandlog::CommandLog,
     pub(crate) history: Option<Box<history::History>>,
     pub latency: latency::Latency,
     /// The most heavily used keys.
     pub hotkeys: hotkeys::HotKeys,
-    /// What the requests for each slot cost.
+    /// Resource usage per slot.
     pub slot_stats: slot_stats::SlotStats,
 }
 

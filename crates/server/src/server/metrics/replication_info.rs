@@ -106,7 +106,7 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
 fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
     let replicas = &server.replication.replicas;
     let mut listed: Vec<_> = replicas.iter().filter(|(_, replica)| replica.is_listed()).collect();
-    // Valkey lists the connection of the snapshot first.
+    // As in Valkey, the snapshot connection of a dual-channel sync is listed first.
     listed.sort_by_key(|(_, replica)| matches!(replica.stage, Stage::Parallel) && replica.version.is_some());
     fields! { out; "connected_slaves": listed.len(); }
     if server.config.min_replicas_to_write > 0 && server.config.min_replicas_max_lag > 0 {
@@ -123,7 +123,8 @@ fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
 }
 
 impl Server {
-    /// The offset of the replication stream. Without a stream but with an append-only file, the offset of propagation.
+    /// The offset of the replication stream. If there is no stream but an AOF is enabled, this is the propagation
+    /// offset.
     pub fn repl_offset(&self) -> ReplOffset {
         if !self.replication.is_active && self.persistence.aof.state != AofState::Off {
             return ReplOffset(self.propagation.offset().0);

@@ -1,8 +1,7 @@
-//! What the requests for the keys of each slot cost, for CLUSTER SLOT-STATS. Nothing is counted unless
-//! `cluster-slot-stats-enabled` asks for it.
+//! Resource usage per slot, for CLUSTER SLOT-STATS. Nothing is counted unless `cluster-slot-stats-enabled` is set.
 //!
-//! Everything that a script or a transaction does counts for the slot of its keys, at its end. If it uses several slots, it
-//! counts for none.
+//! The whole cost of a script or transaction is charged to the slot of its keys when it finishes. If it uses several
+//! slots, it is not charged to any.
 
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::Cluster;
@@ -49,7 +48,7 @@ pub struct SlotStats {
     touched: Touched,
     /// The size of the current request, if it is an inline command.
     pub inline_bytes: Option<usize>,
-    /// What the current transaction has cost before its first command.
+    /// The cost of the current transaction before its first command executes.
     pub transaction: Usage,
 }
 
@@ -82,7 +81,7 @@ impl SlotStats {
         };
     }
 
-    /// Adds what a request cost to the slot that it has used.
+    /// Charges a request's cost to the slot that it used.
     pub fn charge(&mut self, usage: Usage) {
         if let Touched::One(slot) = std::mem::take(&mut self.touched) {
             self.add(slot, usage);
@@ -90,13 +89,13 @@ impl SlotStats {
     }
 }
 
-/// Is anything to be counted?
+/// Whether slot statistics are enabled.
 #[inline]
 pub fn is_on(server: &Server) -> bool {
     server.config.cluster_slot_stats_enabled != config::SlotStats::No
 }
 
-/// Notes the slots of a command that was called: as a request of its own, or by a script or transaction.
+/// Records the slots that a command used, whether a client, a script or a transaction called it.
 #[cold]
 pub fn note_command(
     cluster: Option<&Cluster>,
@@ -130,7 +129,7 @@ pub fn transaction_bytes(clients: &Clients, index: ClientIndex) -> usize {
     request_bytes(&["MULTI"]) + queued + request_bytes(&["EXEC"])
 }
 
-/// The length of the SELECT that comes before a command in the stream to replicas, if one does.
+/// The length of the SELECT that precedes a command in the replication stream, or 0 if none is needed.
 pub fn select_bytes(selected: Option<DbIndex>, db: DbIndex) -> u64 {
     if selected == Some(db) { 0 } else { request_bytes(&["SELECT".to_owned(), db.0.to_string()]) as u64 }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::base::time::MonoTime;
 
-/// The most error codes that are counted by name. With one more, the counts are dropped and counting by name stops.
+/// The maximum number of distinct error codes that are counted separately. If it is exceeded, the counts are discarded
+/// and counting by code stops.
 const ERROR_KINDS_MAX: usize = 128;
 
 /// The rate of a counter: sampled in each run of cron, and averaged over the last sixteen samples.
@@ -34,7 +35,7 @@ impl Rate {
     }
 }
 
-/// Turns of the reactor that took longer than a millisecond, by what they did.
+/// Event loop turns that took longer than a millisecond, grouped by cause.
 #[derive(Clone, Debug, Default)]
 pub struct Stalls {
     pub count: u64,
@@ -58,7 +59,7 @@ pub struct Stall {
 }
 
 impl Stalls {
-    /// Notes that a turn took `us` microseconds because of `cause`, `cpu_us` of them CPU time if that is known.
+    /// Records that a turn took `us` microseconds because of `cause`. `cpu_us` is the turn's CPU time, if known.
     pub fn record(&mut self, cause: &'static str, us: u64, cpu_us: Option<u64>) {
         self.count += 1;
         if us > self.worst_us {
@@ -91,7 +92,7 @@ pub struct IoThreadStats {
     pub clients: usize,
     pub reads: u64,
     pub writes: u64,
-    /// Time outside its poll.
+    /// The time that the thread spent outside its poll call, in microseconds.
     pub busy_us: u64,
     pub busy_rate: Rate,
 }
@@ -123,8 +124,8 @@ pub struct Stats {
     /// Reads from sockets that were queued because their user was above its rate.
     pub user_limit_delays: u64,
     pub throttled_requests: u64,
-    /// Time during which memory was above `maxmemory` with more keys to evict. A period that still lasts is not
-    /// included.
+    /// The total time during which memory was above `maxmemory` while keys could still be evicted. An ongoing period is
+    /// not included.
     pub eviction_exceeded_us: u64,
     pub total_error_replies: u64,
     /// Commands from the master or the AOF that failed.
@@ -157,7 +158,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Resets the counters. The peak of memory stays, since it counts no events.
+    /// Resets the counters. The peak memory usage is kept, because it is not an event counter.
     pub fn reset(&mut self) {
         let cleared = |thread: &IoThreadStats| IoThreadStats { clients: thread.clients, ..IoThreadStats::default() };
         let io_threads = self.io_threads.iter().map(cleared).collect();
@@ -169,8 +170,8 @@ impl Stats {
         self.busy_rate.per_second().checked_div(self.cycle_rate.per_second()).unwrap_or(0)
     }
 
-    /// Counts an error reply by its first word. True once, when there are too many different words to count them by
-    /// name.
+    /// Counts an error reply by its error code (first word). Returns true once, when the number of distinct codes
+    /// exceeds the limit.
     pub fn count_error(&mut self, line: &str) -> bool {
         self.total_error_replies += 1;
         if self.errors_overflowed {

@@ -19,7 +19,8 @@ pub(super) fn write(server: &Server, out: &mut String) {
     fields! { out; "sync_replication_set": record.shown_members(); }
     fields! { out; "sync_replication_replicas": record.members.len().saturating_sub(1); }
     fields! { out; "sync_replication_voters": record.voters.len(); }
-    // The sentinels may have replaced this master by a server outside the set. They must then be able to choose it again.
+    // The sentinels may have replaced this master with a server outside the in-sync set. It then still reports itself
+    // as a member, so that they can choose it again.
     let is_waiting_member =
         !server.is_replica() && record.has_member(sync.stored.copy) && sync.proposer.has_surveyed(record);
     let is_promotable = state == State::InSync || sync.is_leading || is_waiting_member;

@@ -13,14 +13,15 @@ pub struct Malformed;
 #[derive(Debug, Default)]
 pub struct Scanner {
     offset: usize,
-    /// The elements that follow the one at `offset`.
+    /// The number of elements that remain after the one at `offset`.
     remaining: u64,
     /// Does the reply end at `offset`?
     is_last: bool,
 }
 
 impl Scanner {
-    /// The length of the reply at the start of `bytes`. After None, the next call must get the same bytes and more.
+    /// Returns the length of the reply at the start of `bytes`, or None if it is incomplete. After None, the next call
+    /// must pass the same bytes with the new bytes appended.
     pub fn scan(&mut self, bytes: &[u8]) -> Result<Option<usize>, Malformed> {
         loop {
             let Some(rest) = bytes.get(self.offset..) else { return Ok(None) };
@@ -46,7 +47,8 @@ impl Scanner {
         }
     }
 
-    /// After `scan` has returned None for `len` bytes: the number of them to omit from the next call.
+    /// Call after `scan` has returned None for `len` bytes. Returns how many leading bytes the caller must omit from
+    /// the next call.
     pub fn consume(&mut self, len: usize) -> usize {
         let consumed = self.offset.min(len);
         self.offset -= consumed;

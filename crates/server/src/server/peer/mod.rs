@@ -32,7 +32,7 @@ pub(crate) fn write_auth(config: &Config, out: &mut Vec<u8>) -> bool {
     true
 }
 
-/// Is this the error for AUTH on a node without a password? That node serves the link all the same.
+/// Whether this is the error that AUTH gets from a node without a password. That node serves the connection anyway.
 pub(crate) fn needs_no_password(error: &[u8]) -> bool {
     error.starts_with(b"ERR AUTH")
 }
@@ -42,8 +42,8 @@ pub(crate) fn denies_access(error: &str) -> bool {
     matches!(error.split(' ').next(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
 }
 
-/// Consumes up to `due` status replies from the front of `input`. `is_tolerated` gets any other reply, and the number of
-/// replies that were due before it.
+/// Consumes up to `due` status replies from the front of `input`. For any other reply, `is_tolerated` is called with
+/// the reply and the number of replies that were outstanding before it was read.
 ///
 /// # Errors
 /// The first reply that is not tolerated.

@@ -7,7 +7,7 @@ use super::frame::{elements, is_error, text};
 use crate::base::time::MonoTime;
 use crate::resp::reply::write_command;
 
-/// A longer timeout never ends in practice, or is refused by the master.
+/// A timeout longer than this either never expires in practice or is rejected by the master.
 const TIMEOUT_MS_MAX: f64 = 1e12;
 
 /// The finite timeout of a request.
@@ -33,7 +33,8 @@ impl Timeout {
         (total_ms > 0.0 && total_ms < TIMEOUT_MS_MAX).then_some(Timeout { index, unit_ms, total_ms, since: now })
     }
 
-    /// The request with the time that is left, unless none has passed. Zero would mean forever.
+    /// Rewrites the request with the remaining timeout. Returns None if no time has passed. The timeout is never set to
+    /// zero, which would mean waiting forever.
     pub fn shorten(self, request: &[u8], now: MonoTime) -> Option<Vec<u8>> {
         let passed_ms = Some(now.since(self.since) / 1000).filter(|&ms| ms > 0)?;
         let left = ((self.total_ms - passed_ms as f64).max(1.0) / self.unit_ms).to_string();
@@ -48,13 +49,15 @@ pub(super) fn may_block(argv: &[&[u8]]) -> bool {
     stream_options(argv).0.is_some()
 }
 
-/// A request for the last entry of each stream that XREAD reads from `$`, if there is any. It needs no other permission.
+/// Builds a request for the last entry of each stream that this XREAD reads from `$`. None if it has no `$`. The
+/// request needs no ACL permission beyond those of the XREAD.
 pub(super) fn last_entries_request<'a>(argv: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     let keys: Vec<_> = unresolved(argv).into_iter().map(|(key, _)| key).collect();
     (!keys.is_empty()).then(|| [&[argv[0], b"STREAMS"], &keys[..], &vec![&b"+"[..]; keys.len()]].concat())
 }
 
-/// Replaces each `$` according to the reply to `last_entries_request`. If that is an error, the XREAD will fail too.
+/// Replaces each `$` with the ID from the reply to `last_entries_request`. If that reply is an error, the XREAD will
+/// fail too.
 pub(super) fn resolve(request: &[u8], reply: &[u8]) -> Vec<u8> {
     let streams: Vec<_> =
         if reply.starts_with(b"%") { elements(reply).collect() } else { elements(reply).flat_map(elements).collect() };

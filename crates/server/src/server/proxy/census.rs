@@ -10,7 +10,7 @@ use super::{View, frame};
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeKey};
 
-/// Microseconds between polls: at least a second, and this many for each master.
+/// The minimum interval between polls, in microseconds. The interval grows with the number of masters.
 const PERIOD_US_MIN: u64 = 1_000_000;
 const PERIOD_US_PER_MASTER: u64 = 100_000;
 
@@ -48,13 +48,13 @@ impl Census {
         self.reports.insert(node, parse(&String::from_utf8_lossy(frame::text(reply))));
     }
 
-    /// The figures of a master or, just after a failover, those of its predecessor.
+    /// The keyspace statistics of a master. Just after a failover, these are the statistics of its predecessor.
     fn figures_of(&self, view: View<'_>, key: NodeKey, master: &Node) -> Option<&Figures> {
         let shard = view.nodes.iter().filter(|(_, node)| node.shard_id == master.shard_id).map(|(key, _)| key);
         std::iter::once(key).chain(shard).find_map(|key| self.reports.get(&key))
     }
 
-    /// The lines of the section, given those of this node.
+    /// The cluster-wide lines of the keyspace section. `own` holds this node's lines.
     pub fn total(&self, view: View<'_>, own: &str) -> String {
         let (own, mut totals) = (parse(own), BTreeMap::<u16, [u128; 4]>::new());
         let shards = view

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use super::part::allocated;
 use crate::storage::Shared;
 
-/// Bytes become a chunk at about this length. A long argument is one chunk, whatever its length.
+/// Buffered bytes are split into chunks of about this length. A long argument is always a single chunk.
 pub(super) const CHUNK_BYTES: usize = 128 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chain {
     chunks: VecDeque<Shared<Vec<u8>>>,
-    /// The bytes of the first chunk that were read.
+    /// The number of bytes already read from the first chunk.
     offset: usize,
     len: usize,
     memory_bytes: usize,

@@ -17,12 +17,14 @@ pub fn slot_of(cursor: u64) -> Option<Slot> {
     Slot::new(cursor >> (OFFSET_BITS + FINGERPRINT_BITS))
 }
 
-/// The table's cursor is the start of a bucket. Rounded up, it stays in that bucket for slots of up to 2^27 buckets.
+/// Converts a key table cursor to a proxy cursor. The table cursor points to the start of a bucket, so rounding it up
+/// keeps it within that bucket as long as the slot has at most 2^27 buckets.
 pub fn encode(table_cursor: u64, fingerprint: u64) -> u64 {
     table_cursor.div_ceil(1 << (TABLE_OFFSET_BITS - OFFSET_BITS)) << FINGERPRINT_BITS | fingerprint & FINGERPRINT_MASK
 }
 
-/// The table's offset within the slot. A node with another key order restarts the slot.
+/// Converts a proxy cursor to the key table's offset within the slot. If the fingerprint shows that the cursor came
+/// from a node with a different key order, the scan of the slot restarts.
 pub fn table_offset(cursor: u64, fingerprint: u64) -> u64 {
     let offset = cursor >> FINGERPRINT_BITS & ((1 << OFFSET_BITS) - 1);
     if (cursor ^ fingerprint) & FINGERPRINT_MASK == 0 { offset << (TABLE_OFFSET_BITS - OFFSET_BITS) } else { 0 }

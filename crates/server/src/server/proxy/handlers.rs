@@ -1,4 +1,5 @@
-//! The interface of the proxy port for the node and its command handlers, whose replies differ for its clients and links.
+//! The proxy port's interface for the node and for command handlers whose replies differ for proxy clients and proxy
+//! links.
 
 use std::fmt::Write;
 
@@ -35,7 +36,7 @@ pub fn keyspace_lines(server: &Server) -> String {
         if stored > 0
             && let keys @ 1.. = stored.saturating_sub(migrated_keys(server, db))
         {
-            // Expiries are not counted by slot.
+            // Keys with an expiry are not counted per slot, so their number is estimated proportionally.
             let share = |count: usize| count as u128 * keys as u128 / stored as u128;
             let (db, expires, subexpiry) = (db.0, share(expires), share(server.keyspace.keys_with_field_expiry(db)));
             let _ = write!(lines, "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl},subexpiry={subexpiry}\r\n");
@@ -71,7 +72,8 @@ pub fn return_messages(proxy: &mut Proxy, link: ClientId) {
     proxy.returning_links.insert(link);
 }
 
-/// Notes CLUSTER RESET. Returns the clients to disconnect, so that they find a node of the cluster.
+/// Handles CLUSTER RESET. Returns the clients to disconnect, so that they reconnect to a node that is still in the
+/// cluster.
 pub fn handle_reset(proxy: &mut Proxy) -> Vec<ClientId> {
     proxy.was_reset = true;
     proxy.sessions.by_index.iter().flatten().map(|session| session.client).collect()
@@ -88,8 +90,8 @@ pub fn handle_link_end(proxy: &mut Proxy, view: View<'_>, number: u64, end: Link
     proxy.fail_link(view, number, if end == LinkEnd::Refused { Failure::Absent } else { Failure::Lost });
 }
 
-/// Offers this master's functions to those that have just got their first slots, perhaps without a migration. A master
-/// that has any of the libraries refuses them all.
+/// Sends this master's function libraries to masters that have just received their first slots, possibly without a
+/// migration. A master that already has any of the libraries rejects all of them.
 pub fn offer_functions(proxy: &mut Proxy, view: View<'_>, libraries: &Libraries) {
     let were_empty = std::mem::take(&mut proxy.empty_masters);
     if libraries.is_empty() || !view.has_proxy_port() || view.nodes.myself().slot_count == 0 {

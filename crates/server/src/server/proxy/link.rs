@@ -1,4 +1,5 @@
-//! One connection to the ordinary port of a master: its handshake, its batch of requests, and the replies that it owes.
+//! A link: one connection to the regular client port of a master, with its handshake, its batch of unsent requests, and
+//! its outstanding replies.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
@@ -23,27 +24,30 @@ use crate::resp::reply::write_command;
 use crate::scripting::Sha;
 use crate::server::{ClientId, ClientIndex, peer};
 
-/// With this many unwritten bytes or unanswered parts, further parts wait in their sessions.
+/// Once a link has this many unwritten bytes or unanswered parts, further parts wait in their client sessions.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 const AWAITED_MAX: usize = 64 * 1024;
-/// A larger buffer is freed as soon as it is no longer needed.
+/// A buffer larger than this is freed as soon as it is no longer needed.
 const BUFFER_BYTES_KEPT: usize = 256 * 1024;
 /// A long request is copied for the socket in batches of this size, at most two at a time.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// A master keeps only 500 scripts of EVAL.
+/// The maximum number of scripts that a link remembers as loaded on its master. It is below 500, the number of EVAL
+/// scripts that a master caches.
 const LOADED_SCRIPTS_MAX: usize = 256;
-/// An estimate of the memory of a link's socket and table entries, and of a TLS session.
+/// The estimated memory of a link's socket and table entries. The next constant is that of a TLS session.
 const SOCKET_BYTES: usize = 1024;
 const TLS_SESSION_BYTES: usize = 16 * 1024;
 
-/// After this many microseconds without an awaited byte, the requests of a departed client make no progress.
+/// A link that has waited this many microseconds without receiving a byte counts as unresponsive. Requests of a
+/// disconnected client on such a link are considered stuck.
 const SILENCE_US_MAX: u64 = 500_000;
 const PROGRESS_BYTES_MIN: usize = 32 * 1024;
-/// Older releases lack `_PROXY KEYSPACE`.
+/// The commands that request a master's keyspace statistics, in order of preference. INFO is the fallback for older
+/// releases, which lack `_PROXY KEYSPACE`.
 const CENSUS_COMMANDS: &[&[u8]] = &[b"_PROXY", b"INFO"];
 pub(super) const LACKS_PROXY: &str = "it runs Redis, Valkey or an older Russet";
 
-/// The state of a client that a master must reproduce. Clients with equal identities share links.
+/// The connection state of a client that the master must reproduce. Clients with equal identities share links.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
     pub db: DbIndex,
@@ -54,11 +58,11 @@ pub(super) struct Identity {
     pub user: Vec<u8>,
     /// Does this node publish the messages of transactions and scripts, instead of the master?
     pub returns_messages: bool,
-    /// Does the link serve this node itself instead of clients?
+    /// Whether the link carries this node's own requests rather than those of clients.
     pub is_internal: bool,
 }
 
-/// Names a part of a session.
+/// Identifies one part of a request within a client session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     pub index: ClientIndex,
@@ -68,10 +72,11 @@ pub(super) struct Ticket {
 
 pub(super) enum Event<'a> {
     Answer(Ticket, Answer<'a>),
-    /// The next bytes of a long reply. After the last, the answer is an empty reply.
+    /// The next chunk of a long reply. After the last chunk, the part is answered with an empty reply.
     Chunk(Ticket, Vec<u8>),
     Push(ClientIndex, &'a [u8]),
-    /// A message of a script in this part: the script's index in its transaction, the channel and the payload.
+    /// A message published by a script in this part: the script's index in its transaction, the channel and the
+    /// payload.
     Message(Ticket, usize, &'a [u8], &'a [u8]),
     Census(&'a [u8]),
 }
@@ -88,9 +93,9 @@ pub(super) enum Answer<'a> {
 /// Why a link cannot be used any more.
 pub(super) enum Failure {
     Lost,
-    /// The node does not run at its address.
+    /// The node is not running at its address.
     Absent,
-    /// The master has rejected the handshake, for a reason that only an operator can remove.
+    /// The master has rejected the handshake, for a reason that only an operator can fix.
     Rejected(String),
 }
 
@@ -99,30 +104,32 @@ pub(super) struct Link {
     pub identity: Rc<Identity>,
     /// When a byte last arrived, or the link stopped being idle.
     pub active_at: MonoTime,
-    /// For how long the link has awaited a byte, without the time in which this node was busy.
+    /// How long the link has been waiting for data, excluding time during which this node was busy.
     pub silent_us: u64,
-    /// The lane of the latest part.
+    /// The lane (kind of link) that the most recent part required.
     pub lane: Lane,
-    /// Since when the link has been silent while its node seems to have failed.
+    /// Since when the link has been silent while its node is suspected to have failed.
     pub doubted_since: Option<MonoTime>,
-    /// Has the node had slots during the life of the link? Otherwise it may be importing its first.
+    /// Whether the node has owned slots at any time since the link was opened. If not, it may be importing its first
+    /// slot.
     pub had_slots: bool,
-    /// Is it listed for the next flush?
+    /// Whether the link is in the list for the next flush.
     pub is_dirty: bool,
-    /// Parts are held back until the handshake has succeeded, or they would execute as `masteruser`.
+    /// Whether the handshake has succeeded. Until then parts are held back, because they would execute as `masteruser`.
     pub is_ready: bool,
     /// The slots that the master refuses until it has answered `_PROXY RESUME`.
     pub fenced: BTreeSet<Slot>,
     /// The client whose subscriptions the link carries.
     pub subscriber: Option<ClientIndex>,
     handshake: Vec<u8>,
-    /// The bytes before `output`, if these include a long request.
+    /// Unsent bytes that precede `output`. Used only if they include a long request.
     backlog: Chain,
     output: Vec<u8>,
     awaited: VecDeque<Awaited>,
     /// How many entries at the end of `awaited` are still in `output`.
     unflushed: usize,
-    /// The sizes of the batches that the socket has not taken completely, their memory, and the bytes that it has taken.
+    /// The sizes of the batches that are not fully written to the socket. The next fields hold their memory and the
+    /// bytes already written.
     batches: VecDeque<usize>,
     batch_bytes: usize,
     written_bytes: usize,
@@ -130,11 +137,11 @@ pub(super) struct Link {
     scanner: Scanner,
     /// The part whose reply is arriving in chunks.
     chunked: Option<Ticket>,
-    /// The first refusal and the first error among the replies to the oldest part.
+    /// The first refusal among the replies to the oldest part. The next field is the first error.
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,
-    /// Those of `CENSUS_COMMANDS` that the master has not refused.
+    /// The entries of `CENSUS_COMMANDS` that the master has not refused.
     census_commands: &'static [&'static [u8]],
     socket_bytes: usize,
     counted_capacity: usize,
@@ -265,13 +272,13 @@ impl Link {
         }
     }
 
-    /// Adds a command whose reply does not matter.
+    /// Adds a command whose reply is ignored.
     pub fn push_command(&mut self, argv: &[&[u8]]) {
         write_command(&mut self.output, argv);
         self.expect(Awaited::Ignored);
     }
 
-    /// Requests the master's lines of INFO keyspace, unless they are awaited already.
+    /// Requests the master's INFO keyspace lines, unless such a request is already outstanding.
     pub fn push_census(&mut self, now: MonoTime) {
         if !matches!(self.awaited.back(), Some(Awaited::Census))
             && let Some(command) = self.census_commands.first()
@@ -282,13 +289,14 @@ impl Link {
         }
     }
 
-    /// Adds a command that is answered by a push. The reply to the second command shows that it was executed.
+    /// Adds a subscription command, which is answered by a push message instead of a reply. `_PROXY END` is sent after
+    /// it; the reply to that confirms the execution.
     pub fn push_subscription(&mut self, argv: &[&[u8]]) {
         write_command(&mut self.output, argv);
         self.push_command(&[b"_PROXY", b"END"]);
     }
 
-    /// The first bytes to send.
+    /// Returns the first bytes to send on the newly opened link.
     pub fn handle_opened(&mut self) -> Vec<u8> {
         let handshake = std::mem::take(&mut self.handshake);
         self.note_batch(handshake)
@@ -312,7 +320,7 @@ impl Link {
     }
 
     pub fn handle_sent(&mut self, bytes: usize) {
-        // The socket of a frozen master still accepts short requests.
+        // Only a large write counts as progress, because the socket of a frozen master still accepts short requests.
         if bytes >= PROGRESS_BYTES_MIN {
             self.silent_us = 0;
         }
@@ -324,7 +332,7 @@ impl Link {
         self.recount();
     }
 
-    /// Reports each part and push that these bytes complete.
+    /// Parses received bytes, and reports each reply and push message that they complete.
     pub fn handle_received(
         &mut self,
         now: MonoTime,
@@ -364,7 +372,7 @@ impl Link {
         Ok(())
     }
 
-    /// The length so far of a reply that the link must buffer whole, and its part.
+    /// The bytes received so far of a reply that the link must buffer in full, and the ticket of its part.
     pub fn incomplete_reply(&self) -> Option<(usize, Ticket)> {
         match self.awaited.front()? {
             Awaited::Part { ticket, .. } => Some((self.input.len(), *ticket)),
@@ -372,20 +380,20 @@ impl Link {
         }
     }
 
-    /// The part whose reply is arriving in chunks, unless another client awaits a reply too.
+    /// The part whose reply is arriving in chunks, provided that no other client awaits a reply on this link.
     #[inline]
     pub fn sole_receiver(&self) -> Option<Ticket> {
         self.chunked.filter(|first| self.tickets().all(|ticket| ticket.client == first.client))
     }
 
-    /// Frees the buffers of a burst.
+    /// Frees the buffer capacity left over from a burst of traffic.
     pub fn shrink(&mut self) {
         self.output.shrink_to_fit();
         self.awaited.shrink_to_fit();
         self.recount();
     }
 
-    /// The answers for the parts that a failed link leaves unanswered.
+    /// Consumes a failed link, and returns an outcome for each part that has no reply yet.
     pub fn into_unanswered(self) -> impl Iterator<Item = (Ticket, Answer<'static>)> {
         let flushed = self.awaited.len() - self.unflushed;
         self.awaited.into_iter().enumerate().filter_map(move |(index, awaited)| match awaited {
@@ -395,7 +403,7 @@ impl Link {
         })
     }
 
-    /// Passes on the beginning of a long reply, if the link itself need not examine it.
+    /// Forwards the beginning of a long reply as a chunk, unless the link itself must examine the reply.
     fn report_chunk(&mut self, report: &mut impl FnMut(Event<'_>)) {
         if self.input.len() >= CHUNK_BYTES
             && let Some(&Awaited::Part { ticket, replies: 1, embeds_messages: false }) = self.awaited.front()
@@ -441,7 +449,8 @@ impl Link {
                 if reply.starts_with(b"-NOSCRIPT") {
                     self.loaded_scripts.clear();
                 }
-                // The client has seen QUEUED for all commands, so EXEC must report why the master rejected one.
+                // The client has seen QUEUED for all commands, so the reply to EXEC must report why the master rejected
+                // one of them.
                 let cause = self.first_error.take().filter(|_| frame::is_error(reply));
                 let abort = cause.map(|cause| [b"-EXECABORT Transaction discarded because of: ", &cause[..]].concat());
                 let changed = abort.or_else(|| embeds_messages.then(|| extract_messages(*ticket, reply, report)));
@@ -486,7 +495,7 @@ impl Link {
     fn expect(&mut self, awaited: Awaited) {
         self.awaited.push_back(awaited);
         self.unflushed += 1;
-        // Between two batches, memory changes only if a buffer has grown.
+        // Between two batches, the link's memory changes only if a buffer has grown.
         let capacity = self.output.capacity() + self.awaited.capacity();
         if capacity != self.counted_capacity {
             self.recount();

@@ -22,15 +22,15 @@ pub enum Aggregate {
     Concatenation,
     /// Any reply that is not null.
     Random,
-    /// The only kind that an error of one part does not fail.
+    /// Succeeds if any part succeeds. With all other aggregates, an error in one part fails the request.
     AnySuccess,
 }
 
-/// How a reply is built. Parts are named by their index within the request.
+/// How the replies of a request's parts are combined into one. Parts are identified by their index within the request.
 #[derive(Debug)]
 pub(super) enum Merge {
     Aggregate(Aggregate),
-    /// An array of the next element of each listed part.
+    /// An array that is built by taking the next element from each listed part, in order.
     Interleave(Vec<usize>),
     /// An array with a reply for each command, merged from the next element of each of its parts.
     Transaction(Vec<(Merge, Vec<usize>)>),
@@ -38,7 +38,7 @@ pub(super) enum Merge {
     Receivers(usize),
     /// The distinct elements of all arrays.
     Union,
-    /// The number of distinct elements. Older nodes reply with their own number instead.
+    /// The number of distinct elements in all arrays. Nodes of older releases reply with a count instead of an array.
     UnionSize,
     /// The sum for each name, from arrays in which names and counts alternate.
     Counts,
@@ -57,7 +57,7 @@ impl Merge {
         }
     }
 
-    /// The rule for one element of such an array, and the parts whose next elements it takes.
+    /// The merge rule for one element of the array that `array_len` describes, and the parts that supply the element.
     pub(super) fn element(&self, index: usize) -> Option<(&Merge, &[usize])> {
         match self {
             Merge::Interleave(parts) => Some((&Merge::FIRST, parts.get(index..=index)?)),
@@ -86,7 +86,8 @@ impl Merge {
     pub(super) fn write(&self, out: &mut Reply<'_>, rng: &mut Rng, replies: &[&[u8]]) {
         let tolerates_errors = matches!(self, Merge::Transaction(_) | Merge::Aggregate(Aggregate::AnySuccess))
             && !replies.iter().all(|reply| is_error(reply));
-        // SCRIPT KILL reports the shard that runs a script.
+        // Prefer any other error to NOTBUSY, so that SCRIPT KILL returns the error of the shard that is running a
+        // script.
         let errors = replies.iter().filter(|reply| !tolerates_errors && is_error(reply));
         if let Some(error) = errors.min_by_key(|error| error.starts_with(b"-NOTBUSY")) {
             return out.raw(error);
@@ -123,7 +124,7 @@ impl Merge {
                 let reports: Vec<_> = replies.iter().copied().map(cache_stats::parse).collect();
                 cache_stats::emit(out, &Report::merge(&reports));
             }
-            // A watched key has changed.
+            // The transaction was aborted because a watched key has changed.
             Merge::Transaction(_) if is_null(replies[0]) => out.raw(replies[0]),
             Merge::Aggregate(aggregate) => aggregate.write(out, rng, replies),
             Merge::Interleave(parts) => {

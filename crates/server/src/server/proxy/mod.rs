@@ -1,8 +1,9 @@
 //! The proxy port: forwards the requests of standalone clients to the masters of a cluster, and merges their replies.
-//! docs/design/proxy.md has the protocol and the argument for the order of requests.
+//! Each request is split into *parts*, which the client's *session* sends over *links* to the masters.
+//! docs/design/proxy.md describes the protocol and explains why requests stay in order.
 //!
-//! A sans-I/O state machine. Deliberately absent: admission and the master's side of a link (`dispatch::proxy`), and
-//! waking clients (`service::proxy`). Called by these two and by `node`.
+//! This is a sans-I/O state machine. Admission and the master's side of a link are in `dispatch::proxy`, and waking
+//! clients is in `service::proxy`. Called by those two modules and by `node`.
 
 mod blocking;
 mod census;
@@ -58,17 +59,19 @@ use relay::Relay;
 use scripts::Scripts;
 use session::{Disposal, Origin};
 
-/// The version of `_PROXY`.
+/// The version of the `_PROXY` link protocol.
 pub const PROTOCOL_VERSION: &[u8] = b"1";
-/// Each batch costs both nodes several system calls, so a busy node gathers requests for up to this many microseconds.
+/// Each batch costs both nodes several system calls, so a busy node accumulates requests for up to this many
+/// microseconds.
 const GATHER_US_MAX: u64 = 250;
 
 pub struct Proxy {
-    /// The links of other nodes to this one that have a fence or a condition, as `ClientFlags::PROXY_GUARDED` caches.
+    /// The state of incoming proxy links that have a fenced slot or an active condition. `ClientFlags::PROXY_GUARDED`
+    /// caches whether a client has an entry here.
     pub guards: BTreeMap<ClientId, Guard>,
     /// Is the proxy's memory account near its budget? If so, all pipeline windows are reduced.
     pub is_short_of_memory: bool,
-    /// The links of other nodes that publish the messages of their scripts themselves.
+    /// Incoming proxy links whose scripts return their messages to the proxy, which publishes them.
     pub(crate) returning_links: BTreeSet<ClientId>,
     was_reset: bool,
     census: Census,
@@ -78,16 +81,18 @@ pub struct Proxy {
     gathering_since: Option<MonoTime>,
     sessions: Sessions,
     timers: BTreeSet<(MonoTime, ClientIndex)>,
-    /// The clients that have a `Relay`, and the masters with their numbers of slots when these were last repaired.
+    /// The clients that have a `Relay`. `masters` holds each master and its slot count as of the last time that these
+    /// relays were repaired.
     subscribers: BTreeSet<ClientIndex>,
     masters: Vec<(NodeKey, usize)>,
     backend: Backend,
 }
 
-/// A master's state of a link.
+/// The state that a master keeps for an incoming proxy link.
 #[derive(Debug, Default)]
 pub struct Guard {
-    /// A request for each of these slots was refused, and later ones must not overtake its retry.
+    /// The fenced slots. A request for each of them was refused, so later requests are refused too, to keep them from
+    /// overtaking its retry.
     pub fenced: BTreeSet<Slot>,
     /// The arguments of `_PROXY BEGIN`.
     pub scope: Option<(Slot, Condition)>,
@@ -115,7 +120,7 @@ pub struct View<'a> {
 pub struct Call<'a> {
     pub index: ClientIndex,
     pub client: &'a Client,
-    /// The slot of the client's database, if that is pinned.
+    /// The slot that the client's database is pinned to, if any.
     pub pinned: Option<Slot>,
     pub commands: &'a CommandTable,
     pub id: CommandId,
@@ -125,7 +130,7 @@ pub struct Call<'a> {
 pub enum Submission {
     Accepted,
     Postponed,
-    /// No reply is outstanding, so the caller can write this error.
+    /// The request was rejected. The client has no outstanding reply, so the caller can write this error immediately.
     Rejected(CommandError),
 }
 
@@ -141,7 +146,7 @@ struct Backend {
     pool: Pool,
     ledger: Ledger,
     scripts: Scripts,
-    /// The owner of each slot when it was last used, and the number of changes.
+    /// The owner of each slot when the slot was last used. `generation` counts the changes of owner.
     owners: Vec<Option<NodeKey>>,
     generation: u64,
     failures: writes::Failures,
@@ -208,7 +213,7 @@ impl Proxy {
         }
     }
 
-    /// Has any client ever connected to the proxy port, or was a link opened without one?
+    /// Whether a client has ever connected to the proxy port, or this node has opened a link for its own requests.
     #[inline]
     pub fn is_active(&self) -> bool {
         !self.sessions.by_index.is_empty() || self.backend.pool.is_used()
@@ -223,7 +228,7 @@ impl Proxy {
         backend.pool.local_ip = local_ip;
     }
 
-    /// Drops the client's unsent requests, and ends its waits.
+    /// Drops the client's unsent requests, and cancels its blocking requests.
     pub fn remove_client(&mut self, index: ClientIndex, id: ClientId) {
         self.guards.remove(&id);
         self.returning_links.remove(&id);
@@ -268,7 +273,8 @@ impl Proxy {
         session.map(|session| session.postponed = Some(Until::Idle)).is_some()
     }
 
-    /// `queue` holds the commands of EXEC, which is never postponed, because MULTI has waited for an idle session.
+    /// Forwards a request to the masters. For EXEC, `queue` holds the queued commands. EXEC is never postponed, because
+    /// MULTI has already waited for the session to become idle.
     pub(crate) fn forward(
         &mut self,
         view: View<'_>,
@@ -293,7 +299,7 @@ impl Proxy {
             Route::Exec => planner.transaction(call.commands, queue),
             _ => planner.command(entry, call.argv),
         };
-        // A message follows the earlier writes of its connection.
+        // A published message must not overtake earlier writes of the same connection.
         let may_overtake = |slot| entry.info().flags.has(Flags::PUBSUB) && session.has_writes_outside(slot);
         let is_pipelined = plan.as_ref().is_ok_and(|plan| {
             !plan.is_paced() && plan.parts.iter().any(|part| part.lane == Lane::Shared && !may_overtake(part.slot))
@@ -321,7 +327,7 @@ impl Proxy {
         Submission::Accepted
     }
 
-    /// Notes for WAIT that the client has executed a write on this node.
+    /// Records that the client has executed a write on this node, for a later WAIT.
     pub fn note_local_write(&mut self, view: View<'_>, index: ClientIndex) {
         if let Some(session) = self.sessions.at(index) {
             session.writes.add(view.nodes, &self.backend.failures, view.now, MYSELF);
@@ -338,7 +344,8 @@ impl Proxy {
         }
     }
 
-    /// Repeats the relayed subscriptions of an idle client's request on the masters. Accepted once these have confirmed them.
+    /// Forwards the subscriptions in an idle client's request that must be relayed to the masters. The request is
+    /// accepted once the masters have confirmed them.
     pub fn subscribe(
         &mut self,
         view: View<'_>,
@@ -484,7 +491,7 @@ impl Proxy {
         if is_due { Some(MonoTime(0)) } else { self.timers.first().map(|&(at, _)| at) }
     }
 
-    /// The next client whose session needs attention.
+    /// The next client whose session may have replies to deliver or parts to send.
     pub fn poll_ready(&mut self, now: MonoTime) -> Option<ClientIndex> {
         while let Some(&(_, index)) = self.timers.first().filter(|&&(at, _)| at <= now) {
             self.timers.pop_first();
@@ -525,8 +532,9 @@ impl Proxy {
         self.timers.insert((at, index));
     }
 
-    /// Sends one batch per link, unless this turn has added requests and the batches are young. The next turn then follows
-    /// without a sleep, so only a node that keeps receiving requests gathers them.
+    /// Sends one batch per link. Sending is deferred if this turn added requests and the batches are younger than
+    /// `GATHER_US_MAX`. In that case the next turn starts without sleeping, so batches accumulate only while requests
+    /// keep arriving.
     pub fn flush(&mut self, now: MonoTime, actions: &mut Vec<Action>) {
         let forwarded = self.backend.stats.forwarded;
         let has_grown = std::mem::replace(&mut self.forwarded_before_turn, forwarded) != forwarded;
@@ -543,8 +551,9 @@ impl Proxy {
         largest.filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)
     }
 
-    /// The client to close once the account takes half of the free memory. Unless `is_exhausted`, only replies that
-    /// must be copied count. If a link holds that reply, this closes the link.
+    /// Chooses the client to disconnect when the proxy's memory exceeds half of the free memory. Unless `is_exhausted`
+    /// is set, only replies that must be copied are considered. If the largest reply is buffered in a link, that link
+    /// is closed too.
     pub(crate) fn abort_largest(
         &mut self,
         view: View<'_>,
@@ -602,7 +611,8 @@ impl Proxy {
             self.backend.failures.note(view.nodes, link.node, view.now);
         }
         let error = error.map(|error| format!("-{error}\r\n"));
-        // On other links, silence is no sign of an outage.
+        // Time without data counts toward the outage only on a shared link or during the handshake. Other links may be
+        // silent for long.
         let since = if link.lane == Lane::Shared || !link.is_ready { link.active_at } else { view.now };
         let origin = Origin { node: link.node, since, is_short_of_memory: self.is_short_of_memory };
         let was_ready = link.is_ready;
@@ -611,7 +621,8 @@ impl Proxy {
                 self.backend.outbox.handle_orphan(ticket);
                 continue;
             };
-            // Only a new connection shows whether the node still runs.
+            // Retry the subscriber count instead of treating the node as empty: only a new connection shows whether it
+            // is still running.
             let answer = if was_ready && session.counts_subscribers() { Answer::Unknown } else { answer };
             let is_empty = has_no_subscribers && session.counts_subscribers();
             let reply = if is_empty { Some(plan::NO_SUBSCRIBERS) } else { error.as_deref() };
@@ -627,7 +638,7 @@ impl Sessions {
         self.by_index.get_mut(index.as_usize())?.as_deref_mut()
     }
 
-    /// Must a link stay unread until its only client has read more of a long reply?
+    /// Whether reading from a link must pause until its only client has consumed more of a long reply.
     #[inline]
     fn pauses(&self, link: &Link) -> bool {
         link.sole_receiver().is_some_and(|ticket| {
@@ -655,7 +666,7 @@ impl Sessions {
 }
 
 impl Backend {
-    /// Passes scripts and functions to the masters that the request does not wait for.
+    /// Also sends script and function definitions to the masters whose replies the request does not wait for.
     fn offer_definitions(&mut self, view: View<'_>, identity: &Rc<Identity>, call: &Call<'_>) {
         let is_omitted = |node: &Node| match call.commands.entry(call.id).full_name.as_str() {
             "script|load" => node.slot_count > 0 && call.pinned.is_some_and(|slot| !node.slots.has(slot)),
@@ -674,14 +685,16 @@ impl Backend {
     }
 }
 
-/// The slot whose master publishes a client's messages, which gives those of a pinned database one order. None if this node
-/// does: a subscriber must get its own message after the reply.
+/// The slot whose master publishes this client's messages, so that all messages of a pinned database have a single
+/// order. None if this node publishes them, as it does for a subscriber, which must receive its own message after the
+/// reply.
 #[inline]
 pub(crate) fn publishing_slot(pinned: Option<Slot>, client: &Client) -> Option<Slot> {
     pinned.filter(|_| client.subscriptions.is_none())
 }
 
-/// The commands that change an identity wait until the session is idle, so it is constant while parts are in flight.
+/// Updates the session's identity from its client. Commands that change the identity wait until the session is idle, so
+/// it is constant while parts are in flight.
 fn update_identity(identity: &mut Rc<Identity>, call: &Call<'_>) {
     let Client { db, proto, flags, ref user, .. } = *call.client;
     let (no_touch, is_async) = (flags.has(ClientFlags::NO_TOUCH), flags.has(ClientFlags::ASYNC_REPLICATION));

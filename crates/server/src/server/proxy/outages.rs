@@ -7,14 +7,15 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeKey;
 
-/// Requests that were queued behind a timeout follow it within this many microseconds.
+/// For this many microseconds after a request times out, the requests that were queued behind it time out immediately.
 const QUEUED_US_MAX: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Outages {
-    /// The node of the last failed attempt, and the time of the first.
+    /// For each unavailable slot: the node of the last failed attempt, and the time of the first failed attempt.
     slots: BTreeMap<Slot, (Option<NodeKey>, MonoTime)>,
-    /// When a request of this pipeline last timed out on each master. The rest of the pipeline has waited with it.
+    /// When a request of this pipeline last timed out on each master. The rest of the pipeline has already waited as
+    /// long as that request.
     timeouts: BTreeMap<Option<NodeKey>, MonoTime>,
 }
 
@@ -27,7 +28,8 @@ impl Outages {
         self.slots.remove(&slot);
     }
 
-    /// Must the waiting parts of this slot fail? Not before its present master was tried.
+    /// Whether the waiting parts of this slot must fail with a timeout. They never fail before the slot's current
+    /// master has been tried.
     pub fn expire(&mut self, view: View<'_>, slot: Slot) -> bool {
         let Some(&(node, since)) = self.slots.get(&slot) else { return false };
         let has_expired = node == view.nodes.owner(slot)

@@ -1,5 +1,5 @@
-//! The messages of forwarded transactions and scripts outside pinned databases. The cluster bus keeps the order only of
-//! messages from one node, so the client's node publishes them, after all earlier requests have completed.
+//! Pub/sub messages from forwarded transactions and scripts outside pinned databases. The cluster bus preserves order
+//! only among the messages of one node, so the client's node publishes them, after all earlier requests have completed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,17 +12,18 @@ use crate::server::ClientId;
 pub(crate) struct Message {
     pub channel: Vec<u8>,
     pub payload: Vec<u8>,
-    /// How many forwarded commands of its transaction precede the one that published it.
+    /// The number of forwarded commands in the transaction before the command that published this message.
     position: usize,
     _charge: Charge,
 }
 
-/// Outlives the sessions, because a write that executes after its client has left must still be announced.
+/// The messages that wait to be published. They outlive the sessions, because the messages of a request that executes
+/// after its client has disconnected must still be published.
 #[derive(Default)]
 pub(super) struct Outbox {
     /// The messages to publish in this turn.
     pub due: Vec<Message>,
-    /// By client and by the number of the request's last part.
+    /// Held messages, keyed by client and by the number of the request's last part.
     held: BTreeMap<(ClientId, u64), Batch>,
 }
 
@@ -31,7 +32,7 @@ struct Batch {
     first_part: u64,
     messages: Vec<Message>,
     is_committed: bool,
-    /// The parts in flight, counted only after the client has left.
+    /// The number of parts in flight. Counted only after the client has disconnected.
     orphaned_parts: usize,
 }
 
@@ -66,20 +67,20 @@ impl Outbox {
         messages.insert(messages.partition_point(|earlier| earlier.position <= message.position), message);
     }
 
-    /// Notes that a part of a transaction has executed.
+    /// Records that a part of a transaction has executed.
     pub fn commit(&mut self, ticket: Ticket) {
         if let Some((_, batch)) = self.batch_of(ticket.client, ticket.part) {
             batch.is_committed = true;
         }
     }
 
-    /// Releases the messages of the requests that end before the part `end`.
+    /// Releases the messages of all requests whose parts are numbered below `end`.
     pub fn release(&mut self, client: ClientId, end: u64) {
         let released = self.held.extract_if((client, 0)..(client, end), |_, batch| batch.orphaned_parts == 0);
         self.due.extend(released.filter(|(_, batch)| batch.is_committed).flat_map(|(_, batch)| batch.messages));
     }
 
-    /// Keeps the messages of a departed client only for its parts in flight.
+    /// Handles a client's disconnection: keeps only the messages of requests that have parts in flight.
     pub fn handle_departure(&mut self, client: ClientId, in_flight: impl Iterator<Item = u64>) {
         for part in in_flight {
             self.batch_of(client, part).into_iter().for_each(|(_, batch)| batch.orphaned_parts += 1);
@@ -87,7 +88,7 @@ impl Outbox {
         self.release(client, u64::MAX);
     }
 
-    /// Notes the answer for a part of a departed client.
+    /// Handles the answer for a part whose client has disconnected.
     pub fn handle_orphan(&mut self, ticket: Ticket) {
         if let Some((last_part, batch)) = self.batch_of(ticket.client, ticket.part) {
             batch.orphaned_parts = batch.orphaned_parts.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! A part: the commands of one request that go to one master, and that succeed or are retried together.
+//! A part: the commands of one request that are sent to one master, and that succeed or are retried together.
 
 use std::io::Write;
 
@@ -17,10 +17,10 @@ pub(super) struct Part {
     pub slot: Slot,
     pub state: State,
     pub lane: Lane,
-    /// The commands, and in the state `Done` the reply to the last one.
+    /// The encoded commands. In the state `Done`, the reply to the last command instead.
     pub bytes: Vec<u8>,
     pub command_count: usize,
-    /// Is it unsafe to execute twice?
+    /// Whether the part writes, which makes it unsafe to execute twice.
     pub writes: bool,
     /// The node that imports the slot, if the owner has answered ASK.
     pub importer: Option<NodeKey>,
@@ -31,19 +31,20 @@ pub(super) struct Part {
 /// The chunks of a part whose request or reply is long.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Long {
-    /// These precede `Part::bytes`.
+    /// The chunks of the request that precede `Part::bytes`.
     pub request: Chain,
-    /// The undelivered bytes so far. If a reply arrives in chunks, none of it is in `Part::bytes`.
+    /// The reply bytes that were received but not delivered yet. If a reply arrives in chunks, none of it is in
+    /// `Part::bytes`.
     pub reply: Chain,
 }
 
-/// The properties that few parts have.
+/// Optional properties that only a few parts have.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Options {
     pub condition: Option<Condition>,
-    /// The only possible destination, and the reply if it is unavailable.
+    /// The only possible destination of the part, and the error reply if that destination is unavailable.
     pub fixed: Option<(Destination, &'static str)>,
-    /// The master, if the command is needed once per node rather than once per slot.
+    /// The master to send the part to, if the command runs once per node rather than once per slot.
     pub node: Option<NodeKey>,
     /// The scripts that the commands call by digest.
     pub scripts: Vec<Sha>,
@@ -52,7 +53,7 @@ pub(super) struct Options {
     /// The blocking XREAD to send once this part has resolved its `$`.
     pub stream_wait: Option<Vec<u8>>,
     pub timeout: Option<Timeout>,
-    /// Is it a transaction whose scripts return their messages within the reply to EXEC?
+    /// Whether the part is a transaction whose scripts return their messages within the reply to EXEC.
     pub embeds_messages: bool,
     /// May a broadcast omit the masters that have failed?
     pub skips_failed: bool,
@@ -64,7 +65,7 @@ pub(super) enum State {
     Unsent,
     /// In flight on this link.
     Sent(u64),
-    /// To be sent when its request is the oldest.
+    /// The part is sent once its request is the oldest in the session.
     Parked,
     Done,
 }
@@ -74,11 +75,11 @@ pub(super) enum State {
 pub(super) enum Lane {
     #[default]
     Shared,
-    /// A link of its own, because the part may take long.
+    /// A dedicated link, because the part may take a long time.
     Exclusive,
-    /// A dedicated link, for a wait that ends when the client disconnects.
+    /// A dedicated link for a blocking command, so that the command is cancelled when the client disconnects.
     Blocking,
-    /// A dedicated link, which the client keeps for its EXEC.
+    /// A dedicated link for WATCH, which the client keeps until its EXEC.
     Watch,
 }
 
@@ -88,13 +89,14 @@ pub(super) enum Destination {
     Link(u64),
 }
 
-/// What a master verifies before it executes commands whose slot it cannot derive from their keys.
+/// The condition that a master checks before it executes commands whose slot it cannot derive from their keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     Any,
     /// The master owns the slot.
     Owner,
-    /// The master's slots have this digest. For WAIT, the master has gracefully replaced the node with this ID.
+    /// The digest of the master's slots must equal this value. For WAIT, the value is instead the ID of a former
+    /// master, which the master must have replaced in a graceful failover.
     Shard(String),
 }
 
@@ -137,7 +139,8 @@ impl Part {
         let _ = write!(self.bytes, "*{}\r\n", argv.len());
         for &arg in argv {
             let _ = write!(self.bytes, "${}\r\n", arg.len());
-            // A part of a split command has different argument indexes, but the same argument order.
+            // The argument is found by address: a split command has different argument indexes than the request, but
+            // the same order.
             match (arg.len() >= CHUNK_BYTES).then(|| bigs.find(|big| std::ptr::eq(&big[..], arg))).flatten() {
                 Some(big) => self.seal().push_shared(big.clone()),
                 None => self.bytes.extend_from_slice(arg),
@@ -181,7 +184,7 @@ impl Part {
         self.options.as_ref()?.fixed
     }
 
-    /// Does this part of a broadcast make the other one unnecessary?
+    /// Whether this part of a broadcast makes `other` unnecessary.
     pub fn covers(&self, other: &Part) -> bool {
         let node = |part: &Part| part.options.as_ref()?.node;
         self.condition() == other.condition() || node(self).is_some() && node(self) == node(other)
@@ -219,7 +222,8 @@ impl Condition {
     }
 }
 
-/// The memory of an allocation. For a small one, an upper bound is cheaper: size classes add up to a quarter.
+/// The memory that an allocation of `bytes` occupies. For small allocations this is a cheaper upper bound: size classes
+/// add at most 25%.
 #[inline]
 pub(super) fn allocated(bytes: usize) -> usize {
     if bytes <= 4096 { (bytes + bytes / 4).next_multiple_of(16) } else { good_size(bytes) }

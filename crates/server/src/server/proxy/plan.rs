@@ -26,23 +26,23 @@ use crate::storage::Shared;
 const UNCONFIRMED: &str =
     "-ERR Earlier writes of this connection cannot be confirmed: their master has failed or was replaced\r\n";
 
-/// The reply to PUBSUB for a node that has failed, or that cannot have a proxy port.
+/// The reply to PUBSUB that is assumed for a node that has failed or cannot have a proxy port.
 pub(super) const NO_SUBSCRIBERS: &str = "*0\r\n";
 pub(super) const UNCOUNTED: &str =
     "-ERR The proxy port cannot count the subscribers of a node. Check its maxclients and its network\r\n";
 
-/// A part with more commands or keys gets a link of its own, so that its reply harms no other client.
+/// A part with more commands or keys than this gets a dedicated link, so that its reply does not delay other clients.
 const SHARED_ELEMENTS_MAX: usize = 1024;
-/// A longer request needs its own link too, because it would delay the other clients while it is sent.
+/// A request longer than this gets a dedicated link, because sending it would delay other clients.
 const SHARED_BYTES_MAX: usize = 4 << 20;
-/// A separate link also serves a request for more random elements with repetitions. Only closing the link ends its
-/// reply early.
+/// A request for more random elements with repetitions than this gets a dedicated link, because its reply can be
+/// aborted only by closing the link.
 const SHARED_REPETITIONS_MAX: i64 = 100_000;
 
 pub(super) struct Plan {
     pub parts: SmallVec<[Part; 1]>,
     pub merge: Merge,
-    /// The model of the parts, if there is one for each master.
+    /// The template of the parts, if the request is broadcast with one part per master.
     pub broadcast: Option<Box<Part>>,
     /// The messages that this node publishes after the parts have executed.
     pub messages: Vec<Message>,
@@ -55,7 +55,7 @@ pub(super) struct Planner<'a> {
     pub bigs: &'a [BigArg],
 }
 
-/// A command, or its share for one slot.
+/// A command, or the portion of it that concerns one slot.
 type Share<'a> = (Slot, Vec<&'a [u8]>);
 
 impl Plan {
@@ -63,7 +63,7 @@ impl Plan {
         Plan { parts, merge, broadcast: None, messages: Vec::new() }
     }
 
-    /// Are its reads so many that they are sent only as the replies progress?
+    /// Whether the request has so many read parts that they are sent gradually, as replies arrive.
     #[inline]
     pub fn is_paced(&self) -> bool {
         self.parts.len() > SHARED_ELEMENTS_MAX && self.merge.array_len().is_some() && self.messages.is_empty()
@@ -116,7 +116,7 @@ impl Planner<'_> {
         Ok(Plan::new(smallvec![part], Merge::FIRST))
     }
 
-    /// Frees each command once it is encoded.
+    /// Plans a transaction. Each queued command is freed as soon as it is encoded.
     pub fn transaction(&mut self, commands: &CommandTable, queue: Vec<QueuedCommand>) -> Result<Plan, CommandError> {
         let (watched, count) = (self.session.watch.as_ref().map(|watch| watch.slot), queue.len());
         let first = queue.iter().find_map(|queued| {
@@ -155,7 +155,7 @@ impl Planner<'_> {
                 parts[0].options().embeds_messages = self.session.identity.returns_messages;
             }
             if shares.is_empty() {
-                // A command without keys, such as PING, follows the previous command.
+                // A command without keys, such as PING, is sent to the same slot as the previous command.
                 shares.push((slot, argv));
             }
             let mut sources = Vec::new();
@@ -168,7 +168,7 @@ impl Planner<'_> {
                 parts[index].push_chunked(&argv, &bigs);
                 parts[index].writes |= writes(entry);
                 if has_unbounded_reply(entry, &argv) {
-                    // The lane of the first part makes later requests wait.
+                    // The first part becomes exclusive too, because its lane determines whether later requests wait.
                     (parts[0].lane, parts[index].lane) = (Lane::Exclusive, Lane::Exclusive);
                 }
                 self.note_script(&mut parts[index], entry, &argv);
@@ -193,7 +193,7 @@ impl Planner<'_> {
         Ok(Plan { messages, ..Plan::new(parts, merge) })
     }
 
-    /// The shares of a queued command. A command without keys has none.
+    /// Splits a queued command into per-slot portions. A command without keys has none.
     fn queued<'a>(&self, entry: &CommandEntry, argv: &[&'a [u8]]) -> Result<(Vec<Share<'a>>, Merge), CommandError> {
         let pinned = self.session.identity.pinned;
         match (entry.route, pinned) {
@@ -241,7 +241,7 @@ impl Planner<'_> {
                 part.lane = Lane::Watch;
                 self.follow_watch(&mut part, "+OK\r\n")?;
             }
-            // Most calls are hits, so the first attempt shares a link and does not wait.
+            // Most calls are cache hits, so the first attempt uses the shared link and does not block.
             Route::CacheGet => {
                 let is_positive = |at: &usize| argv.get(at + 1).and_then(|ms| parse_i64(ms)).is_some_and(|ms| ms > 0);
                 if let Some(at) = find(b"WAIT", 2).filter(is_positive) {
@@ -317,7 +317,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The slot for a command without keys: if possible one of this node's shard, which spreads such commands.
+    /// The slot for a command without keys. A slot of this node's shard is preferred, which spreads such commands
+    /// across the cluster.
     fn default_slot(&self) -> Slot {
         let nodes = self.view.nodes;
         let candidates = nodes
@@ -346,7 +347,8 @@ pub fn slot_of(pinned: Option<Slot>, entry: &CommandEntry, argv: &[&[u8]]) -> Re
     if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(spans_slots(&format!("'{}'", entry.full_name))) }
 }
 
-/// A copy of `model` for each master with slots. Without any, `model` itself waits for one.
+/// A copy of `model` for each master that owns slots. If there is no such master, returns `model` itself, which waits
+/// for one.
 pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
     let skips_failed = model.options.as_ref().is_some_and(|options| options.skips_failed);
     let parts = view.masters().filter(|(_, node)| !(skips_failed && node.is_suspect())).filter_map(|(key, node)| {
@@ -361,7 +363,8 @@ pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
 fn split<'a>(argv: &[&'a [u8]], step: u8, aggregate: Aggregate) -> (Vec<Share<'a>>, Merge) {
     let groups = argv[1..].chunks_exact(step.into());
     if !groups.remainder().is_empty() {
-        // The master reports the wrong number of arguments. A repeated key keeps the request in one slot.
+        // Let the master report the wrong number of arguments. Repeating the first key keeps the request within one
+        // slot.
         return (vec![(Slot::of_key(argv[1]), vec![argv[0], argv[1], argv[1], argv[1]])], Merge::FIRST);
     }
     let (mut shares, mut indexes, mut order) = (Vec::<Share<'a>>::new(), BTreeMap::new(), Vec::new());
@@ -377,8 +380,8 @@ fn split<'a>(argv: &[&'a [u8]], step: u8, aggregate: Aggregate) -> (Vec<Share<'a
     (shares, if aggregate == Aggregate::Concatenation { Merge::Interleave(order) } else { Merge::Aggregate(aggregate) })
 }
 
-/// Does the command concern only the masters that can run the client's scripts now? Any other gets a script with its first
-/// EVALSHA.
+/// Whether the command may skip failed masters, because it concerns only masters that can run the client's scripts now.
+/// A skipped master receives a script later, with the first EVALSHA for it.
 fn needs_no_failed_master(entry: &CommandEntry) -> bool {
     matches!(
         entry.full_name.as_str(),
@@ -386,7 +389,7 @@ fn needs_no_failed_master(entry: &CommandEntry) -> bool {
     )
 }
 
-/// Could a second execution of the command have another effect?
+/// Whether executing the command a second time could have an additional effect.
 #[inline]
 fn writes(entry: &CommandEntry) -> bool {
     let flags = entry.info().flags;

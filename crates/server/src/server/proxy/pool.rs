@@ -13,14 +13,15 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
 use crate::server::{Action, peer};
 
-/// An unused link frees its buffers, and is closed, after this many microseconds.
+/// Idle times, in microseconds, after which a link frees its buffers (this constant) and is closed (the next one).
 const SHRINK_US: u64 = 1_000_000;
 const IDLE_US: u64 = 60_000_000;
 /// The grace period for replies from a replaced or failing master. Clients with unanswered writes are disconnected
 /// after it.
 const GRACE_US: u64 = 1_000_000;
 const HANDSHAKE_US: u64 = 5_000_000;
-/// A longer time between two checks may be a pause of this node, and does not count as silence of a master.
+/// A gap between two checks that is longer than this may be a pause of this node, so it does not count as silence of a
+/// master.
 const CHECK_US_MAX: u64 = 110_000;
 
 #[derive(Default)]
@@ -64,7 +65,7 @@ impl Pool {
         self.links.iter().map(|(&number, link)| (number, &**link))
     }
 
-    /// Like `get`, and lists the link for the next flush.
+    /// Like `get`, but also adds the link to the list for the next flush.
     pub fn writable(&mut self, number: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&number)?;
         if !std::mem::replace(&mut link.is_dirty, true) {
@@ -73,8 +74,8 @@ impl Pool {
         Some(link)
     }
 
-    /// A link to a node. Unless it is shared, the caller must release or close it. None if the node seems to have
-    /// failed, since the outcome of a write would then be unknown.
+    /// Returns a link to a node. Unless the link is shared, the caller must release or close it. Returns None if the
+    /// node seems to have failed, because the outcome of a write would then be unknown.
     pub fn acquire(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, lane: Lane) -> Option<u64> {
         let node = view.nodes.get(key).filter(|node| !node.is_suspect())?;
         let group = self.groups.entry((key, identity.clone())).or_default();
@@ -159,7 +160,7 @@ impl Pool {
         }
     }
 
-    /// Closes unused links, and returns those on which no reply can be expected any more.
+    /// Closes unused links, and returns the links on which no reply can be expected any more.
     pub fn check(&mut self, view: View<'_>) -> Vec<u64> {
         let (mut unused, mut dead) = (Vec::new(), Vec::new());
         self.groups.retain(|_, group| group.shared.is_some() || !group.idle.is_empty());

@@ -1,5 +1,6 @@
-//! One client's subscriptions to messages that the cluster bus does not carry to every node: shard channels and keyspace
-//! notifications. They are repeated on the masters, each over a link of its own, and follow changes of the topology.
+//! One client's subscriptions to messages that the cluster bus does not carry to every node: shard channels and
+//! keyspace notifications. The relay subscribes to them on each relevant master over a dedicated link, and updates
+//! these subscriptions when the topology changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,18 +22,18 @@ const ENTRY_BYTES: usize = 80;
 type Topic = (Kind, Vec<u8>);
 
 pub(super) struct Relay {
-    /// Since when a subscription has waited for its masters.
+    /// Since when a subscription has been waiting for confirmation from its masters.
     pub pending_since: Option<MonoTime>,
-    /// The error of a master that has rejected a link since then.
+    /// The error from a master that has rejected a link since `pending_since`.
     pub rejection: Option<String>,
-    /// Could a master lack a subscription?
+    /// Whether some master may be missing a subscription.
     pub is_incomplete: bool,
     index: ClientIndex,
     identity: Rc<Identity>,
     topics: BTreeSet<Topic>,
     topic_bytes: usize,
     feeds: BTreeMap<NodeKey, Feed>,
-    /// The pushes of this turn.
+    /// The push messages received in this turn.
     messages: Vec<Vec<u8>>,
     message_bytes: usize,
 }
@@ -64,7 +65,7 @@ impl Relay {
         }
     }
 
-    /// Repeats the subscriptions as this user, if the client has authenticated again.
+    /// Resubscribes as this user if the client has authenticated as a different one.
     pub fn set_user(&mut self, pool: &mut Pool, view: View<'_>, user: &[u8]) {
         if self.identity.user != user {
             self.identity = Rc::new(Identity { proto: Proto::Resp3, user: user.to_vec(), ..Identity::default() });
@@ -91,7 +92,7 @@ impl Relay {
             self.topic_bytes += topic.1.len() + ENTRY_BYTES;
             self.request(pool, view, &topic);
         }
-        // A failed master has no notifications, and `repair` subscribes when it returns.
+        // A failed master produces no notifications, so it is skipped. `repair` subscribes there when it recovers.
         let is_needed = |master: &&NodeKey| {
             topic.0 == Kind::Shard || view.nodes.get(**master).is_some_and(|node| !node.is_suspect())
         };
@@ -112,7 +113,7 @@ impl Relay {
         }
     }
 
-    /// Subscribes on the present masters, and closes the links to former ones.
+    /// Subscribes on the current masters, and closes the links to former masters.
     pub fn repair(&mut self, pool: &mut Pool, view: View<'_>) {
         self.is_incomplete = false;
         self.feeds.retain(|&node, feed| {
@@ -128,7 +129,7 @@ impl Relay {
 
     pub fn handle_push(&mut self, node: NodeKey, push: &[u8]) {
         match label_and_name(push) {
-            // A master ends the subscriptions of a slot that it has lost.
+            // A master cancels the subscriptions for a slot that it has lost.
             (b"sunsubscribe", name) => {
                 let topic = (Kind::Shard, name.to_vec());
                 self.is_incomplete |= self.feeds.get_mut(&node).is_some_and(|feed| feed.topics.remove(&topic));
@@ -141,7 +142,8 @@ impl Relay {
         }
     }
 
-    /// The pushes that have arrived, without those that precede a confirmation or follow a cancellation.
+    /// Takes the received push messages. Messages for subscriptions that are not yet confirmed, or already cancelled,
+    /// are dropped.
     pub fn take_messages(&mut self, confirmed: Option<&Subscriptions>) -> Vec<Vec<u8>> {
         self.messages.retain(|push| {
             confirmed.is_some_and(|all| match label_and_name(push) {

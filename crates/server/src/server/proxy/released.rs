@@ -13,7 +13,8 @@ impl Proxy {
         self.fail_link(view, number, Failure::Lost);
     }
 
-    /// Like `largest_backlog`, but a single request counts too.
+    /// Aborts the request with the largest buffered data. Unlike `largest_backlog`, this also considers a session with
+    /// a single request.
     pub fn abort_largest_request(&mut self, view: View<'_>) -> Option<(usize, ClientIndex, ClientId)> {
         self.abort_largest(view, true)
     }

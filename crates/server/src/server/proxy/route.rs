@@ -9,15 +9,15 @@ use crate::spec::{CommandInfo, Flags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// On this node: the command concerns the connection, or reports on the node.
+    /// Executes on this node, because the command concerns the connection or reports on the node.
     Local,
-    /// On this node, or with the rest of its transaction.
+    /// Executes on this node, or inside a transaction on the node that executes the rest of it.
     Anywhere,
-    /// On this node, after the masters have confirmed the subscriptions that are relayed.
+    /// Executes on this node, after the masters have confirmed the subscriptions that are relayed to them.
     Subscribe(Kind),
-    /// On the master of its keys, which must share a slot.
+    /// Executes on the master that owns its keys, which must be in one slot.
     Keys,
-    /// Split by slot. Each key is the first of `step` arguments.
+    /// Split by slot. The arguments form groups of `step`, each starting with a key.
     Split {
         step: u8,
         aggregate: Aggregate,
@@ -28,28 +28,29 @@ pub enum Route {
     Watch,
     Exec,
     Scan,
-    /// On the masters that the client has written to.
+    /// Executes on the masters that the client has written to.
     Wait,
-    /// On all masters that can hold keys of the selected database.
+    /// Executes on all masters that can hold keys of the selected database.
     Database(Aggregate),
     AllMasters(Aggregate),
-    /// On one master, which consults the others if it needs to.
+    /// Executes on any one master, which consults the others if it needs to.
     AnyMaster,
-    /// The same, but all nodes choose the same master, because it keeps a cursor.
+    /// Like `AnyMaster`, but all nodes choose the same master, because that master holds a cursor.
     FirstMaster,
     /// Refused as on a standalone server. Clients detect the mode by that error.
     Cluster,
     Unsupported,
 }
 
-/// The route of every command that does not simply follow its keys. A container stands for its unlisted subcommands.
+/// The route of every command that is not simply routed by its keys. An entry for a container command applies to all
+/// its subcommands that are not listed.
 const TABLE: &[(Route, &str)] = &[
-    // These concern the connection, or have the same answer on every node.
+    // These commands concern the connection, or have the same reply on every node.
     (Route::Local, "auth hello quit reset select multi discard role command unsubscribe punsubscribe sunsubscribe"),
     (Route::Local, "client|async-replication client|capa client|getname client|getredir client|id client|info"),
     (Route::Local, "client|no-evict client|no-touch client|reply client|setinfo client|setname client|trackinginfo"),
     (Route::Local, "acl|cat acl|dryrun acl|genpass acl|getuser acl|list acl|users acl|whoami config|get module|list"),
-    // These concern the process. Only the keyspace section of INFO covers the cluster.
+    // These commands concern this process. Only the keyspace section of INFO covers the cluster.
     (Route::Local, "info lastsave slowlog commandlog latency acl|log client|list client|kill"),
     (Route::Local, "memory|doctor memory|malloc-stats memory|purge memory|stats"),
     (Route::Anywhere, "ping echo time publish unwatch lolwut"),
@@ -59,7 +60,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Split { step: 1, aggregate: Aggregate::Concatenation }, "mget"),
     (Route::Split { step: 2, aggregate: Aggregate::First }, "mset"),
     (Route::Split { step: 1, aggregate: Aggregate::Sum }, "del unlink exists touch"),
-    // `blocking::Timeout` must know the arguments of each.
+    // `blocking::Timeout` must know the position of the timeout argument of each of these commands.
     (Route::Blocking, "blmove blmovem blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xread xreadgroup"),
     (Route::CacheGet, "cache.get"),
     (Route::Script, "eval eval_ro evalsha evalsha_ro fcall fcall_ro"),
@@ -77,7 +78,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::AllMasters(Aggregate::AnySuccess), "script|kill script|show function|kill"),
     // `Merge::CacheStats` combines the replies.
     (Route::AllMasters(Aggregate::Sum), "cache.stats"),
-    // Replicas have subscribers too, so these go to all nodes.
+    // Replicas have subscribers too, so these commands are sent to all nodes.
     (Route::AllMasters(Aggregate::Concatenation), "pubsub|channels pubsub|shardchannels"),
     (Route::AllMasters(Aggregate::Sum), "pubsub|numpat pubsub|numsub pubsub|shardnumsub"),
     (Route::AnyMaster, "cache.purge function|dump function|list function|stats"),

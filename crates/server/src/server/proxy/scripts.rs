@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::base::account::{Account, Charge, Ledger};
 use crate::scripting::Sha;
 
-/// Above this, arbitrary scripts are forgotten. Their EVALSHA may then fail with NOSCRIPT.
+/// If the cache exceeds this many bytes, arbitrary scripts are evicted. EVALSHA may then fail for them with NOSCRIPT.
 const BYTES_MAX: usize = 2 << 20;
 
 pub(super) struct Scripts {

@@ -7,7 +7,7 @@ use crate::cluster::node::{NodeKey, Nodes};
 
 #[derive(Default)]
 pub(super) struct Failures {
-    /// When each node was last unreachable or no master. It may have lost the writes before that time.
+    /// When each node was last unreachable or not a master. The node may have lost writes made before that time.
     latest: BTreeMap<NodeKey, MonoTime>,
     /// Like `latest`, but only up to the node's replacement by another node of its shard.
     before_replacement: BTreeMap<NodeKey, MonoTime>,
@@ -15,9 +15,10 @@ pub(super) struct Failures {
 
 #[derive(Default)]
 pub(super) struct Writes {
-    /// Each master with the time of the first write.
+    /// Each master, with the time of the client's first write to it.
     masters: Vec<(NodeKey, MonoTime)>,
-    /// Has a WAIT reported on all writes so far? Then the next write forgets the failed masters.
+    /// Whether a WAIT has reported on all writes so far. If so, the next write removes the failed masters from the
+    /// list.
     pub is_reported: bool,
 }
 
@@ -39,7 +40,8 @@ impl Writes {
         }
     }
 
-    /// Each master, and the node that can confirm its writes. None if some may be lost.
+    /// Pairs each master with the node that can confirm the client's writes to it. None if some of those writes may be
+    /// lost.
     pub fn witnesses(&self, nodes: &Nodes, failures: &Failures) -> Option<Vec<(NodeKey, NodeKey)>> {
         self.masters.iter().map(|&write| Some((write.0, failures.witness(nodes, write)?))).collect()
     }
@@ -64,7 +66,8 @@ impl Failures {
         }
     }
 
-    /// The master itself, or its successor, which must still attest that the failover was graceful.
+    /// The node that can confirm the writes to a master: the master itself, or its successor, which must still confirm
+    /// that the failover was graceful.
     fn witness(&self, nodes: &Nodes, (key, since): (NodeKey, MonoTime)) -> Option<NodeKey> {
         let master = nodes.get(key)?;
         let is_intact = |failures: &BTreeMap<NodeKey, MonoTime>| failures.get(&key).is_none_or(|&at| at < since);

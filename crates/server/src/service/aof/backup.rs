@@ -20,7 +20,7 @@ use crate::service::{PersistenceContext, aof, snapshot};
 
 const CANNOT_SYNC: &str = "Can't fsync the INCR file for the backup";
 
-/// Why a backup in progress ends early.
+/// Why a backup in progress was aborted.
 #[derive(Clone, Copy)]
 pub(super) struct Failure<'a> {
     /// The error for the client that waits for BACKUP SEAL.
@@ -60,7 +60,8 @@ pub fn start(server: &mut Server) -> Result<(), CommandError> {
     if !names.is_empty() {
         return Err(CommandError::err(format!("Backup directory {name} is not empty, CLEANUP it first")));
     }
-    // Pin numbers keep increasing, so that a late result for the previous backup is not attributed to this one.
+    // The number that identifies a hard-link request keeps increasing across backups, so that a late result for the
+    // previous backup is not attributed to this one.
     let pin = server.persistence.backup.pin;
     server.persistence.backup = Backup { state: BackupState::Pending, dir, pin, ..Backup::default() };
     begin_pending(server);
@@ -196,8 +197,8 @@ pub fn seal(server: &mut Server, in_transaction: bool) -> Result<Option<u64>, Co
 /// Seals a backup whose BACKUP SEAL was issued in a transaction.
 pub fn seal_after_turn(server: &mut Server) {
     if std::mem::take(&mut server.persistence.backup.seals_after_turn) {
-        // A failure is reported only by STATUS and the log: the client's reply is already buffered, although it is sent
-        // only after this.
+        // A failure is reported only by BACKUP STATUS and the log, because the client's reply is already buffered
+        // (though not yet sent).
         let _ = seal_now(server);
         aof::wait_for_background(server);
     }

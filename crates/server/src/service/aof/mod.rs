@@ -1,4 +1,4 @@
-//! The AOF: writes the commands that the commit step has gathered, requests fsyncs according to `appendfsync`, and
+//! The AOF: writes the commands that the commit step has collected, requests fsyncs according to `appendfsync`, and
 //! handles disk errors. Deliberately absent: the file format (`persistence::aof`). Called by `commit`, `commands` and
 //! `node`.
 //!
@@ -38,18 +38,20 @@ pub use crate::server::apply::follow_consumers as follow;
 
 /// The interval of `everysec`, and the delay between retries after a failure.
 const SECOND_US: u64 = 1_000_000;
-/// Under `always` the next sync waits for the clients that were just answered, so that all writing clients share one
-/// sync instead of forming two groups that alternate. It waits for the last sync's duration divided by this value, but
-/// at most `GATHERING_MAX_US`.
+/// Under `appendfsync always`, the next fsync is delayed briefly for the clients that were just answered, so that all
+/// writing clients share one fsync instead of forming two alternating groups. The delay is the last fsync's duration
+/// divided by this value, and at most `GATHERING_MAX_US`.
 const GATHERING_PART: u64 = 4;
 const GATHERING_MAX_US: u64 = 1000;
-/// A turn waits this long for its own sync under `always`, so that its replies need not wait for another turn. Unless
-/// requests are queued, it waits as long as it has worked.
+/// The bounds on how long a turn waits for its own fsync under `appendfsync always`, so that its replies need not wait
+/// for another turn. Within these bounds it waits as long as the turn has taken so far. If requests are queued, it
+/// waits only the minimum.
 const SYNC_WAIT_US: std::ops::Range<u64> = 300..1000;
-/// After a sync exceeds that limit, turns stop waiting for a backoff period, which doubles with each consecutive slow
-/// sync.
+/// After an fsync exceeds `SYNC_WAIT_US`, turns stop waiting for a backoff period within this range. The period doubles
+/// with each consecutive slow fsync.
 const SYNC_WAIT_PAUSES_US: RangeInclusive<u64> = 1000..=128_000;
-/// How long a write waits for a running sync, because the write could stall behind it.
+/// The longest time that a write to the AOF is postponed while an fsync is running, because the write could block
+/// behind the fsync.
 const POSTPONE_US: u64 = 2 * SECOND_US;
 
 /// The file names, from the configuration.
@@ -215,8 +217,8 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
         );
     }
     let is_retry = matches!(aof.trust, Trust::WriteFailed(_));
-    // After a loss, this file becomes valid only when a rewrite completes. Until then the state stays `Trust::Lost`,
-    // whether the write succeeds or fails.
+    // After writes were lost, this file becomes valid only when a rewrite completes. Until then the state stays
+    // `Trust::Lost`, whether the write succeeds or fails.
     let is_lost = matches!(aof.trust, Trust::Lost(_));
     if (is_retry || is_lost) && postpone == Postpone::Allowed && now.since(aof.last_retry) < SECOND_US {
         return;
@@ -363,7 +365,7 @@ fn replace_background(server: &mut Server) {
     refuse_aof_waiters(server, &format!("ERR {why}"));
 }
 
-/// Handles writes that may never reach the disk: the files are not trusted any more, and a rewrite must make a new
+/// Handles writes that may never reach the disk: the AOF files are no longer trusted, and a rewrite must create a new
 /// base.
 fn lose(server: &mut Server, why: String) {
     let aof = &mut server.persistence.aof;
@@ -375,10 +377,12 @@ fn lose(server: &mut Server, why: String) {
     aof.syncing_since = None;
     aof.last_retry = server.now.mono;
     aof.rewrite_scheduled = true;
-    // This turn's writes are affected too, and only those of ended epochs count as unacknowledged.
+    // End the epoch first: this turn's writes are affected too, and only writes of ended epochs count as
+    // unacknowledged.
     epoch::end(server);
     rewrite::abandon(&mut PersistenceContext::of(server));
-    // The files of a rewrite that is being committed may be independent of the failed one.
+    // The buffered commands are kept if a rewrite is being committed, because its files may be independent of the
+    // failed file.
     if !server.persistence.aof.takes_commands()
         && let Some(writer) = &mut server.persistence.aof.writer
     {

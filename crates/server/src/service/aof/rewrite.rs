@@ -1,6 +1,6 @@
-//! AOF rewrite. A snapshot becomes the new base, later commands go to a new incremental file, and a manifest of the two
-//! replaces the old one. Until then the old files plus the new incremental file are valid, so a crash at any point
-//! leaves a complete set.
+//! AOF rewrite. A snapshot becomes the new base, later commands are written to a new incremental file, and a manifest
+//! of the two replaces the old one. Until then the old files plus the new incremental file are valid, so a crash at any
+//! point leaves a complete set.
 //!
 //! If there is no old set (the file was just turned on), or none that can be trusted, the new incremental file has a
 //! temporary name and is valid only together with the new base.
@@ -56,7 +56,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// For a rewrite whose files `abandon` has removed.
+    /// The failure of a rewrite whose files `abandon` has already removed.
     pub(crate) fn abandoned(why: &str) -> Failure {
         Failure { incremental_is_temp: false, why: why.to_owned() }
     }
@@ -98,7 +98,7 @@ pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
 fn try_begin(server: &mut Server) -> Result<(), String> {
     snapshot::claim(&mut PersistenceContext::of(server), Written::Aof)?;
     aof::prepare(&mut PersistenceContext::of(server)).map_err(|error| reason(&error))?;
-    // Commands written so far are part of the base, so they must not go to the file that follows it.
+    // Commands written so far are part of the base, so they must not be written to the file that follows it.
     aof::write_now(server);
     let aof = &server.persistence.aof;
     if aof.trust == Trust::Good && aof.writer.as_ref().is_some_and(|writer| writer.pending() > 0) {
@@ -206,7 +206,8 @@ pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: Sn
         SnapshotEnd::Failed(why) => {
             cx.keyspace.discard_snapshot();
             log::warning(&format!("Background AOF rewrite terminated with error: {why}"));
-            // The writer removes its file when it fails, unless it stopped unexpectedly, or failed after the last byte.
+            // A failed writer normally removes its own file, but not if it stopped unexpectedly or failed after writing
+            // the last byte.
             cx.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
             Err(Failure { incremental_is_temp: rewrite.incremental_is_temp, why })
         }
@@ -256,7 +257,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     if let Err(why) = result {
         log::warning(&format!("Cannot install the rewritten AOF: {why}"));
-        // The new manifest may be on disk despite the error.
+        // The new manifest may be on disk despite the error, so its file numbers must not be reused.
         server.persistence.aof.manifest.skip_numbers_of(&manifest);
         return failed(server, Failure { incremental_is_temp: rewrite.incremental_is_temp, why });
     }
@@ -273,8 +274,8 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
         writer.rebase(&rewrite.checksum.lock());
         let was_waiting = aof.state == AofState::WaitRewrite;
         aof.state = AofState::On;
-        // Lost writes may belong to an incremental file that is valid beside the new base. Only a file that was created
-        // for this rewrite is certain to be complete.
+        // The lost writes may belong to an existing incremental file that stays in use with the new base. Only an
+        // incremental file that was created for this rewrite is certain to be complete.
         let is_lost = matches!(aof.trust, Trust::Lost(_));
         aof.rewrite_scheduled |= is_lost && !rewrite.incremental_is_temp;
         if is_lost && rewrite.incremental_is_temp {
@@ -282,7 +283,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
             aof.trust = Trust::Good;
         }
         if rewrite.incremental_is_temp {
-            // Earlier failures concerned other files.
+            // Trust the AOF again, because earlier failures concerned other files.
             aof.send(Order::Trust);
         }
         debug_assert!(rewrite.epoch <= server.propagation.ended_epoch(), "a base file holds only ended epochs");
@@ -304,7 +305,7 @@ fn note_failure(persistence: &mut Persistence, now: Now) {
     aof.last_rewrite_ok = false;
     aof.limit.consecutive_failures += 1;
     aof.last_retry = now.mono;
-    // These states only end with a successful rewrite, so another attempt is scheduled.
+    // The AOF leaves these states only through a successful rewrite, so another attempt is scheduled.
     aof.rewrite_scheduled = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
 }
 

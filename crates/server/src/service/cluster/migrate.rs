@@ -20,11 +20,11 @@ use crate::server::{Action, Server};
 
 use crate::dispatch::deliver;
 
-/// Bytes of values that may be in flight at a time. A longer value goes alone.
+/// Bytes of values that may be in flight at a time. A longer value is sent alone.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Keys that may be in flight at a time: their values are encoded in one turn.
+/// The maximum number of keys in flight. It is bounded because their values are encoded within one turn.
 const WINDOW_KEYS: usize = 256;
-/// Longest reply of the other server: it answers in one line.
+/// The maximum length of a reply from the target, which always replies with a single line.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 /// An unused connection is closed after this time.
 const IDLE_US_MAX: u64 = 10_000_000;
@@ -38,7 +38,7 @@ fn link(number: u64) -> LinkId {
     LinkId { owner: LinkOwner::Migration, number }
 }
 
-/// Begins a transfer, over the connection to this server if there is one.
+/// Begins a transfer, reusing the connection to the target if there is one.
 pub fn begin(server: &mut Server, target: Target, transfer: Transfer) {
     let found = server.migrations.ways.iter_mut().find(|(_, way)| way.target == target);
     let number = if let Some((&number, way)) = found {
@@ -94,7 +94,7 @@ pub fn link_sent(migrations: &mut Migrations, now: MonoTime, number: u64) {
     }
 }
 
-/// Sends what may be sent, and answers the client whose keys have all arrived.
+/// Sends as many keys as the window allows, and replies to the client once all its keys have arrived.
 fn resume(server: &mut Server, number: u64) {
     while let Some(way) = server.migrations.ways.get_mut(&number)
         && way.is_open
@@ -144,7 +144,7 @@ fn resume(server: &mut Server, number: u64) {
     follow_locks(server);
 }
 
-/// Answers the client of a transfer, once the deletion of its keys is as safe as any acknowledged write.
+/// Answers the client of a transfer, once the deletion of its keys is as durable as any acknowledged write.
 fn answer(server: &mut Server, transfer: &Transfer) {
     let Some(index) = server.clients.index_of(transfer.client) else { return };
     let position = server.clients.at(index).map_or(0, |client| client.out.position());
@@ -160,8 +160,8 @@ fn answer(server: &mut Server, transfer: &Transfer) {
     }
 }
 
-/// Retries the clients that waited for keys in flight. A client that needs no key to be in flight runs before more keys
-/// are sent.
+/// Retries the clients that waited for keys in flight. If a client's command requires that no key at all is in flight,
+/// it runs before more keys are sent.
 fn follow_locks(server: &mut Server) {
     server.update_write_restrictions();
     let may_continue = !server.migrations.is_resting || !server.migrations.in_flight.has_any();
@@ -170,7 +170,7 @@ fn follow_locks(server: &mut Server) {
     }
 }
 
-/// Resumes sending keys after the clients that needed none in flight have run. Called at the end of a turn.
+/// Resumes sending keys after the commands that required no key in flight have run. Called at the end of a turn.
 pub fn end_rest(server: &mut Server) {
     if server.migrations.is_resting && !server.migrations.in_flight.has_any() {
         server.migrations.is_resting = false;
@@ -192,7 +192,7 @@ fn send_keys(
     let Some(way) = migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
     if is_deposed && !transfer.keys.is_empty() {
-        // A successor may have changed the keys, or moved them already.
+        // Without the lease, a new master may already have changed or migrated the keys.
         transfer.error = Some(NO_LEASE.to_owned());
         return;
     }
@@ -295,7 +295,7 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
     }
 }
 
-/// The connection broke, or could not be made.
+/// Handles a connection that broke or could not be established.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     if way.is_reused && !way.transfers.is_empty() && way.received.is_empty() {
@@ -328,11 +328,11 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     give_up(server, number, error);
 }
 
-/// Ends all transfers of a connection with this error. The keys that are not confirmed stay here.
+/// Fails all transfers of a connection with this error. Keys that the target has not confirmed stay on this server.
 fn give_up(server: &mut Server, number: u64, error: &str) {
     let Some(way) = server.migrations.ways.remove(&number) else { return };
     server.actions.push(Action::CloseLink { link: link(number), flush: false });
-    // An unused connection that the other server closes is no failure.
+    // It is not a failure if the target closes an idle connection.
     if !way.transfers.is_empty() {
         log::warning(&format!("MIGRATE to {}:{} has failed: {error}", way.target.host, way.target.port));
     }
@@ -351,14 +351,15 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
     follow_locks(server);
 }
 
-/// Notes that this key may be on both servers. Under synchronous replication, the copy must not undo a later deletion.
+/// Records that this key may exist on both servers. Under synchronous replication, the target's copy must not undo a
+/// later deletion.
 fn doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
     if sync.is_some_and(SyncReplication::has_in_sync_set) {
         cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));
     }
 }
 
-/// Ends transfers whose server is silent for too long, and closes unused connections.
+/// Aborts transfers whose target has been silent for too long, and closes idle connections.
 pub fn cron(server: &mut Server) {
     if server.migrations.ways.is_empty() {
         return;

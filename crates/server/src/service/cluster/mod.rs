@@ -32,7 +32,7 @@ use crate::dispatch::redirect::redirect_blocked;
 pub fn readiness(server: &Server) -> Readiness {
     let Server { persistence, replication, .. } = server;
     let master = replication.master.as_deref();
-    // With an in-sync set, its record says whether this node has the data.
+    // If the shard has an in-sync set, the set's record determines whether this node has the data.
     let compares_data = !server.has_in_sync_set();
     Readiness {
         is_loading_files: persistence.loading.is_some() && !persistence.has_started,
@@ -138,7 +138,7 @@ pub(super) fn reconcile_loaded_keys(
     }
 }
 
-/// Ends the subscriptions to shard channels in these slots, and tells the subscribers.
+/// Cancels the subscriptions to shard channels in these slots, and notifies the subscribers.
 fn end_shard_subscriptions(server: &mut Server, slots: &SlotSet) {
     let names: Vec<Vec<u8>> = server.pubsub.names(Kind::Shard).map(|(name, _)| name.to_vec()).collect();
     for name in names.into_iter().filter(|name| slots.has(Slot::of_key(name))) {

@@ -1,5 +1,5 @@
-//! Writes nodes.conf in a background job. Packets that depend on a version being durable (votes, requests for votes,
-//! anything that repeats a new claim) wait here.
+//! Writes nodes.conf in a background job. Cluster bus packets that depend on a durable version of the file are held
+//! here until it is written: votes, vote requests, and any packet that announces a new claim on slots.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -18,11 +18,12 @@ pub struct NodesConf {
     /// Packets to send, in order, each with the version of the file that must be written first.
     held: VecDeque<(u64, LinkId, Vec<u8>)>,
     held_bytes: usize,
-    /// The version of the file that holds this node's newest claim.
+    /// The version of the file that holds this node's newest claim on slots.
     claim: u64,
-    /// Are writes paused until that version is written?
+    /// Whether client writes are paused until the version in `claim` is written.
     pub pauses_writes: bool,
-    /// The version of the file with the latest change of an open slot that synchronous replication waits for.
+    /// The version of the file that holds the latest change of a slot's migrating or importing state. Synchronous
+    /// replication waits for it.
     pub open_slots: u64,
     _lock: Option<FileLock>,
 }
@@ -35,7 +36,7 @@ impl NodesConf {
     pub fn open(host: &mut dyn Host, name: &str, process_id: u32) -> Result<NodesConf, String> {
         let disk = host.disk();
         let path = disk.absolute(Path::new(name));
-        // The lock is on a file beside nodes.conf, because each new text replaces nodes.conf by another file.
+        // The lock is on a separate file next to nodes.conf, because each save replaces nodes.conf with a new file.
         let hidden = path.file_name().map(|name| format!(".{}.lock", name.to_string_lossy())).unwrap_or_default();
         let lock = disk.lock(&parent(&path).join(hidden), &process_id.to_string()).map_err(|owner| {
             format!(
@@ -69,7 +70,7 @@ impl NodesConf {
     /// packet if it can be sent now.
     pub fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
         let (written, needed) = (self.file.written(), if after_save { self.file.ordered() } else { self.claim });
-        // A packet does not overtake those that are about to be released.
+        // A packet must not overtake held packets that are about to be released.
         if written >= needed && self.held.front().is_none_or(|(texts, ..)| *texts > written) {
             return Some(bytes);
         }

@@ -14,14 +14,14 @@ use crate::server::{ClientId, Server};
 /// A repair is over when no key has arrived for this long.
 const QUIET_US: u64 = 1_000_000;
 
-/// Notes CLUSTER COUNTKEYSINSLOT.
+/// Records a CLUSTER COUNTKEYSINSLOT, which may be the first step of a repair.
 pub fn note_count(migrations: &mut Migrations, cluster: Option<&Cluster>, client: ClientId, slot: Slot) {
     if cluster.is_some_and(|cluster| cluster.migrating_to(slot).or(cluster.importing_from(slot)).is_some()) {
         migrations.counted = Some((client, slot));
     }
 }
 
-/// Notes CLUSTER SETSLOT STABLE.
+/// Records a CLUSTER SETSLOT STABLE, which starts a repair if the same client has just counted the slot's keys.
 pub fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
     if server.migrations.counted.take_if(|counted| *counted == (client, slot)).is_some() {
         server.migrations.repairs.insert(slot, server.now.mono);
@@ -29,7 +29,7 @@ pub fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
     }
 }
 
-/// Ends the repairs that are over, and lets the waiting clients look for their keys again.
+/// Removes finished repairs, and retries the clients that were waiting for missing keys.
 pub fn cron(server: &mut Server) {
     if !server.migrations.repairs.is_empty() {
         server.migrations.repairs.retain(|_, active_at| server.now.mono.since(*active_at) < QUIET_US);

@@ -68,8 +68,9 @@ pub fn begin(
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotUntold))
 }
 
-/// Replicates a change without waiting. Once the stream has a change of a slot, it gets the later ones even while no
-/// replica is online, because a returning replica replays it. `owner` is the node that it assigns the slot to.
+/// Replicates a slot change without waiting. Once the stream contains a change of a slot, later changes of that slot
+/// are added even while no replica is online, because a reconnecting replica replays the earlier one. `owner` is the
+/// node that the change assigns the slot to.
 pub fn replicate(
     sync: Option<&SyncReplication>,
     replication: &Replication,
@@ -180,7 +181,7 @@ pub fn wake(server: &mut Server) {
             }
         }
     }
-    // A later change to a slot has superseded the abandoned one on the replicas.
+    // An abandoned change need not be revoked if a later change to the same slot has superseded it on the replicas.
     abandoned.retain(|slot| server.waiters.slot_changes.iter().all(|change| change.slot != *slot));
     let Server { sync_replication, replication, cluster: Some(cluster), propagation, .. } = server else { return };
     for slot in abandoned {
@@ -198,7 +199,8 @@ fn check_owner(cluster: Option<&Cluster>, change: &SlotChange) -> Result<(), Com
     Ok(())
 }
 
-/// Revokes the assignments of slots that this master has lost, so that a replica that replays them claims none.
+/// Revokes the replicated assignments of slots that this master has lost, so that a replica that replays the stream
+/// does not claim those slots.
 pub(super) fn revoke_lost(
     sync: Option<&SyncReplication>,
     replication: &Replication,
@@ -213,7 +215,8 @@ pub(super) fn revoke_lost(
     }
 }
 
-/// Sends replicas the actual state of a slot, after a change that does not hold on this master.
+/// Sends replicas the actual state of a slot, after a replicated change that this master did not apply or that is no
+/// longer valid.
 fn revoke(
     sync: Option<&SyncReplication>,
     replication: &Replication,
@@ -232,8 +235,8 @@ fn revoke(
     replicate(sync, replication, propagation, slot, None, request);
 }
 
-/// Sends all migrating and importing slots to the replicas, because a replica has come online. The waiting changes
-/// follow again, since the replicas would take the open slots for their revocation.
+/// Sends the state of all migrating and importing slots to the replicas, because a replica has come online. Pending
+/// changes are sent again afterwards; otherwise the replicas would interpret that state as revoking them.
 pub fn tell_all(
     sync: Option<&SyncReplication>,
     replication: &Replication,

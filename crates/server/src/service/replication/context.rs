@@ -1,4 +1,4 @@
-//! The part of the server that replication works on.
+//! The subset of the server's state that replication uses.
 
 use crate::base::host::Host;
 use crate::base::time::Now;

@@ -84,7 +84,7 @@ fn asks_until(cx: &ReplicationContext<'_>) -> MonoTime {
 pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: ReplOffset) -> Option<String> {
     match (replica.uses_sync, replica.channel) {
         (false, _) => Some(format!("+FULLRESYNC {replid} {offset}\r\n")),
-        // The stream selects its database again after a snapshot.
+        // The database is reported as -1, because the stream sends a new SELECT after a snapshot.
         (true, Channel::Snapshot(_)) => Some(format!("$ENDOFF:{offset} {replid} -1 {client}\r\n")),
         (true, _) => None,
     }

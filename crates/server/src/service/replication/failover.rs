@@ -1,4 +1,5 @@
-//! FAILOVER: pauses writes until a replica is in sync, then replicates it and promotes it by `PSYNC ... FAILOVER`.
+//! FAILOVER: pauses writes until a replica is in sync, then makes this server a replica of it and promotes it with
+//! `PSYNC ... FAILOVER`.
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -28,8 +29,8 @@ fn end_of(server: &Server, timeout_us: u64) -> Option<MonoTime> {
     (timeout_us > 0).then(|| server.now.mono.plus_us(timeout_us))
 }
 
-/// The addresses and acknowledged offsets of the replicas that could take over. Tools that read the stream have no
-/// port.
+/// The addresses and acknowledged offsets of the replicas that could take over. Tools that only read the stream are
+/// excluded; they announce no port.
 fn candidates(server: &Server) -> impl Iterator<Item = (Target, ReplOffset)> {
     let can_take_over = |(_, replica): &(u64, &Replica)| replica.is_online() && replica.port != 0;
     server.replication.replicas.iter().filter(can_take_over).map(|(client, replica)| {
@@ -51,7 +52,7 @@ pub fn resume(server: &mut Server) {
         Failover::InProgress { until, was_asked, .. } => {
             let (is_late, was_asked) = (until.take_if(|until| now >= *until).is_some(), *was_asked);
             if is_late && was_asked {
-                // A split brain would be worse than blocked writes.
+                // Keep waiting: a split brain would be worse than blocked writes.
                 warn_of_silent_target(&server.replication.failover);
             } else if is_late {
                 abort(server, "Failover target can't be reached");

@@ -33,9 +33,9 @@ use crate::dispatch::{deliver, script_libraries};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::{aof, decoder, snapshot, sync_replication, workers};
 
-/// The AUX field in which a master that started without data lists every replication ID it has had since. A replica
-/// whose ID is listed got its data from this process, so the master did not lose them in a restart. Empty if the
-/// process started with data.
+/// The RDB AUX field in which a master that started without data lists every replication ID that it has had since. A
+/// replica whose ID is listed got its data from this process, so the master did not lose that data in a restart. The
+/// field is empty if the process started with data.
 pub(crate) const BEGAN_EMPTY: &str = "began-empty";
 /// The name of the file that receives a snapshot is this prefix, the process ID and the suffix.
 const TEMP_PREFIX: &str = "temp-";
@@ -48,7 +48,7 @@ struct SnapshotSource {
     source: RdbSource,
     /// Reports whether the whole snapshot has been received. None if it is loaded from a file.
     completeness: Option<Completeness>,
-    /// Was the snapshot's head returned?
+    /// Whether the snapshot's head has been returned to the caller.
     has_begun: bool,
     /// Items that were read before the head was known, and are returned after it.
     read: VecDeque<Loaded>,
@@ -62,7 +62,8 @@ impl SnapshotSource {
         Box::new(SnapshotSource { source, completeness, has_begun: false, read: VecDeque::new(), dry_run: None })
     }
 
-    /// Decodes the whole file once if its master may have types that this server lacks. Russet masters have none.
+    /// Validates the whole file in a dry run if the master may use value types that this server lacks. A Russet master
+    /// never does.
     fn check(&mut self, head: &Head) -> Result<(), LoadError> {
         let is_russet = head.aux.iter().any(|(name, _)| name == BEGAN_EMPTY.as_bytes());
         let Some(mut loader) = self.dry_run.take().filter(|_| !is_russet) else { return Ok(()) };
@@ -316,7 +317,8 @@ fn fail(server: &mut Server, error: &LoadError) {
     }
 }
 
-/// Closes the append-only file and disconnects the replicas: neither can continue with data of another history.
+/// Closes the AOF and disconnects this server's replicas, because neither can continue with data from a different
+/// replication history.
 fn leave_old_data(server: &mut Server) {
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     server.replication.forget_applied();
@@ -364,7 +366,7 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     replica::continue_after_loading(&mut ReplicationContext::of(server));
     server.persistence.dirty_saved = server.keyspace.dirty;
     if !is_kept {
-        // Keys that are in no file count as changes for the save points.
+        // Loaded keys that are not in any file count as unsaved changes for the save points.
         server.keyspace.dirty += report.keys_loaded;
     }
 }
@@ -398,8 +400,8 @@ fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) ->
     let Destination::File(file) = destination else { return false };
     let disk = cx.host.disk();
     let rdb_path = disk.absolute(&decoder::rdb_path(cx.config));
-    // Save points may have been configured since the transfer: a file that was not fsynced must not replace one that
-    // was.
+    // Save points may have been configured only after the transfer began. A file that was not fsynced must not replace
+    // one that was.
     if !file.is_synced || !keeps_snapshot(cx.config) {
         discard(cx.replication, cx.host, file);
         return false;

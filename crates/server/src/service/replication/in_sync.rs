@@ -1,8 +1,9 @@
 //! The master's half of the proof that a cluster replica has every acknowledged write when the master's process dies.
 //!
-//! In each turn the stream is written to such a replica before any client gets a reply. If the socket does not take all of it, the
-//! socket is set to close with a reset (`SO_LINGER` zero) until it has caught up. A living master also closes it with a reset. The
-//! replica therefore reads a clean EOF only if the process exited and the kernel has delivered every acknowledged write.
+//! In each turn the stream is written to such a replica before any client gets a reply. If the socket does not accept
+//! all of it, the socket is set to close with a reset (`SO_LINGER` zero) until the replica has caught up. A master that
+//! keeps running always closes the socket with a reset. The replica therefore reads a clean EOF only if the process
+//! exited and the kernel has delivered every acknowledged write.
 //!
 //! A proxy can turn a reset into an EOF, so the master also reports on the bus when the link closes or stays behind.
 
@@ -14,7 +15,8 @@ use crate::service::replication::ReplicationContext;
 /// A link that is behind for this many microseconds is reported on the bus.
 const BEHIND_US: u64 = 100_000;
 
-/// `REPLCONF cluster-master ID`: a replica names the node that it means to replicate. Its address may belong to another by now.
+/// `REPLCONF cluster-master ID`: a replica names the node that it intends to replicate, because that node's address may
+/// now belong to another node.
 ///
 /// # Errors
 /// If this server is not that node.
@@ -25,12 +27,13 @@ pub fn check_node_id(server: &Server, id: &[u8]) -> Result<(), CommandError> {
     }
 }
 
-/// The client of the `index`th replica that relies on the proof.
+/// The client of the `index`th replica that relies on the proof described in the module documentation.
 pub fn tracked(server: &Server, index: usize) -> Option<ClientId> {
     server.replication.replicas.tracked.get(index).copied().map(ClientId)
 }
 
-/// Called after a tracked replica's output was written and before any reply is: has it been given the whole stream?
+/// Checks whether a tracked replica has been sent the whole stream. Called after the replica's output is written and
+/// before any client reply is written.
 pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
     let (now, end) = (cx.now.mono, cx.replication.offset());
     let is_gathered = cx.propagation.offset() == cx.propagation.ended_at();

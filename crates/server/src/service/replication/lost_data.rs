@@ -1,8 +1,10 @@
-//! A master that has restarted with less data than its replica has. Redis would overwrite the replica.
+//! Handles a master that has restarted with less data than its replica has. In Redis, the resync would overwrite the
+//! replica's data.
 //!
-//! The master detects this in PSYNC. A cluster master that has not served yet replies `-YIELDING`, and the replica is elected.
-//! Otherwise a master that started empty replies `-EMPTYMASTER`. The replica then keeps its data for a bounded time, in which
-//! Sentinel or an operator can promote it, saves a copy, and follows. Masters of other servers are judged by their snapshot.
+//! The master detects this in PSYNC. A cluster master that has not served requests yet replies `-YIELDING`, and the
+//! replica is elected. Otherwise a master that started empty replies `-EMPTYMASTER`. The replica then keeps its data
+//! for a bounded time, during which Sentinel or an operator can promote it. After that it saves a safety copy and syncs
+//! from the master. If the master is not a Russet server, the replica checks its snapshot instead.
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -71,7 +73,8 @@ fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: O
     }
     // The replication ID changes at a promotion or a restart.
     let is_rdb_from_before_rename = *last != cx.replication.replid2 && !cx.config.appendonly;
-    // A restored copy of the whole directory looks like a crash too, but its RDB file was normally saved for that copy.
+    // A restored backup of the whole directory also looks like a crash, but its RDB file was normally saved
+    // deliberately for that backup.
     if offers.follows_planned_stop && !is_rdb_from_before_rename {
         return false;
     }
@@ -98,17 +101,18 @@ pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
     }
 }
 
-/// Handles a master's reply that it started without data the given time ago. The link is already closed.
+/// Handles a master's reply that it started without data `uptime_us` ago. The link is already closed.
 pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u64, has_keys: bool) {
     let now = cx.now.mono;
     let Some(master) = &mut cx.replication.master else { return };
     if !has_keys {
         refuse(cx, REFUSAL_US);
     } else if master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000)) {
-        // A promotion discards what the master has accepted since its restart, so the time counts from the restart.
+        // The refusal period counts from the master's restart, because promoting this replica discards all writes that
+        // the master has accepted since then.
         refuse(cx, REFUSAL_US.saturating_sub(uptime_us));
     } else if master.refusal == Refusal::None {
-        // Nothing shows that this master ever had this replica's data.
+        // Do not refuse the sync: there is no evidence that this master ever had this replica's data.
         (master.refusal, master.retry_at) = (Refusal::Waived, now);
     }
 }
@@ -137,7 +141,8 @@ pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Re
 }
 
 fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
-    // A cluster master that has not yielded serves writes, which a promotion of this replica would lose.
+    // In a cluster the replica does not wait: a master that has not yielded accepts writes, which a promotion of this
+    // replica would lose.
     let wait_us = if cx.cluster.is_some() { 0 } else { wait_us };
     let Some(master) = cx.replication.master.as_mut().filter(|master| master.refusal == Refusal::None) else {
         return;
@@ -156,7 +161,7 @@ fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
     ));
 }
 
-/// Ends a refusal whose time is over.
+/// Stops refusing the master once the refusal period has expired.
 pub(crate) fn cron(replication: &mut Replication, now: MonoTime) {
     let Some(master) = &mut replication.master else { return };
     if matches!(master.refusal, Refusal::Until(until) if now >= until) && master.link.is_none() && !master.is_syncing()

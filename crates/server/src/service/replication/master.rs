@@ -42,10 +42,12 @@ pub use crate::service::history::activate;
 
 /// Bytes added to a replica's output buffer at a time: about as much as one turn writes to a client.
 const FED_MAX: usize = 256 * 1024;
-/// Bounds on the log bytes kept in memory beyond the backlog. The memory budget sets the limit between them.
+/// Bounds on the log bytes kept in memory beyond the backlog. The memory budget determines the actual limit within
+/// these bounds.
 const EXCESS_MIN: usize = 2 << 20;
 const EXCESS_MAX: usize = 24 << 20;
-/// Bytes over that limit at which a turn waits briefly for the disk, and the longest such wait in microseconds.
+/// The number of bytes over the log's memory limit at which a turn waits briefly for the disk. The next constant is the
+/// longest such wait, in microseconds.
 const BEHIND_MAX: usize = 16 << 20;
 const DISK_WAIT_US: u64 = 500;
 /// Maximum bytes kept in memory beyond `EXCESS_MAX` while the disk cannot keep up.
@@ -295,7 +297,7 @@ pub(crate) fn disk_queue(replication: &mut Replication, host: &mut dyn Host) -> 
     Ok(replication.disk_queue.insert(queue).clone())
 }
 
-/// The most memory that the log may use, if it uses more and spilling is due.
+/// Returns the log's memory limit if the log exceeds it and spilling to disk is due.
 fn exceeded_memory_max(server: &Server) -> Option<usize> {
     let (backlog, bytes) = (server.config.repl_backlog_size as usize, server.replication.log.memory_bytes());
     if bytes <= backlog + EXCESS_MIN || server.now.mono < server.replication.spill_again_at {
@@ -426,8 +428,8 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
                 if !by_length {
                     client.out.tail().extend_from_slice(sharing.mark.as_bytes());
                 }
-                // A replica that knows the snapshot's length can take the stream at once; any other reports when it is
-                // ready.
+                // A replica that knows the snapshot's length can receive the stream immediately. Other replicas report
+                // when they are ready.
                 replica.stage = if by_length { Stage::Online } else { Stage::Loading };
                 if replica.rdb_only {
                     cx.clients.close(cx.actions, id, true);
@@ -555,7 +557,8 @@ pub fn cron(server: &mut Server) {
     }
     let reserved_bytes = spill::snapshot_bytes(server);
     if spill::cron(&mut ReplicationContext::of(server), reserved_bytes) {
-        // The deleted files may be why a save failed, and writes are refused until one succeeds.
+        // A save may have failed because of the spill files that were just deleted. Retry it, because writes are
+        // refused until a save succeeds.
         snapshot::retry_failed(server);
     }
     keep_limits(&mut ReplicationContext::of(server), now);
@@ -712,15 +715,16 @@ pub fn begin_snapshot(server: &mut Server) {
     // Tools that need the snapshot's length get it at once, as from Redis.
     let waits =
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
-    // After an early failover, or if the in-sync set is small, the shard may have no candidate until this replica has
-    // synced.
+    // Do not delay the sync after an early failover, or if the in-sync set is small: the shard may have no failover
+    // candidate until this replica has synced.
     let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early())
         || server
             .sync_replication
             .as_ref()
             .and_then(|sync| sync.record())
             .is_some_and(|record| record.members.len() <= 2);
-    // `russet cluster backup` has no peers to share a snapshot with, and must retry if slots arrive while it waits.
+    // `russet cluster backup` is not delayed: no other replica will share its snapshot, and it must retry if slots
+    // migrate here while it waits.
     let is_backup =
         all.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);
     let delay =
@@ -736,7 +740,8 @@ pub fn begin_snapshot(server: &mut Server) {
     let form = form_for(all[0], has_newer);
     let by_length = !config.repl_diskless_sync;
     let delivery = match waits {
-        // One large value may be most of the data. Redis's copy-on-write has the same worst case.
+        // The limit is at least the used memory, because one large value may be most of the data. Redis's copy-on-write
+        // has the same worst case.
         true => Delivery::Streamed { memory_max: server.working_allowance().max(server.used_memory()) },
         false => Delivery::Whole,
     };
@@ -848,7 +853,8 @@ pub fn share(server: &mut Server) {
         _ => None,
     });
     sharing.spool.forget_read(readers);
-    // This runs after the turn's writes, so a scheduled write keeps the event loop from sleeping.
+    // This runs after the turn's socket writes, so the replicas are scheduled for writing to keep the event loop from
+    // sleeping.
     if sharing.spool.len > len_before {
         wake_replicas(server);
     }

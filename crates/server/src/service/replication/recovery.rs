@@ -1,4 +1,5 @@
-//! A master that replicates a member of its in-sync set once, to get its data back. `sync_replication::recovery` decides when.
+//! Recovery: a master temporarily replicates from a member of its in-sync set to get its data back.
+//! `sync_replication::recovery` decides when.
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -11,7 +12,8 @@ use super::replica;
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::sync_replication;
 
-/// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
+/// The delay after a recovery copy before another one may start. During this time the source can become the master's
+/// sponsor, and the operator's commands are accepted.
 const RETRY_US: u64 = 5_000_000;
 
 pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: ReplOffset) {
@@ -24,7 +26,7 @@ pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: Rep
     replica::connect_if_due(server);
 }
 
-/// Ends the copy once it is complete or has failed. Called after each step of synchronous replication.
+/// Stops the recovery copy once it has completed or failed. Called after each step of synchronous replication.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let Some(source) = server.replication.master.as_deref().filter(|_| server.is_recovering()) else { return };
     let is_complete = source.is_up() && Some(server.replication.offset()) >= source.recovers_until;
@@ -44,7 +46,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     if let Some(sync) = server.sync_replication.as_deref_mut() {
         (sync.timers.copy_at, sync.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
     }
-    // The state file's proof covers only the data from before the copy.
+    // Leave the in-sync set, because the state file's proof of completeness covers only the data from before the copy.
     sync_replication::replica::leave_set(&mut SyncContext::of(server));
     import::settle_imports(&mut MigrationContext::of(server));
 }

@@ -17,7 +17,7 @@ const SECOND_US: u64 = 1_000_000;
 pub(crate) fn limit(config: &Config) -> OutputBufferLimit {
     let limit = config.client_output_buffer_limit.replica;
     if limit == OutputBufferLimits::DEFAULT.replica {
-        // The default is meant for data buffered in memory, but these data are buffered on disk.
+        // The default limit is meant for data buffered in memory, but this data is buffered on disk.
         return OutputBufferLimit { hard_bytes: WAITING_MAX, soft_bytes: 0, soft_seconds: 0 };
     }
     limit

@@ -16,7 +16,8 @@ use crate::service::replication::ReplicationContext;
 
 use crate::service::snapshot::{self, Waiting};
 
-/// Starts the copy if one is due. True while the replica must wait for it before it connects to its master.
+/// Starts the safety copy if one is due. Returns true while the replica must wait for the copy before connecting to its
+/// master.
 pub(crate) fn is_pending(server: &mut Server) -> bool {
     let Some(master) = &mut server.replication.master else { return false };
     let is_restored = server.persistence.last_run == LastRun::FilesReplaced;
@@ -64,7 +65,7 @@ fn begin(cx: &mut PersistenceContext<'_>, mut options: RdbOptions) {
     }
 }
 
-/// The copy is written, or has failed. The resync proceeds in either case.
+/// Handles the completion or failure of the safety copy. The resync proceeds in either case.
 pub(crate) fn finish(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd) {
     let path = cx.host.disk().absolute(&path(cx.config));
     match end {

@@ -14,7 +14,8 @@ use crate::service::replication::ReplicationContext;
 
 use super::master;
 
-/// How long no spill file is written after they were deleted. A quota may not show in the free space.
+/// How long spilling is suspended after the spill files were deleted. Checking the free space is not enough, because it
+/// may not reflect a disk quota.
 const SUSPENSION_US: u64 = 60_000_000;
 
 /// Updates the budget and checks the disk. Returns true while spilling is suspended because its files were deleted.

@@ -1,4 +1,4 @@
-//! Requests to several masters at once, this node included, and the policy for trying again.
+//! Requests to several masters at once, this node included, and the policy for retries.
 
 use std::ops::RangeInclusive;
 
@@ -18,7 +18,7 @@ use super::{links, writes};
 
 /// How often a waiting task checks its deadline and the health of the nodes, in microseconds.
 const CHECK_US: u64 = 100_000;
-/// For how long a command is tried again while a shard is unavailable. It covers a fast failover.
+/// How long a command is retried while a shard is unavailable. This is long enough for a fast failover.
 const RETRY_US_MAX: u64 = 2_000_000;
 /// The error text that follows the name of a node that lacks a feature.
 const OLDER_VERSION: &str = ", which runs an older version; upgrade every master";
@@ -64,7 +64,8 @@ impl Calls {
     /// Completes when every request has a result. After `deadline`, the missing ones fail.
     pub(crate) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
         let (now, mut state) = (server.now.mono, Step::Done(()));
-        // No reply wakes the task when a postponed local write can continue.
+        // Poll more often during a local call, because no reply wakes the task when a postponed local write can
+        // continue.
         let has_local = self.0.iter().any(|(_, call)| matches!(call, Call::Local(_)));
         let check_at = deadline.min(now.plus_us(if has_local { writes::RETRY_US } else { CHECK_US }));
         for (node, call) in &mut self.0 {
@@ -80,7 +81,8 @@ impl Calls {
                 }
                 Call::Remote(inbox) => inbox.take().map(|reply| match reply {
                     Ok(payload) => match protocol::decode(&payload).unwrap_or_else(|error| Err(error.into())) {
-                        // This node has parsed the same definition or query.
+                        // This node has parsed the same definition or query, so the other node must run an older
+                        // version.
                         Err(Failure::Error(line)) if line.ends_with(" is not supported") => Err(Failure::Error(
                             format!("{line} by {}{OLDER_VERSION}", name_of(server.cluster.as_deref(), *node)),
                         )),

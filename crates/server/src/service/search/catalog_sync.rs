@@ -1,8 +1,9 @@
-//! Keeps the catalog the same on all masters of a cluster.
+//! Keeps the catalog of search indexes identical on all masters of a cluster.
 //!
-//! Any node can change it: it pulls the newest catalog from the masters with slots, edits it, checks that all of them
-//! understand the result, commits it at the owner of slot 0, which accepts each version once, and pushes it to the
-//! others. Without an edit, the same steps repair masters that have missed a change.
+//! Any node can change the catalog. It pulls the newest version from the masters with slots, edits it, and checks that
+//! all masters can parse the result. It then commits the result at the owner of slot 0, which accepts each version
+//! number only once, and pushes it to the other masters. Without an edit, the same steps repair masters that have
+//! missed a change.
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ impl Repair {
         self.has_pushed = true;
         let request = Request::Install { catalog: self.newest.encode(), rule: Rule::Stamp, origin: Origin::Copy };
         self.calls = Calls::to(&mut SearchContext::of(server), &behind, &request);
-        // The local part must not run within the command that began the task.
+        // Wait for the next step, because the local call must not run inside the command that started the task.
         Ok(Step::Wait(server.now.mono))
     }
 }
@@ -99,7 +100,8 @@ pub struct CatalogTask {
 enum Stage {
     Start,
     Repair(Box<Repair>),
-    /// Every master parses a catalog with a new definition, which an older version may not support.
+    /// Every master checks that it can parse the catalog with the new definition, which an older version may not
+    /// support.
     Validate(Calls, Catalog),
     /// FT.DROPINDEX DD deletes the documents while every shard still has the index.
     Purge(Calls, Catalog),
@@ -143,7 +145,7 @@ impl CatalogTask {
             Stage::Purge(calls, catalog) => {
                 self.has_purged = true;
                 let mut ranges = Vec::new();
-                // Its duration depends on the number of documents, so this stage has no timeout.
+                // The duration of this stage depends on the number of documents, so it has no timeout.
                 for (_, result) in ready!(calls.step(server, MonoTime(u64::MAX))) {
                     let Response::Purged(slots) = result? else { return Err(calls::unexpected()) };
                     ranges.extend(slots);
@@ -206,7 +208,7 @@ pub(super) fn cron(cx: &mut SearchContext<'_>) {
     let (Some(cluster), catalog) = (cx.cluster, cx.keyspace.indexes.catalog()) else { return };
     let (nodes, (task, started)) = (cluster.nodes(), cx.search.last_sync);
     if nodes.len() == 1 && nodes.myself().slot_count == 0 && catalog.version > 0 {
-        // The node may join another cluster, whose catalog must win.
+        // Reset the version: the node may join another cluster, whose catalog must take precedence.
         let mut catalog = Catalog::clone(catalog);
         catalog.version = 0;
         return cx.keyspace.set_catalog(Arc::new(catalog), Origin::Copy);
@@ -238,7 +240,8 @@ fn spare_masters(server: &Server) -> Result<Vec<NodeId>, Failure> {
 fn begin_edit(cx: &mut SearchContext<'_>, edit: &Edit, newest: &Catalog) -> Result<Stage, Failure> {
     let (catalog, index) = edit.apply(cx.cluster, cx.acl, cx.commands, newest)?;
     if matches!(edit.change, Change::Create | Change::Alter) {
-        // A master decodes the catalog before it compares the versions, and never installs version 0 under this rule.
+        // Version 0 makes this a dry run: a master decodes the catalog before it compares versions, and never installs
+        // version 0 under this rule.
         let mut trial = catalog.clone();
         trial.version = 0;
         let request = Request::Install { catalog: trial.encode(), rule: Rule::Version, origin: Origin::Command };
@@ -258,7 +261,8 @@ fn commit(cx: &mut SearchContext<'_>, catalog: Catalog) -> Result<Stage, Failure
     Ok(Stage::Commit(Calls::to(cx, &[leader], &request), catalog))
 }
 
-/// The stamps of the nodes that have not taken a catalog. A failure is final, because the edit must not be applied twice.
+/// The catalog stamps of the nodes that kept their own catalog instead of installing the one sent. A failure is not
+/// retried, because the edit must not be applied twice.
 fn kept_stamps(results: Results, outcome: &str) -> Result<Vec<Stamp>, Failure> {
     let stamp = |(_, result)| match result {
         Ok(Response::Installed) => None,

@@ -1,4 +1,4 @@
-//! The part of the server that search tasks work on.
+//! The subset of the server's state that search tasks use.
 
 use crate::acl::Acl;
 use crate::base::host::Host;

@@ -1,4 +1,5 @@
-//! Cursors of FT.AGGREGATE. The result is complete before the first page, and stays on the node that the client asked.
+//! Cursors of FT.AGGREGATE. The result is complete before the first page, and stays on the node that received the
+//! query.
 
 use crate::base::account::Account;
 use crate::keyspace::Keyspace;
@@ -49,7 +50,7 @@ impl Page {
         let charge = server.keyspace.ledger().charge(Account::Queries, 0);
         let cursor =
             Cursor { rows, index: index.to_vec(), index_id, user: user.to_vec(), idle_us_max, used_at, charge };
-        // The ID is exact as a double, for clients in JavaScript and Lua.
+        // The ID fits in 53 bits, so that JavaScript and Lua clients can represent it exactly as a double.
         Ok(Page { id: 1 + server.rng.below(1 << 52), cursor: Some(cursor), has_begun: false })
     }
 
@@ -83,7 +84,7 @@ impl Task for Page {
         let write = |cursor: &mut Cursor| cursor.rows.write(reply, &mut Budget::step()) == Progress::Done;
         let Some(mut cursor) = self.cursor.take_if(write) else { return Ok(Step::More) };
         if cursor.rows.has_rows() {
-            // The estimate omits the rounding to size classes.
+            // Add an eighth, because the estimate omits the rounding to allocator size classes.
             cursor.charge.set(cursor.rows.memory_bytes() / 8 * 9);
             server.search.cursors.insert(self.id, Cursor { used_at: server.now.mono, ..cursor });
             reply.int(self.id as i64);

@@ -18,9 +18,9 @@ use super::access::{self, Caller};
 pub struct Edit {
     pub change: Change,
     pub args: Words,
-    /// FT.DROPINDEX DD.
+    /// Whether the indexed documents are deleted too (FT.DROPINDEX DD).
     pub deletes_documents: bool,
-    /// None for a command of the master or the AOF.
+    /// The calling user. None for a command from the master or the AOF.
     pub caller: Option<Caller>,
 }
 
@@ -61,7 +61,8 @@ impl Edit {
 /// How the commands of one change are propagated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
-    /// Without MULTI. A replica that does not know one of them would discard the whole transaction.
+    /// As separate commands without MULTI, because a replica that does not know one of them would discard the whole
+    /// transaction.
     Apart,
     /// In the transaction that the running command may be part of.
     Together,
@@ -78,7 +79,7 @@ pub fn forget(cx: &mut SearchContext<'_>) {
     install(cx, Arc::default(), Origin::Copy, Framing::Together);
 }
 
-/// Returns the equivalent commands, for propagation.
+/// Replaces the catalog, and returns the equivalent commands for propagation.
 fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
     let old = cx.keyspace.indexes.catalog();
     let mut commands = catalog.commands_since(old);
@@ -93,7 +94,7 @@ fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Or
     commands
 }
 
-/// The keys of all documents, after completing a backfill that queries would wait for.
+/// The keys of all documents in an index. First completes any backfill that queries would wait for.
 fn documents_of(keyspace: &mut Keyspace, index: &[u8]) -> Vec<Vec<u8>> {
     keyspace.index_changed_keys();
     while keyspace.indexes.get(index).is_some_and(|live| live.is_backfilling() && !live.is_new()) {
@@ -102,7 +103,7 @@ fn documents_of(keyspace: &mut Keyspace, index: &[u8]) -> Vec<Vec<u8>> {
     keyspace.documents_of(index)
 }
 
-/// Returns the equivalent command, for propagation.
+/// Deletes a document, and returns the equivalent command for propagation.
 pub(super) fn delete_document(keyspace: &mut Keyspace, key: Vec<u8>) -> Words {
     let mut db = keyspace.db(INDEXED_DB);
     db.delete_by(&key, Freeing::Lazy);

@@ -1,8 +1,9 @@
-//! Collects the results of a query from all shards, so that every document is seen once.
+//! Collects the results of a query from all shards, so that every document is seen exactly once.
 //!
-//! Each shard reports the slots that it has answered for, and these must partition all slots. The keys of a slot in a
-//! key-by-key migration move only from the source to the target, so the target is asked afterwards, for the keys that
-//! the source no longer had. So is the new owner of a slot that a shard has lost during the query.
+//! Each shard reports the slots that its result covers, and together these must partition all slots. In a key-by-key
+//! migration, keys move only from the source to the target, so the target is queried afterwards for the keys that the
+//! source no longer had. Likewise, if a shard loses a slot during the query, the slot's new owner is queried
+//! afterwards.
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -17,7 +18,7 @@ use super::ready;
 
 pub(super) struct Gather {
     query: Query,
-    /// The end of the query's timeout.
+    /// When the query times out.
     expires_at: MonoTime,
     calls: Calls,
     /// The results of the first round, once it is complete.

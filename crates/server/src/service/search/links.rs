@@ -12,13 +12,14 @@ use crate::server::peer::{self, frame};
 use crate::server::search::{Inbox, Link, Search};
 use crate::service::search::SearchContext;
 
-/// The most links to one node. A long query delays the requests behind it, so each has its own link up to this number.
+/// The maximum number of links to one node. A long query delays the requests behind it, so each query gets its own link
+/// until this limit is reached.
 const LINKS_PER_NODE_MAX: usize = 16;
 /// An unused link is closed after this many microseconds.
 const IDLE_US: u64 = 30_000_000;
-/// The largest response.
+/// The maximum size of a response.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
-/// The longest status or error.
+/// The maximum length of a status or error line.
 const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Sends a request for the current task. None if the node's address is unknown.

@@ -13,7 +13,7 @@ use crate::search::{Budget, KeyFilter, Scope, Shards};
 use crate::service::search::SearchContext;
 use crate::storage::alloc;
 
-/// For how many microseconds a query helps to build a new index, before it is answered from the part that exists.
+/// How many microseconds a query spends helping to backfill a new index before it is answered from the partial index.
 const NEW_INDEX_WAIT_US: u64 = 100_000;
 
 /// The keys of a cluster node that a query covers.
@@ -40,7 +40,7 @@ impl LocalQuery {
         LocalQuery { index: index.to_vec(), plan, shards, started: now, generation, collector: None }
     }
 
-    /// Does the query still wait for a backfill? If so, this call has continued the backfill.
+    /// Returns whether the query must still wait for a backfill. If so, this call has advanced the backfill.
     pub(super) fn prepare(&mut self, cx: &mut SearchContext<'_>, deadline: MonoTime) -> Result<bool, CommandError> {
         cx.search.indexed_bytes += alloc::measure(|| cx.keyspace.index_changed_keys()).1;
         let live = self.live(cx.keyspace)?;

@@ -24,7 +24,7 @@ use super::task::writes;
 use crate::base::slot::SLOTS;
 use crate::server::Server;
 
-/// Evaluates to the result of a step that is done. Otherwise the enclosing function returns the step.
+/// Evaluates to the result of a finished step. If the step is not finished, returns it from the enclosing function.
 macro_rules! ready {
     ($step:expr) => {
         match $step {
@@ -36,7 +36,7 @@ macro_rules! ready {
 }
 pub(super) use ready;
 
-/// Does this server answer search commands without asking another?
+/// Whether this server answers search commands without consulting other nodes.
 pub fn is_alone(server: &Server) -> bool {
     server
         .cluster

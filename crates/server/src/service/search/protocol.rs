@@ -21,7 +21,8 @@ pub enum Request {
     Query(Query),
     /// Asks for the catalog, unless it is no newer than this one.
     Pull(Stamp),
-    /// Offers a catalog. A master with slots takes it only if it is newer than its own, and others always.
+    /// Offers a catalog. A master with slots installs it only if it is newer than its own catalog; a master without
+    /// slots always does.
     Install {
         catalog: Encoded,
         rule: Rule,
@@ -35,36 +36,37 @@ pub enum Request {
     Sweep(SweepRequest),
 }
 
-/// When a catalog counts as newer.
+/// The rule that decides whether an offered catalog is newer than the node's own.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
-    /// If its stamp is greater.
+    /// The offered catalog is newer if its stamp is greater.
     Stamp,
-    /// If its version is greater, and the node owns slot 0. Of concurrent changes with the same version, only the first succeeds.
+    /// The offered catalog is newer if its version is greater and the node owns slot 0. Among concurrent changes with
+    /// the same version, only the first succeeds.
     Version,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Query {
     pub kind: Kind,
-    /// The coordinator's catalog, which the shard must have too.
+    /// The stamp of the coordinator's catalog. The shard must have the same catalog.
     pub stamp: Stamp,
     pub caller: Caller,
     pub index: Vec<u8>,
     pub args: Vec<Vec<u8>>,
     /// If set, the query covers only these keys instead of the shard's slots.
     pub moved: Option<Moved>,
-    /// Microseconds until the coordinator gives up.
+    /// Microseconds until the query times out at the coordinator.
     pub timeout_us: u64,
 }
 
-/// The keys of some slots that have left the shard which accounts for them.
+/// Keys of some slots that have migrated away from the shard that is responsible for those slots in this query.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Moved {
-    /// The ID of the master that is importing them, or now owns them.
+    /// The ID of the master that is importing the slots, or now owns them.
     pub target: Vec<u8>,
     pub slots: Vec<u16>,
-    /// The documents that the source has answered for, in order.
+    /// The keys of the documents that the source's result already covers, sorted.
     pub except: Vec<Vec<u8>>,
 }
 
@@ -87,16 +89,16 @@ pub enum Response {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Failure {
-    /// The shard has another catalog than the coordinator.
+    /// The shard's catalog differs from the coordinator's.
     Outdated,
-    /// The topology is changing, or a node is unavailable, for this reason. The command can be tried again.
+    /// The topology is changing or a node is unavailable; the string gives the reason. The command can be retried.
     Unavailable(String),
     /// This error line is the command's reply.
     Error(String),
 }
 
 impl Request {
-    /// Does it need `_FT.WRITE`?
+    /// Whether the request must be sent with `_FT.WRITE`.
     pub fn writes(&self) -> bool {
         matches!(self, Request::Install { .. } | Request::Purge { .. } | Request::Sweep(_))
     }

@@ -23,14 +23,14 @@ const INLINE_DOCUMENTS_MAX: usize = 256;
 pub(super) struct Purge {
     index: Vec<u8>,
     index_id: Option<u64>,
-    /// The documents that are left. None until the index has no backfill.
+    /// The IDs of the documents that remain to be deleted. None until the index's backfill is complete.
     left: Option<Range<DocId>>,
 }
 
 /// FT.DROPINDEX DD on a server that has all documents.
 pub struct DropTask {
     purge: Purge,
-    /// Drops the index alone.
+    /// The catalog edit that drops the index itself, without its documents.
     edit: Edit,
     has_left_command: bool,
     progress: Progress,
@@ -58,7 +58,7 @@ impl Purge {
         }
         definitions::propagate(cx.propagation, &commands, Framing::Apart);
         if !is_complete {
-            // The backfill reuses the ids that have been freed, so the next step begins at the first again.
+            // The backfill reuses freed document IDs, so the next step starts from the first ID again.
             cx.keyspace.backfill(Some(&self.index), &mut budget);
             return Ok(Progress::More);
         }
@@ -76,10 +76,10 @@ impl Purge {
 }
 
 impl DropTask {
-    /// None unless the edit deletes too many documents to run at once.
+    /// Creates a task if the edit deletes too many documents to run at once, and otherwise returns None.
     ///
     /// # Errors
-    /// The command's error.
+    /// The error to reply with.
     pub fn new(server: &Server, edit: &Edit) -> Result<Option<DropTask>, CommandError> {
         if !edit.deletes_documents {
             return Ok(None);
@@ -116,7 +116,8 @@ impl Task for DropTask {
                 self.progress = self.purge.step(&mut SearchContext::of(server))?;
                 return Ok(Step::More);
             }
-            // In a step of its own, the drop is not propagated in a transaction with the last deletion.
+            // The index is dropped in a separate step, so that the drop is not propagated in one transaction with the
+            // last deletion.
             self.purge.live(&server.keyspace)?;
             self.edit.run_locally(&mut SearchContext::of(server), Framing::Apart)?;
             reply.ok();
@@ -129,7 +130,7 @@ impl Task for DropTask {
     }
 }
 
-/// The key of the first document in a range, which then begins after it.
+/// Returns the key of the first document in `range`, and advances the range past that document.
 fn take_key(index: &Index, range: &mut Range<DocId>) -> Option<Vec<u8>> {
     let doc = index.documents_from(range.start).next().filter(|doc| range.contains(doc))?;
     range.start = doc + 1;

@@ -1,4 +1,4 @@
-//! The commands that read an index, at the node that the client has asked.
+//! The commands that read an index, on the node that received them from the client.
 
 use std::sync::Arc;
 
@@ -24,14 +24,15 @@ use super::local_query::{LocalQuery, timed_out};
 use super::protocol::{Failure, Query};
 use super::ready;
 
-/// Microseconds after the deadline in which a shard's own timeout error, which is more informative, can arrive.
+/// How many microseconds the coordinator waits beyond the deadline, so that a shard's own, more informative timeout
+/// error can arrive.
 const GRACE_US: u64 = 100_000;
 
-/// A query from its arguments to its reply.
+/// A search query, from parsing its arguments to writing its reply.
 pub struct QueryTask {
     kind: Kind,
     caller: Caller,
-    /// Where other shards take part: the arguments from the index name on, for another attempt.
+    /// The arguments starting at the index name, kept for a retry if other shards take part.
     args: Vec<Vec<u8>>,
     attempts: Attempts,
     stage: Stage,
@@ -42,7 +43,7 @@ enum Stage {
     Local(Parsed, LocalQuery),
     /// The next attempt uses this node's catalog.
     Start,
-    /// The next attempt first compares the catalogs, also with these targets of migrations.
+    /// The next attempt first compares the catalogs of the masters, including these migration targets.
     StartRepair(Vec<NodeId>),
     Repair(Box<Repair>),
     Gather(Parsed, Box<Gather>),
@@ -122,7 +123,7 @@ impl QueryTask {
         Ok(Stage::Gather(parsed, Box::new(Gather::new(cx, query)?)))
     }
 
-    /// Runs stages until one takes a step of work or waits.
+    /// Runs stages until one of them has performed a step of work or must wait.
     fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
         let (deadline, mut budget) = (self.attempts.deadline, Budget::step());
         loop {

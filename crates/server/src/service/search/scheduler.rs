@@ -16,14 +16,14 @@ use crate::server::{
 use crate::storage::alloc;
 use crate::time_share;
 
-/// Steps that a task runs within its command.
+/// The number of steps that a task runs inside its command before it continues in later turns.
 const INLINE_STEPS: usize = 3;
-/// Microseconds of tasks in one turn, and as many of backfill.
+/// The time budget per turn for tasks, in microseconds. Backfills get the same budget again.
 const TURN_US: u64 = 200;
-/// Bounds the steps of one turn where the clock is simulated.
+/// The maximum number of steps per turn. It matters when the clock is simulated and the time budget never runs out.
 const TURN_STEPS_MAX: usize = 64;
 
-/// A running query with less memory than this is never refused for lack of it.
+/// A running query that uses less memory than this is never aborted for lack of memory.
 const SMALL_QUERY_BYTES: usize = 1 << 20;
 
 /// Can the client of this command be blocked?
@@ -31,7 +31,8 @@ pub fn may_wait(cx: &mut ServerContext<'_>) -> bool {
     !cx.deny_blocking && !cx.client().flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP))
 }
 
-/// Runs a task as the rest of a command. Unless `may_wait`, it runs to its end at once, and must not ask another node.
+/// Runs a task to complete the current command. If `may_wait` is false, the task runs to completion immediately and
+/// must not contact another node.
 pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) -> CommandResult {
     let (number, proto, may_wait) = (cx.server.search.next_number(), cx.reply.proto(), may_wait(cx));
     cx.server.search.current = number;
@@ -81,7 +82,7 @@ pub fn wakes_at(server: &Server) -> Option<MonoTime> {
     if is_ready { Some(MonoTime(0)) } else { server.search.timers.first().map(|(at, _)| *at) }
 }
 
-/// Continues tasks in turn, and then backfills.
+/// Runs tasks round-robin, and then backfills.
 #[cold]
 pub fn run(server: &mut Server) {
     while let Some(&(at, number)) = server.search.timers.first()
@@ -130,8 +131,8 @@ fn may_backfill(server: &Server) -> bool {
     server.keyspace.indexes.is_backfilling() && !server.search.lacks_memory
 }
 
-/// Tasks take turns. Near the budget of queries the oldest runs alone, so that it finishes and frees its memory.
-/// Returns an index of `Search::runnable`.
+/// Chooses the next task, round-robin. When query memory is near its budget, only the oldest task runs, so that it
+/// finishes and frees its memory. Returns an index into `Search::runnable`.
 fn next_task(server: &Server) -> Option<usize> {
     let is_near = server.keyspace.ledger().bytes(Account::Queries) >= SMALL_QUERY_BYTES
         && server.memory_budget().is_near(Account::Queries);

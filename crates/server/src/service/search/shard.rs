@@ -39,7 +39,8 @@ pub struct Execution {
 
 struct ShardQuery {
     local: LocalQuery,
-    /// The slots that this shard accounts for: those that it owned when the query began, or those of `Query::moved`.
+    /// The slots that this shard is responsible for: those that it owned when the query began, or those of
+    /// `Query::moved`.
     slots: SlotSet,
     /// The state when the current attempt began.
     view: Option<View>,
@@ -73,9 +74,9 @@ impl Execution {
             }
     }
 
-    /// Like `advance`, for a step that has passed no gates and belongs to no running command.
+    /// Like `advance`, for a step that runs outside any command and has therefore passed no admission checks (gates).
     pub(super) fn step_locally(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
-        // A sweep applies the gates itself.
+        // A CACHE.PURGE sweep runs the admission checks itself.
         if !self.request.writes() || server.is_replica() || matches!(self.request, Request::Sweep(_)) {
             return self.advance(server);
         }

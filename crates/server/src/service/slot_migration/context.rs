@@ -1,4 +1,4 @@
-//! The part of the server that atomic slot migration works on.
+//! The subset of the server's state that atomic slot migration uses.
 
 use crate::base::host::Host;
 use crate::base::rng::Rng;

@@ -438,7 +438,7 @@ pub fn work(server: &mut Server) {
     }
 }
 
-/// Is there migration work that needs only a time slice to proceed?
+/// Whether there is migration work that can proceed as soon as it gets a time slice.
 pub fn wants_slice(server: &Server) -> bool {
     may_delete(server)
         || server.slot_moves.exports.values().any(|export| may_walk(server, export))
@@ -521,8 +521,8 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
             Encoded::Nothing => break,
             Encoded::End => {
                 export.encoder = None;
-                // Redis closes the snapshot connection on reading this, so it must not be sent before `flush` expects
-                // the close.
+                // Redis closes the snapshot connection when it reads SNAPSHOT-EOF, so the message must not be sent
+                // before `flush` expects the close.
                 let mut end = Vec::new();
                 write_request(&mut end, &[b"CLUSTER", b"SYNCSLOTS", b"SNAPSHOT-EOF"]);
                 export.outbox_bytes += end.len();
@@ -563,7 +563,7 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     let (most, later) =
         (config.slot_migration_max_failover_repl_bytes, config.cluster_slot_migration_handoff_max_lag_bytes);
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
-    // The last chunk is what this turn has written.
+    // The last chunk holds this turn's writes, and does not count as lag.
     let before_this_turn = export.unsent + export.outbox_bytes - export.outbox.back().map_or(0, Vec::len);
     let has_waited = export.asked_at.is_some_and(|at| now.since(at) >= SECOND_US);
     let is_near = most < 0 || before_this_turn as u64 <= if has_waited { later.max(most as u64) } else { most as u64 };
@@ -653,7 +653,8 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     }
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if delete_keys {
-        // An import replaces the slot's keys itself, and may finish before the trim.
+        // Skip slots that are being imported: the import replaces their keys itself, and may finish before the deletion
+        // does.
         let trimmed = slots.iter().filter(|slot| server.keyspace.arrival_of(*slot).is_none());
         trimmed.for_each(|slot| server.slot_moves.leftovers.insert(slot));
         begin_trim(&mut server.slot_moves, &server.keyspace);
@@ -701,7 +702,8 @@ fn delete_leftovers(server: &mut Server, us: u64) {
         server.slot_moves.trim.cancelled += u64::from(std::mem::take(&mut server.slot_moves.has_leftovers));
         return;
     }
-    // A restarted master may be about to learn that it is a replica now, and its data must still match its offset then.
+    // A restarted master may be about to learn that it is now a replica. Its data must then still match its replication
+    // offset, so nothing is deleted yet.
     if us != u64::MAX && is_role_uncertain(server) || server.is_fenced() {
         return;
     }
@@ -786,12 +788,14 @@ pub fn cron(server: &mut Server) {
         let is_open = !is_pulled
             && !matches!(export.about.state, MoveState::Connecting | MoveState::AwaitingAnswer | MoveState::Granted);
         if export.is_offered {
-            // Only the target's record resolves an offer.
+            // An offer has no timeout: only the in-sync record of the target's shard resolves it.
         } else if let Some(granted_at) = export.granted_at {
-            // A target claims the slots promptly or never, so what other nodes know after half the timeout is final.
+            // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is
+            // final.
             let (is_half, is_over) = (now.since(granted_at) >= pause_max / 2, now.since(granted_at) >= pause_max);
             let Some(cluster) = server.cluster.as_mut().filter(|_| is_half) else { continue };
-            // A node that was partitioned may have been replaced, so it asks again once it is up to date.
+            // This node may have been replaced while it was partitioned, so it asks the other nodes again once it is up
+            // to date.
             let is_up_to_date = cluster.is_up_to_date(server.now);
             let asked_at = export.others_asked_at.filter(|_| is_up_to_date);
             if is_up_to_date && asked_at.is_none() {

@@ -434,8 +434,9 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     }
 }
 
-/// Imported keys can be evicted only once their slots are served. A cache may exceed its limit a little until then, or
-/// the data of a full shard would never fit into another of the same size.
+/// Whether an import may exceed the memory limit. Imported keys can be evicted only once their slots are served, so a
+/// cache may exceed its limit slightly until then. Otherwise the data of a full shard would never fit into another
+/// shard of the same size.
 fn may_overshoot(server: &Server) -> bool {
     let limit = server.memory.data_limit;
     memory::eviction_policy(server).is_some_and(|policy| !policy.volatile_only)

@@ -185,7 +185,8 @@ pub fn takes_from(server: &Server, number: u64) -> bool {
         number_of(&server.slot_moves, number).and_then(|number| server.slot_moves.imports.get(&number)?.fetch.as_ref());
     fetch.is_none_or(|fetch| match &fetch.keys {
         Some(keys) if keys.number == number => keys.stream.len() < WAITING_MAX,
-        // Writes made during the snapshot are buffered here, because the source would treat a full link as dead.
+        // Writes made during the snapshot are buffered here, because the source would consider a link dead if it is not
+        // read.
         _ => !fetch.has_all_keys || fetch.writes.stream.len() < LAG_MAX,
     })
 }
@@ -281,7 +282,7 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let mut bytes = Vec::new();
     let offset = offset.to_string();
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);
-    // The source pauses writes after reading this ACK or the previous one, and no earlier.
+    // The source pauses writes no earlier than when it reads the previous ACK, so the pause is measured from that ACK.
     import.asked_at = Some(fetch.told_at.replace(now).unwrap_or(now));
     (import.about.state, import.about.updated) = (MoveState::AwaitingPause, unix_ms);
     cx.actions.push(Action::Send { link: link(number), bytes });
@@ -294,7 +295,7 @@ pub(crate) fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8])
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     match (word, import.about.state) {
-        // Reports the number of keys in a slot.
+        // This message only reports the number of keys in a slot, and is ignored.
         (b"CONF", _) => {}
         (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if fetch.keys.is_some() => {
             fetch.has_all_keys = true;

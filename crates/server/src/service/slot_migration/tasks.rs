@@ -164,7 +164,8 @@ pub(crate) fn cron(server: &mut Server) {
     }
 }
 
-/// The retry of the failed task at index `at` of `ended`, and its source. Cancels a task that should not be retried.
+/// Prepares the retry of the failed task at index `at` of `ended`, and returns it with its source node. Cancels the
+/// task if it should not be retried.
 fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Option<(SlotMigration, NodeKey)> {
     let nodes = cx.cluster.as_ref()?.nodes();
     let moves = &*cx.slot_moves;

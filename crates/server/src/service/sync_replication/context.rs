@@ -1,4 +1,4 @@
-//! The part of the server that synchronous replication works on.
+//! The subset of the server's state that synchronous replication uses.
 
 use crate::base::host::Host;
 use crate::base::rng::Rng;

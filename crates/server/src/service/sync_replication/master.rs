@@ -1,4 +1,5 @@
-//! The master's side: takes the record, keeps the in-sync set, commits writes, and decides which requests may run.
+//! The master's side of synchronous replication: acquires the shard's in-sync record, maintains the in-sync set,
+//! commits writes, and decides which requests may run.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -26,7 +27,8 @@ use crate::service::{aof, history};
 
 /// Requests wait this much longer than `sync-replication-timeout` before they are refused.
 const PATIENCE_US: u64 = 2_000_000;
-/// A master without a record waits this long for the voters, which may know of one, before it serves asynchronously.
+/// A master without an in-sync record waits this long for the voters, which may know of a record, before it starts
+/// serving with asynchronous replication.
 const DISCOVERY_US: u64 = 3_000_000;
 /// The interval at which replicas without an acknowledgement link are asked for one.
 const LINK_REQUEST_US: u64 = 1_000_000;
@@ -43,8 +45,9 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         let transfers = may_propagate(server).then(|| transfer::review(server));
         propose_changes(&mut SyncContext::of(server), now, &electors, transfers);
         open_slots::step(server, now);
-        // A replica in a cluster opens its link unasked. One that has stopped together with this master would miss the
-        // request, and need a full sync after the restart.
+        // Acknowledgement links are not requested in a cluster, where a replica opens its link by itself. A replica
+        // that has stopped together with this master would miss the request in the stream, and would need a full sync
+        // after the restart.
         let propagation = (may_propagate(server) && server.cluster.is_none()).then_some(&mut server.propagation);
         let sync = server.sync_replication.as_deref_mut();
         for link in write_heartbeats(sync, &mut server.replication, &mut server.clients, propagation, now) {
@@ -76,14 +79,15 @@ fn pursue_record(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) 
     }
 }
 
-/// Has the operator disabled synchronous replication, with no member available to take over and retire the set?
+/// Whether the operator has disabled synchronous replication while no member is available to take over and retire the
+/// in-sync set.
 fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let is_quiet =
         |sync: &SyncReplication| now.since(sync.began_at.max(sync.timers.member_seen_at)) >= patience_us(cx.config);
     !cx.config.sync_replication && cx.sync_replication.as_deref().is_some_and(is_quiet)
 }
 
-/// The writes of a parked script must not be propagated without the rest.
+/// Whether writes may be propagated now. The writes of a parked script must wait until the script has finished.
 fn may_propagate(server: &Server) -> bool {
     server.scripting.parked.is_none()
 }
@@ -126,8 +130,9 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     }
 }
 
-/// Begins to lead. This node may have writes that no client has been told of and that other members lack, so all keys count as
-/// uncommitted until the members have acknowledged a PING behind them.
+/// Starts this node's term as the leading master. It may have writes that were never acknowledged to a client and that
+/// other members lack. All keys therefore count as uncommitted until the members have acknowledged a PING that follows
+/// those writes.
 fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     log::notice(&format!(
         "Synchronous replication: this master holds term {}; the in-sync set is {}",
@@ -148,12 +153,12 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
         server.keyspace.unsynced.note_all();
     }
-    // A former master may have sent keys whose deletion it did not commit.
+    // A former master may have migrated keys without committing their deletion.
     server.cluster.iter_mut().for_each(|cluster| cluster.doubt_migrating_slots());
     export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
 
-/// Makes commits wait for the members of every record that a quorum may have stored.
+/// Makes commits wait for the members of every in-sync record that a quorum of voters may have stored.
 fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     let stores_first = cx.debug.keeps(Rule::StoreBeforeDrop);
     let Some(SyncReplication { proposer, members, follower, stored, .. }) = cx.sync_replication.as_deref_mut() else {
@@ -163,11 +168,12 @@ fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     let records = committed.into_iter().chain(proposer.proposed());
     let listed: Vec<&Member> =
         records.flat_map(|record| &record.members).filter(|member| member.copy != stored.copy).collect();
-    // The timeout of a former master runs from its last heartbeat.
+    // For a former master, the timeout counts from its last heartbeat.
     members.list(now, &listed, |copy| follower.heard_from(copy).unwrap_or(now));
 }
 
-/// Proposes the record that this master wants. Without `transfers`, those of the committed record stay.
+/// Proposes the in-sync record that this master wants. If `transfers` is None, the committed record's slot transfers
+/// are kept.
 fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector], transfers: Option<Vec<Transfer>>) {
     let (timeout_us, address) = (timeout_us(cx.config), own_address(cx));
     let (is_enabled, waits_first) = (cx.config.sync_replication, cx.debug.keeps(Rule::WaitBeforeAdd));
@@ -218,7 +224,7 @@ fn own_address(cx: &SyncContext<'_>) -> String {
             hosts.map(|(host, _)| at(host.trim_matches(['[', ']']))).collect()
         }
     };
-    // Sentinels may reach this server at several addresses.
+    // Sentinels may reach this server at several addresses, so the address that is already listed is preferred.
     let current = known.iter().find(|address| Some(*address) == listed).or(known.first());
     current.filter(|address| !address.starts_with(':')).or(listed).cloned().unwrap_or_else(|| at(""))
 }
@@ -271,7 +277,7 @@ fn write_heartbeats(
     written
 }
 
-/// Does the committed record list a running replica that may be promoted?
+/// Whether the committed in-sync record lists a running replica that may be promoted.
 pub(crate) fn has_successor(sync: Option<&SyncReplication>, replication: &Replication, now: MonoTime) -> bool {
     let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
     let is_listed = |copy| sync.proposer.committed().is_some_and(|record| record.has_member(copy));
@@ -294,7 +300,7 @@ fn eligible_replicas(replication: &Replication) -> impl Iterator<Item = &Replica
     replicas.filter(move |replica| replica.introduction.as_ref().is_some_and(is_eligible))
 }
 
-/// A replica has come online or opened its acknowledgement link.
+/// Called when a replica has come online or opened its acknowledgement link.
 pub(crate) fn note_replica(sync: Option<&mut SyncReplication>) {
     if let Some(sync) = sync.filter(|sync| sync.is_leading) {
         sync.timers.link_request_at = MonoTime(0);
@@ -302,7 +308,7 @@ pub(crate) fn note_replica(sync: Option<&mut SyncReplication>) {
     }
 }
 
-/// Counts an acknowledgement that came on a replica's acknowledgement link.
+/// Handles an acknowledgement received on a replica's acknowledgement link.
 pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
     let Some((client, mut ack)) = cx.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
     let Some((replica, mut sync)) = cx.replication.replicas.get(client).zip(cx.sync_replication.take()) else {
@@ -373,7 +379,7 @@ fn lacks_replicas(server: &Server) -> bool {
     server.config.sync_replication && replicas < server.config.min_sync_replicas as usize
 }
 
-/// Derives from the state of the record whether replies are held and which requests may run.
+/// Derives from the in-sync record whether replies are held and which requests may run.
 pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let is_master = !server.is_replica() && server.sentinel.is_none();
     let holds = is_master && server.has_in_sync_set();
@@ -389,7 +395,8 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     if cannot_ask && sync.is_starting {
         sync.began_at = now;
     }
-    // A term without a record shows that a replica has named a set, or that this master is creating one.
+    // A promised term without a record means that a replica has reported an in-sync set, or that this master is
+    // creating one.
     let Register { promised, record } = sync.stored.own();
     let is_set_named = server.cluster.is_none() && promised.number > 0 && record.is_none();
     let may_discover = is_set_named || now.since(sync.began_at) < DISCOVERY_US;
@@ -428,9 +435,9 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     server.update_write_restrictions();
 }
 
-/// Leaves the in-sync set if a member asks for a partial resync from beyond the data that this master loaded after a crash.
-/// A member is also ahead after an ordinary power loss, so only one that can take over counts. `next_offset` counts from one,
-/// as in PSYNC.
+/// Leaves the in-sync set if a member requests a partial resync from an offset beyond the data that this master loaded
+/// after a crash. A member is also ahead after an ordinary power loss, so this applies only if the member can take
+/// over. `next_offset` is one-based, as in PSYNC.
 pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
     let Server { sync_replication: Some(sync), replication, .. } = server else { return };
     let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
@@ -447,8 +454,8 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
     }
 }
 
-/// Handles `REPLCONF sync-shard`, by which a replica names the shard whose in-sync set it knows. If this master knows of
-/// none, it has lost its state file, and serves nothing until the voters answer.
+/// Handles `REPLCONF sync-shard`, with which a replica names the shard whose in-sync set it knows. If this master knows
+/// of no such set, it has lost its state file, and serves no requests until the voters reply.
 ///
 /// # Errors
 /// If this server belongs to another shard.
@@ -473,7 +480,7 @@ fn other_shard() -> CommandError {
     CommandError::coded("WRONGNODE This server belongs to another shard")
 }
 
-/// The master's check of a request for its data by a replica.
+/// Checks whether this master may serve a replica's sync request.
 ///
 /// # Errors
 /// If this node may lack acknowledged writes, so that the sync could destroy the last copy of them.
@@ -496,7 +503,8 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
     let Some(sync) = cx.sync_replication.as_deref() else { return Ok(()) };
     let may_sync = match sync.record() {
         Some(_) => sync.is_leading && !is_superseded,
-        // The replica knows of a record that this node has not found yet, unless that has been retired.
+        // Refuse a replica that knows of an in-sync record which this node has not found yet, unless that record has
+        // been retired.
         None => sync.admission.is_open && (member.is_none() || sync.stored.own().record.is_some()),
     };
     let is_sponsored = sync

@@ -71,7 +71,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     voting::send_saved(server, now);
 }
 
-/// Follows the directives after CONFIG SET.
+/// Applies changed directives after CONFIG SET.
 pub fn follow_config(server: &mut Server, is_switched: bool) {
     if server.config.sync_replication && server.sentinel.is_none() {
         state_file::open(&mut SyncContext::of(server));
@@ -80,7 +80,7 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.wake();
     if !server.config.sync_replication && server.cluster.is_none() && sync.stored.own().record.is_none() {
-        // Forgets that a replica has reported an in-sync set.
+        // Discard the stored term, which only recorded that a replica had reported an in-sync set.
         sync.saving.is_needed |= sync.stored.registers.remove(&sync.stored.shard).is_some();
     }
     if is_switched && !sync.is_leading {
@@ -120,8 +120,8 @@ pub fn force(sync: Option<&mut SyncReplication>) {
     sync.wake();
 }
 
-/// Holds acknowledgements back until nodes.conf shows the slot that has just been opened or closed. A master also holds all
-/// replies until its replicas have acknowledged what it has propagated so far.
+/// Holds back acknowledgements until nodes.conf contains the slot's new migrating or importing state. A master also
+/// holds all replies until its replicas have acknowledged everything that it has propagated so far.
 pub fn note_slot_change(
     sync: Option<&mut SyncReplication>,
     cluster: Option<&mut Cluster>,
@@ -165,7 +165,7 @@ pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
     }
 }
 
-/// Does the newest record that this node knows list its copy of the data?
+/// Whether the newest in-sync record that this node knows lists this node's copy of the data.
 pub(crate) fn is_member(sync: Option<&SyncReplication>, debug: &DebugSwitches) -> bool {
     let Some(sync) = sync else { return false };
     sync.stored

@@ -25,7 +25,8 @@ use crate::service::slot_migration;
 /// Distinguishes these transfers from those of atomic migrations, whose names are hexadecimal.
 const NAME_PREFIX: &str = "open-slot-";
 
-/// Begins the transfer if this SETSLOT completes such a migration. Returns how the client waits.
+/// Starts the slot transfer if this SETSLOT completes a key-by-key migration between shards with in-sync sets. Returns
+/// what the client must wait for.
 pub fn begin(
     cx: &mut SyncContext<'_>,
     client: ClientId,
@@ -57,7 +58,7 @@ pub fn begin(
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotNotTransferred))
 }
 
-/// Notes, on the source, that a master is to get this slot.
+/// Records, on the source, that the master `target` has requested this slot.
 pub(super) fn handle_request(cx: &mut SyncContext<'_>, target: &NodeId, slot: Slot) {
     let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), target).filter(|_| {
         slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, target)
@@ -70,7 +71,8 @@ pub(super) fn handle_request(cx: &mut SyncContext<'_>, target: &NodeId, slot: Sl
     }
 }
 
-/// The entries for requested slots that `record` lacks. A request is dropped once it is listed, or if its slot cannot leave.
+/// The transfer entries for requested slots that `record` does not list yet. A request is dropped once it is listed, or
+/// if its slot cannot be transferred.
 pub(super) fn new_offers(
     slot_moves: &SlotMigrations,
     mut sync_replication: Option<&mut SyncReplication>,
@@ -98,7 +100,8 @@ pub(super) fn new_offers(
     offers
 }
 
-/// Is this an empty slot of this master, whose keys have not moved to any other shard?
+/// Whether the slot may be transferred to the shard `peer`: this master owns it, it is empty, it is not migrating to
+/// any other shard, and no atomic export is running.
 fn may_leave(
     slot_moves: &SlotMigrations,
     keyspace: &Keyspace,
@@ -119,7 +122,8 @@ pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
     offer.name.starts_with(NAME_PREFIX) && slot_transfer::slots_of(offer).iter().all(is_importing)
 }
 
-/// Replies to the clients whose slot has changed its owner. A target repeats its requests for the others.
+/// Replies to the clients whose slot has changed its owner. For the slots that are still pending, a target repeats its
+/// request.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let mut waits = std::mem::take(&mut sync.transfers.waits);

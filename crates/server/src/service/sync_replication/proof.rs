@@ -1,7 +1,8 @@
-//! The proof that a node still has every write that it acknowledged, which keeps it in the in-sync set across a restart.
+//! The proof that a node still has every write that it acknowledged. With this proof, the node stays in the in-sync set
+//! across a restart.
 //!
-//! There is a proof after a shutdown that saved the data, and at any time under `appendfsync always`. A node acknowledges nothing
-//! while its state file could prove more than is true.
+//! A proof exists after a shutdown that saved the data, and at all times under `appendfsync always`. A node
+//! acknowledges nothing while its state file could claim more durability than the data files provide.
 
 use std::path::Path;
 
@@ -18,7 +19,8 @@ use crate::service::sync_replication::SyncContext;
 
 use crate::service::decoder;
 
-/// The interval at which the proof follows a growing AOF. After a crash, only another member can reveal a more recent backup.
+/// The interval at which the proof is advanced to the end of a growing AOF. After a crash, a restored backup that is
+/// newer than the proof can be detected only by comparison with another member.
 const MARK_US: u64 = 1_000_000;
 /// The interval of steps while acknowledgements wait for a first proof.
 const POLL_US: u64 = 5000;
@@ -47,7 +49,7 @@ pub(crate) fn claims_too_much(server: &Server) -> bool {
     server.sync_replication.as_deref().is_some_and(claims_fsync) && !fsyncs(&server.persistence.aof, &server.config)
 }
 
-/// Brings the proof in line with the persistence that is in force.
+/// Updates the proof to match the current persistence settings.
 pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
     let is_wanted = fsyncs(&cx.persistence.aof, cx.config)
         && (cx.config.sync_replication || cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set));
@@ -75,7 +77,7 @@ pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
     }
 }
 
-/// The point that the AOF has reached, unless its files are being replaced.
+/// The current end position of the AOF. None while its files are being replaced.
 fn mark(aof: &Aof) -> Option<AofMark> {
     let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
     is_whole.then(|| AofMark { base_seq: base_seq(&aof.manifest), bytes: aof.current_bytes() })
@@ -85,7 +87,7 @@ fn base_seq(manifest: &Manifest) -> u64 {
     manifest.base.as_ref().map_or(0, |base| base.seq)
 }
 
-/// The proof for the files that a shutdown leaves.
+/// The proof for the data files written at shutdown.
 pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof> {
     if cx.config.appendonly {
         return mark(&cx.persistence.aof).map(Proof::AofClosed);
@@ -93,7 +95,7 @@ pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof
     has_saved.then(|| fingerprint(&*cx.host.disk(), &decoder::rdb_path(cx.config))).flatten().map(Proof::RdbSaved)
 }
 
-/// Are the files that this process is about to load the ones of this proof?
+/// Whether the files that this process is about to load match this proof.
 pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
     let (disk, aof) = (server.host.disk(), &server.persistence.aof);
     let size = |name: &[u8]| disk.size(Path::new(&aof.names.path(name))).unwrap_or(0);

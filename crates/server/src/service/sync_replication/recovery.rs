@@ -1,9 +1,10 @@
 //! Recovery of a master that is outside its in-sync set, when no member can replace it.
 //!
-//! A member that may not be promoted keeps asking this master for a sync, and each PSYNC names the end of its data. If the master
-//! lacks some of them, it replicates that member once and then becomes a master again. Otherwise the member is its *sponsor*: once
-//! the sponsor has promised the master's term, the master has every write of earlier terms, and takes the record as a member would.
-//! Safety rests on that comparison alone, so a copy may fail at any point.
+//! A member that may not be promoted keeps asking this master for a sync, and each PSYNC reports where its data ends.
+//! If the master lacks some of that data, it replicates from the member once and then becomes a master again. Otherwise
+//! the member is the master's *sponsor*: once the sponsor has promised the master's term, the master has every write of
+//! earlier terms, and acquires the in-sync record as a member would. Safety depends only on that comparison, so copying
+//! the data may fail at any point without harm.
 
 use crate::base::commit::ReplOffset;
 use crate::base::crc::crc64;
@@ -57,9 +58,10 @@ pub fn handle_psync(
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
     let sync = cx.sync_replication.as_deref_mut()?;
-    // The sponsor may have granted a lease until just now.
+    // The sponsor may have granted a lease until just now, so wait for it to expire as after a restart.
     (sync.sponsor, sync.follower) = (Some((sponsor, now)), Follower::after_restart(now));
-    // One sponsor is enough, and another member's history may have another replication ID.
+    // Postpone copying from other members: one sponsor is enough, and another member's history may have a different
+    // replication ID.
     sync.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
     None
 }
@@ -75,9 +77,11 @@ fn postpone(mut sync: Option<&mut SyncReplication>, until: MonoTime) {
     sync.iter_mut().for_each(|sync| sync.timers.recovery_at = sync.timers.recovery_at.max(until));
 }
 
-/// The member that has recently shown that this master has its data. Called in each step of a master.
+/// The sponsor: an in-sync member that has recently shown that this master has all its data. Called in each step of a
+/// master.
 pub(super) fn poll_sponsor(cx: &mut SyncContext<'_>, now: MonoTime) -> Option<Sponsor> {
-    // Besides this master's former copy and the sponsor, the set may have a member that can be promoted.
+    // Postpone recovery if the set has members besides this master's former copy and the sponsor, because one of them
+    // may be promotable.
     if cx.sync_replication.as_ref()?.record()?.members.len() > 2
         && !voting::is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug)
     {
@@ -97,8 +101,8 @@ fn address_of(cx: &SyncContext<'_>, client: ClientId, replica: &Replica) -> (Str
     }
 }
 
-/// The slots for which this replica can sponsor a master. Its promise must be on disk, and the master would not learn of
-/// open slots.
+/// The checksum of the slots for which this replica can sponsor a master. None until its promise is on disk, and None
+/// while a slot is migrating or importing, because the master would not learn of that state.
 pub(super) fn sponsored_slots(
     sync_replication: Option<&SyncReplication>,
     cluster: Option<&Cluster>,
@@ -110,13 +114,15 @@ pub(super) fn sponsored_slots(
     (is_saved && super::is_member(sync_replication, debug) && !has_open_slots).then(|| slots_checksum(cluster))
 }
 
-/// Identifies the slots of this node's shard. A master with an outdated nodes.conf would delete the keys of newer slots.
+/// A checksum of the slots of this node's shard. It detects a master with an outdated nodes.conf, which would delete
+/// the keys of slots that the shard has gained since.
 fn slots_checksum(cluster: Option<&Cluster>) -> u64 {
     let nodes = cluster.map(|cluster| cluster.nodes());
     nodes.and_then(|nodes| nodes.get(nodes.my_master()?)).map_or(0, |master| crc64(0, master.slots.as_bytes()))
 }
 
-/// Is this client a master that recovers from this member? It then gets the data although this replica's link is down.
+/// Whether this client is a master that recovers from this member. If so, it may sync even though this replica's own
+/// link is down.
 pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
     let Some((sync, requester)) = cx.sync_replication.as_deref().zip(cx.replication.replicas.get(client.0)) else {
         return false;
@@ -125,7 +131,7 @@ pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
     let is_admitted =
         requester.offers.is_recovering && is_same_shard && super::is_member(cx.sync_replication.as_deref(), cx.debug);
     if is_admitted {
-        // The next PSYNC must name the history under which the data are sent.
+        // The next PSYNC must name the replication history under which the data is sent now.
         (cx.replication.has_history, cx.replication.restored_db) = (true, None);
     }
     is_admitted

@@ -13,7 +13,7 @@ use crate::service::sync_replication::SyncContext;
 
 use super::{proof, recovery, state_file, status, voting};
 
-/// A replica relies on its master's record for this long after a heartbeat. Later it asks the voters.
+/// A replica trusts its master's in-sync record for this long after a heartbeat. After that it asks the voters.
 const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
 /// A replica relies on the voters' answers for this long.
 const SURVEY_TRUST_US: u64 = 2_000_000;
@@ -42,7 +42,8 @@ fn hears_master(cx: &SyncContext<'_>, now: MonoTime) -> bool {
 
 /// Does the master or a quorum confirm that this replica is in the in-sync set? None while neither has answered.
 ///
-/// This only keeps a useless candidate out of elections. A promoted replica checks again when it takes the record.
+/// The result only keeps ineligible candidates out of elections. A promoted replica checks again when it acquires the
+/// in-sync record.
 pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
     let sync = cx.sync_replication.as_deref().filter(|_| cx.persistence.has_started)?;
     let record = sync.record()?;
@@ -51,7 +52,8 @@ pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
         .then(|| super::is_member(cx.sync_replication.as_deref(), cx.debug))
 }
 
-/// The capability by which this replica offers to take part, whatever its own `sync-replication` says.
+/// The capability with which this replica offers to take part in synchronous replication, regardless of its own
+/// `sync-replication` setting.
 pub(crate) fn introduction(
     sync_replication: Option<&SyncReplication>,
     cluster: Option<&Cluster>,
@@ -74,13 +76,13 @@ pub(crate) fn introduction(
     }
 }
 
-/// Handles a heartbeat that came on the acknowledgement link.
+/// Handles a heartbeat received on the acknowledgement link.
 pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat: Heartbeat) {
     state_file::open(cx);
     let now = MonoTime(cx.host.mono_us());
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     if heartbeat.shard != sync.stored.shard {
-        // In a cluster the bus is about to announce the master's shard.
+        // In a cluster, ignore the heartbeat: the bus will soon announce the master's shard.
         if cx.cluster.is_some() {
             return;
         }
@@ -120,7 +122,8 @@ pub(crate) fn discard_copy(cx: &mut SyncContext<'_>) {
     leave_set(cx);
     let may_change_shard = cx.cluster.is_none() && !cx.replication.is_recovering();
     if let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| may_change_shard) {
-        // The new data may be of a master without an in-sync set. Any other master's heartbeats name its shard.
+        // Switch to a new random shard ID, because the new data may come from a master without an in-sync set. A master
+        // that has a set names its shard in its heartbeats.
         voting::join_shard(sync, cx.rng.hex_digits(40));
     }
 }

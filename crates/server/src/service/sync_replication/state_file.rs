@@ -113,7 +113,8 @@ fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Resu
     Ok(())
 }
 
-/// The file lies beside nodes.conf or sentinel.conf. Other servers may share a directory, so their port is part of the name.
+/// The path of the state file, next to nodes.conf or sentinel.conf. Servers in other modes may share a directory, so
+/// their file name includes the port.
 fn path(cx: &SyncContext<'_>) -> PathBuf {
     let config = cx.config;
     let name = if cx.sentinel.is_some() {
@@ -151,7 +152,7 @@ pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
     }
     saving.file.save(stored.emit());
     let (number, claim) = (saving.file.ordered(), claim_of(stored));
-    // While the disk is full, versions with the same claim share an entry.
+    // Versions pile up while the disk is full, so consecutive versions with the same claim share an entry.
     if saving.claims.len() > 8 && saving.claims.back().is_some_and(|(_, last)| *last == claim) {
         saving.claims.pop_back();
     }

@@ -1,4 +1,4 @@
-//! The state of synchronous replication in words: for INFO, the log, and the error of refused requests.
+//! Describes the state of synchronous replication as text, for INFO, the log, and the error of refused requests.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -22,7 +22,8 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     let since = &mut sync.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
     let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= patience_us);
-    // Each attempt to copy a member's data restarts the wait.
+    // Each attempt to copy a member's data resets `blocked_since`, so after a failed copy the master counts as down
+    // without waiting.
     let is_down = is_overdue(sync.blocked_since) || sync.failed_source.is_some() && sync.blocked_since.is_some();
     let is_transfer_stuck = is_overdue(sync.transfers.frozen_since);
     let Some(sync) = server.sync_replication.as_deref() else { return };
@@ -67,7 +68,7 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
 }
 
 fn hears_voters(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
-    // Sentinels are asked every second, the nodes of a cluster only about changes.
+    // Sentinels are polled every second. Cluster nodes are asked only when the record changes.
     let since = match server.cluster {
         Some(_) => sync.proposer.asking_since().filter(|since| now.since(*since) >= UNANSWERED_US),
         None => Some(MonoTime(now.0.saturating_sub(3 * UNANSWERED_US))),
@@ -139,7 +140,7 @@ pub(super) fn update_replica(cx: &mut SyncContext<'_>, now: MonoTime) {
     set(cx.sync_replication.as_deref_mut(), Status { state, reason });
 }
 
-/// Logs a change of the status. Short waits are part of normal operation.
+/// Sets the status and logs the change. Short waits are not logged, because they are part of normal operation.
 fn set(sync: Option<&mut SyncReplication>, status: Status) {
     let Some(sync) = sync else { return };
     if status.state != State::Waiting && status != sync.logged_status {

@@ -22,8 +22,8 @@ use crate::service::slot_migration::{MigrationContext, export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
 
-/// Notes another shard's committed record. True if that shard awaits confirmation that this one has finished a
-/// transfer.
+/// Stores another shard's committed record. Returns true if that shard awaits confirmation that this shard has finished
+/// a transfer.
 pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, record: Record) -> bool {
     let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
     let names_this = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
@@ -36,7 +36,8 @@ pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, 
     names_this && !is_named
 }
 
-/// Advances the transfers of a leading master. Returns the entries that its record should have.
+/// Advances the slot transfers of a leading master. Returns the transfer entries that its in-sync record should
+/// contain.
 pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let Some(sync) = server.sync_replication.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
     let Some(record) = sync.proposer.proposed().or(sync.proposer.committed()) else { return Vec::new() };
@@ -71,7 +72,7 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     transfers
 }
 
-/// Drops the records of shards that will never end their offers.
+/// Drops the stored records of shards that will never withdraw their slot offers.
 fn forget_dissolved(cx: &mut SyncContext<'_>) {
     let announced = cx.sync_replication.iter().flat_map(|sync| sync.transfers.announced.keys());
     let dissolved: Vec<String> = announced
@@ -83,11 +84,12 @@ fn forget_dissolved(cx: &mut SyncContext<'_>) {
     }
 }
 
-/// False if the shard has been forgotten, serves asynchronously, or has joined another one after losing its last slot.
+/// Whether a shard still takes part in slot transfers. False if it has been forgotten, replicates asynchronously, or
+/// has joined another shard after losing its last slot.
 fn takes_part(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, shard: &str) -> bool {
     let Some((sync, cluster)) = sync.zip(cluster) else { return false };
     let nodes = cluster.nodes();
-    // A replica that is down has not followed its master to the other shard yet.
+    // Ignore a replica whose master has moved to another shard: the replica may be down and not have followed yet.
     let is_in_shard = |node: &Node| {
         node.shard_id.as_str() == shard
             && node.master.and_then(|master| nodes.get(master)).is_none_or(|master| master.shard_id == node.shard_id)
@@ -198,7 +200,7 @@ fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
         && (!aof.holds_replies || aof.is_released(epoch, server.propagation.ended_epoch()))
 }
 
-/// Claims the slots that the committed record gives to this master, but that the bus does not.
+/// Claims the slots that the committed record assigns to this master, but that it does not own yet on the cluster bus.
 fn claim_slots(cx: &mut SyncContext<'_>) {
     let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref_mut(), cx.cluster.as_deref_mut(), cx.now)
     else {
@@ -208,7 +210,8 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
     let Some(record) = sync.proposer.committed().filter(|_| is_current) else { return };
     let taken = union(record.transfers.iter().filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))));
     let mut missing = taken.clone().unwrap_or_default().without(&cluster.nodes().myself().slots);
-    // A former master keeps the slots that it claimed just before its failover, but the keys are here.
+    // A former master of this shard still owns the slots that it claimed just before its failover. Their keys are here,
+    // so claim them too.
     if record.members.len() == 1 {
         let myself = cluster.nodes().myself();
         let former = cluster
@@ -220,13 +223,15 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
     if !missing.is_empty() {
         cluster.claim_slots(now, &missing);
     }
-    // A replica of the source may have been elected meanwhile. The voters have reported its epoch by now.
+    // Renew the claim, because a replica of the source may have been elected meanwhile. The voters have reported that
+    // replica's epoch by now.
     if std::mem::replace(&mut sync.transfers.had_taken, taken.is_some()) && taken.is_none() {
         cluster.renew_claim(now);
     }
 }
 
-/// Notifies the targets of the offers that the newly committed record has ended, which would otherwise learn it by polling.
+/// Notifies the targets of offers that the newly committed record has removed. They would otherwise find out only by
+/// polling.
 pub(super) fn announce_ends(cx: &mut SyncContext<'_>, before: &Record, committed: &Record) {
     for transfer in ended_offers(before, committed) {
         let nodes = cx.cluster.iter().flat_map(|cluster| cluster.nodes().iter()).map(|(_, node)| node);
@@ -244,8 +249,8 @@ fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item
         .filter(|transfer| transfer.step == TransferStep::Offered && !after.transfers.contains(transfer))
 }
 
-/// Sends the target's claim ahead of a register that ends an offer. A voter that stores that register then elects no replica
-/// that has missed the claim, and would serve the slots again.
+/// Sends the target's slot claim to the voters before the register that removes the offer. A voter that stores the
+/// register then refuses to elect a replica that has missed the claim and would serve the slots again.
 pub(super) fn spread_claims(cx: &mut SyncContext<'_>, voters: &[NodeId], register: &Register) {
     let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref(), cx.cluster.as_deref_mut(), cx.now) else {
         return;

@@ -1,7 +1,9 @@
-//! The exchange of registers between proposers and voters.
+//! The exchange of Paxos registers between proposers and voters. A register holds the highest promised term and the
+//! newest in-sync record.
 //!
-//! In a cluster the messages travel on the bus, and every node stores every shard's register. Under Sentinel the server has no
-//! connection of its own: it pushes requests to the subscribers of the hello channel, and sentinels reply by `REPLCONF sync-vote`.
+//! In a cluster the messages are sent over the bus, and every node stores every shard's register. Under Sentinel the
+//! server opens no connections: it pushes requests to the subscribers of the hello channel, and sentinels reply with
+//! `REPLCONF sync-vote`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,17 +27,17 @@ use crate::service::sync_replication::SyncContext;
 
 use super::{master, open_slots, replica, state_file, transfer};
 
-/// A sentinel's answer describes its group for this long.
+/// How long a sentinel's reply is trusted as a description of its group.
 const SENTINEL_TRUST_US: u64 = 3_000_000;
 /// After `JOINT_STOP_US`, a master that shuts down waits this long for the sentinels to replace it.
 const LEAVING_US: u64 = 3_000_000;
-/// A sentinel that does not answer stays a voter unless this many others do.
+/// An unresponsive sentinel remains a voter unless at least this many other sentinels respond.
 const VOTERS_MIN: usize = 3;
-/// A running sentinel that has not answered for this long may be unable to answer.
+/// After this long without a reply from a running sentinel, the server suspects that the sentinel is unable to reply.
 const SILENCE_US: u64 = 10_000_000;
-/// The register of a shard of which no node is known is dropped after this time.
+/// The register of a shard without any known node is dropped after this time.
 const ORPHAN_US: u64 = 600_000_000;
-/// Requests about further shards are ignored.
+/// The maximum number of shards whose registers are stored. Requests about further shards are ignored.
 const SHARDS_MAX: usize = 32_768;
 /// Messages are dropped while this many wait for the disk. Proposers repeat their requests.
 const OUTBOX_MAX: usize = 4096;
@@ -50,7 +52,7 @@ pub(super) fn follow_shard(cx: &mut SyncContext<'_>) {
     }
 }
 
-/// Makes a server outside a cluster a node of this shard. It has no use for its former shard's register.
+/// Makes a server outside a cluster a node of this shard, and discards the register of its former shard.
 pub(super) fn join_shard(sync: &mut SyncReplication, shard: String) {
     sync.stored.registers.clear();
     (sync.stored.shard, sync.proposer) = (shard, Default::default());
@@ -74,7 +76,7 @@ fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
     }
 }
 
-/// Queues this node's register of a shard.
+/// Queues a message with this node's register of a shard.
 fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
     let id = match (&cx.cluster, &cx.sentinel) {
         (Some(cluster), _) => cluster.nodes().myself().id.as_str(),
@@ -91,11 +93,11 @@ fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
     sync.wake();
 }
 
-/// Sends this node's register to the voters if the proposer wants that.
+/// Sends this node's register to the voters if the proposer has a request due.
 pub(super) fn ask_if_due(cx: &mut SyncContext<'_>, now: MonoTime) {
     let is_replica = cx.replication.is_replica();
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
-    // A master spreads even a retired record, for voters that have missed it.
+    // A master sends even a retired record, for the voters that have missed it.
     if !sync.proposer.is_asking() && (is_replica || sync.stored.own().record.is_none()) {
         return;
     }
@@ -117,7 +119,8 @@ pub(super) fn request(cx: &mut SyncContext<'_>, to: Recipient) {
     send(cx, to, &sync.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
 }
 
-/// Asks the sentinels to replace this master, as they replace one that is outside the set. False if too few of them answer.
+/// Asks the sentinels to fail over this master, as they do for a master that is outside the in-sync set. Returns false
+/// if too few sentinels respond.
 pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
     let now = cx.now.mono;
     let since = MonoTime(now.0.saturating_sub(SENTINEL_TRUST_US));
@@ -161,7 +164,7 @@ pub(super) fn is_excluded(
     has_surveyed && !super::is_member(sync_replication, debug) && !sync.proposer.is_forced()
 }
 
-/// Sends the messages whose registers are on disk.
+/// Sends the queued messages whose registers have been saved to disk.
 pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
     while let Some(sync) = server.sync_replication.as_deref_mut()
         && let written = sync.saving.file.written()
@@ -200,7 +203,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
     }
 }
 
-/// The nodes whose answer is needed, and those that are not known to have this register.
+/// The recipients of a register: the nodes whose reply is needed, and those that are not known to have it.
 fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
     let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_ref()) else {
         return Vec::new();
@@ -272,7 +275,8 @@ pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8
     }
 }
 
-/// A node has restarted, perhaps without its state file and without the directive. It is sent its shard's record.
+/// Sends a restarted node its shard's record, because it may have restarted without its state file and without
+/// `sync-replication`.
 pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
     let has_set = |shard: &String| {
         cx.sync_replication.as_ref().and_then(|sync| sync.stored.registers.get(shard)?.active()).is_some()
@@ -354,7 +358,7 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
     };
     let is_live =
         |name: &str| sync.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
-    // Sentinels never forget each other, and replaced ones would in time outnumber the others.
+    // Sentinels never forget each other, so replaced sentinels would eventually outnumber the live ones.
     let has_enough = has_had_time && reachable.keys().filter(|name| is_live(name)).count() >= VOTERS_MIN;
     let counts = |Elector { name, is_unsupported }: &Elector| {
         sync.record().is_none() || *is_unsupported || is_live(name) || is_named(name) && !has_enough
@@ -371,8 +375,8 @@ pub fn reaches_voters(server: &Server, group: &str) -> bool {
     record.is_none_or(|record| record.has_quorum(is_up))
 }
 
-/// A sentinel that its peers can reach, but that has stopped answering this server. Another program may have taken its
-/// file.
+/// Finds a sentinel that its peers can reach, but that has stopped replying to this server. Another program may have
+/// taken over its state file.
 pub(super) fn silent_sentinel(sync: &SyncReplication, now: MonoTime) -> Option<&str> {
     let heard_at = |name: &str| sync.proposer.answers().get(name).map_or(sync.began_at, |answer| answer.at);
     let mut sentinels = sentinel_views(sync, now).flat_map(|view| &view.sentinels);
@@ -388,7 +392,8 @@ fn sentinel_views(sync: &SyncReplication, now: MonoTime) -> impl Iterator<Item =
 pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, now: MonoTime) -> bool {
     if let Some(cluster) = cluster {
         let myself = cluster.nodes().myself();
-        // A former master may still own slots that its successor has not claimed.
+        // A former master may still own slots that its successor has not claimed, so owning slots is not enough to be a
+        // rival.
         let outranks = |node: &Node| {
             !myself.is_voter() || node.config_epoch > myself.config_epoch && !node.flags.has(NodeFlags::FAIL)
         };
@@ -425,7 +430,7 @@ fn tell_sentinel(cx: &mut SyncContext<'_>) {
     sync.saving.is_needed |= stored.shards.len() != count;
 }
 
-/// Drops the registers of shards that have ceased to exist, and the answers of nodes that have.
+/// Drops the registers of shards that no longer exist, and the replies of nodes that no longer exist.
 pub(super) fn forget_orphans(cx: &mut SyncContext<'_>, now: MonoTime) {
     tell_sentinel(cx);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };

@@ -16,7 +16,8 @@ pub(crate) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
 pub(crate) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
 const DELETE: KeyAccess = KeyAccess { reads: false, writes: true };
 
-/// The user and the command that an index or a prefix is accessed for, by names that every node knows.
+/// The user and the command on whose behalf an index or a prefix is accessed. Both are identified by name, so that any
+/// node can check them.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Caller {
     pub user: Vec<u8>,
@@ -67,7 +68,7 @@ impl Caller {
         first_arg: &[u8],
         is_enough: impl Fn(&Selector) -> bool,
     ) -> bool {
-        // A renamed command is not found by its original name.
+        // A renamed command is not found under its original name. In that case only the key permissions are checked.
         let command = commands.lookup(self.command.as_bytes());
         let allows = |selector: &Selector| {
             command.is_none_or(|id| selector.allows_command(id.0, Some(first_arg))) && is_enough(selector)

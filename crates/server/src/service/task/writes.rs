@@ -1,4 +1,5 @@
-//! Writes of tasks. They belong to no running command, so they apply the gates and deliver their effects themselves.
+//! Writes made by tasks. They run outside any command, so they perform the admission checks (gates) and deliver their
+//! effects themselves.
 
 use crate::dispatch::{deliver, gates};
 use crate::keyspace::OnDue;
@@ -9,7 +10,7 @@ use crate::server::search::Step;
 
 /// Microseconds after which a postponed write is tried again.
 pub(crate) const RETRY_US: u64 = 10_000;
-/// Estimated nanoseconds to delete a key and propagate that, without the upkeep of indexes.
+/// The estimated nanoseconds to delete a key and propagate the deletion, excluding index maintenance.
 pub(crate) const DELETE_NS: usize = 1000;
 
 /// Would the gates of a master postpone a write?
@@ -17,12 +18,13 @@ pub(crate) fn must_postpone(server: &Server) -> bool {
     server.keyspace.policy.on_due != OnDue::Delete || server.lacks_lease()
 }
 
-/// Like `must_postpone`, for the deletion of keys, which MIGRATE may be sending or a backlog would retain.
+/// Like `must_postpone`, for deleting keys. Deletions also wait while MIGRATE is sending keys, or while writers are
+/// delayed because a backlog retains too much memory.
 pub(crate) fn must_postpone_deletions(server: &Server) -> bool {
     must_postpone(server) || server.migrations.in_flight.has_any() || server.memory.delays_writers()
 }
 
-/// The step of a task whose write is postponed.
+/// The `Step` that a task returns when its write is postponed.
 pub(crate) fn wait(server: &Server) -> Step<()> {
     Step::Wait(server.now.mono.plus_us(RETRY_US))
 }

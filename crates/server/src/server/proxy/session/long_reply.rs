@@ -1,5 +1,5 @@
-//! Moves a long reply to the client's output piece by piece. While memory is short, that begins before the reply is
-//! complete, after which its request cannot be repeated.
+//! Moves a long reply to the client's output in chunks. When memory is low, forwarding starts before the reply is
+//! complete; from then on the request cannot be retried.
 
 use super::{COPIED_BYTES_MAX, Session, WINDOW_BYTES_MAX};
 use crate::base::account::Account;
@@ -70,7 +70,7 @@ impl Session {
             self.change_part(at, |part| {
                 let long = part.long.get_or_insert_default();
                 long.reply.push(chunk);
-                // A write that has executed is never sent again.
+                // A write that has executed is never sent again, so its request can be freed.
                 if part.writes {
                     long.request = Chain::default();
                 }
@@ -80,7 +80,8 @@ impl Session {
         }
     }
 
-    /// Mutes all requests. If a reply is being streamed from a link of its own, this ends the reply, and returns the link.
+    /// Discards the replies of all requests. If a reply is being streamed over a dedicated link, aborts that reply and
+    /// returns the link.
     pub(in crate::server::proxy) fn discard_replies(&mut self) -> Option<u64> {
         self.requests.iter_mut().for_each(|request| request.is_muted = true);
         let first = self.parts.front().filter(|_| self.is_relaying())?;
@@ -103,7 +104,7 @@ impl Session {
         })
     }
 
-    /// Has the client got the beginning of the first part's reply?
+    /// Whether the beginning of the first part's reply has already been written to the client.
     pub(super) fn is_relaying(&self) -> bool {
         self.progress.is_some() && self.requests[0].is_verbatim()
     }
@@ -129,7 +130,7 @@ impl Session {
             && !done().any(|part| frame::is_error(&part.bytes) || frame::is_null(&part.bytes))
     }
 
-    /// Merges the next elements whose parts are complete, and frees the parts that have no more.
+    /// Merges the next elements whose parts are complete, and frees each part after its last element.
     fn merge_chunk(&mut self, progress: &mut Progress, rng: &mut Rng) -> Option<Vec<u8>> {
         let mut chunk = Output::default();
         if progress.offsets.is_empty() {
@@ -160,7 +161,7 @@ impl Session {
     }
 }
 
-/// A part's error stands for each of its elements.
+/// Returns the next element of a part's reply. If the reply is an error, that error is returned for every element.
 fn next_element<'a>(part: &'a Part, offset: &mut usize) -> &'a [u8] {
     debug_assert_eq!(part.state, State::Done, "only replies are merged");
     let rest = &part.bytes[*offset..];

@@ -1,7 +1,8 @@
-//! The forwarded requests of one client, in the order of their replies.
+//! A session: the forwarded requests of one client, in reply order.
 //!
-//! Parts are normally sent as they arrive. After a refusal the session *stalls*: it waits for the parts in flight,
-//! and then sends one part per slot at a time until all are answered. It admits requests only if the stall persists.
+//! The parts of a request are normally sent as soon as it arrives. After a master refuses a part, the session *stalls*:
+//! it waits for the parts in flight, and then sends one part per slot at a time until all are answered. A stalled
+//! session accepts new requests only if the stall persists.
 
 mod long_reply;
 
@@ -32,29 +33,33 @@ use crate::server::{ClientId, ClientIndex};
 use crate::storage::Shared;
 use long_reply::Progress;
 
-/// The window of a pipeline: its requests, and the bytes of these and of their expected replies.
+/// The limits of a pipeline's window: the number of requests in flight, and the bytes of those requests and their
+/// expected replies.
 const WINDOW_REQUESTS_MAX: usize = 1024;
 pub(super) const WINDOW_BYTES_MAX: usize = 1 << 20;
 /// An idle session keeps the memory for this many requests.
 const IDLE_CAPACITY: usize = 128;
-/// The window while the account is near its budget.
+/// The window size while the proxy's memory account is near its budget.
 const NARROW_WINDOW_BYTES: usize = WINDOW_BYTES_MAX / 8;
-/// The replies of a new pipeline may be longer than earlier ones, so it starts with at most 32 requests, or twice as
-/// many as the previous pipeline had.
+/// The minimum reply size that is assumed at the start of a pipeline, because its replies may be longer than earlier
+/// ones. A new pipeline therefore starts with at most 32 requests, or twice as many as the previous pipeline had.
 const START_ESTIMATE_MIN: usize = WINDOW_BYTES_MAX / 32;
-/// A longer reply is shared with the client's output, as a value of this node would be, so that it displaces no data.
+/// A reply longer than this is shared with the client's output instead of copied. It is accounted like a local value
+/// that a reply retains, so it causes no eviction.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
-/// The reads of a paced request run ahead of its reply by this many parts.
+/// A paced request sends at most this many read parts ahead of the reply that is being delivered.
 const PACED_PARTS_MAX: usize = 512;
-/// Retries back off from a millisecond to this.
+/// The maximum retry delay. The delay starts at one millisecond and doubles.
 const RETRY_US_MAX: u64 = 50_000;
-/// After this many fruitless attempts, a stalled session admits requests, which may need only other slots.
+/// After this many failed attempts, a stalled session accepts new requests again, because they may need only other
+/// slots.
 const PERSISTENT_ATTEMPTS: u32 = 2;
-/// After this many attempts, which take about 100 ms, the requests of a departed client are dropped.
+/// After this many attempts, which take about 100 ms, the requests of a disconnected client are dropped.
 const DEPARTED_ATTEMPTS_MAX: u32 = 7;
-/// A blocking command that a master has kept for this long was served, so a later refusal restarts `proxy-timeout`.
+/// If a master has held a blocking command for this long, its slot counts as having been available, so a later refusal
+/// restarts `proxy-timeout`.
 const SERVED_US: u64 = 1_000_000;
-/// The errors with which a master ends a wait that it can no longer serve.
+/// The errors with which a master unblocks a client that it can no longer serve.
 const WAIT_ENDINGS: [&[u8]; 5] = [b"-MOVED ", b"-ASK ", b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNBLOCKED force"];
 
 pub struct Session {
@@ -62,7 +67,7 @@ pub struct Session {
     pub postponed: Option<Until>,
     /// The error that follows the last reply, after which the connection closes.
     pub protocol_error: Option<String>,
-    /// Has a write an unknown outcome, or is the rest of a reply lost? Then the connection must close.
+    /// Whether the connection must close, because a write has an unknown outcome or the rest of a reply is lost.
     pub is_broken: bool,
     pub(super) index: ClientIndex,
     pub(super) client: ClientId,
@@ -70,37 +75,40 @@ pub struct Session {
     pub(super) watch: Option<Watch>,
     pub(super) writes: Writes,
     pub(super) relay: Option<Box<Relay>>,
-    /// Is it listed in `Sessions::ready`?
+    /// Whether the session is listed in `Sessions::ready`.
     pub(super) is_ready: bool,
     pub(super) wakes_at: Option<MonoTime>,
     requests: VecDeque<Request>,
     parts: VecDeque<Part>,
-    /// The number of `parts[0]` in tickets.
+    /// The part number of `parts[0]`, as used in tickets.
     first_part: u64,
     /// How many parts at the front are known to be done.
     done_prefix: usize,
     in_flight: usize,
     unsent: usize,
-    /// The first part's lane, if the only request must complete before the next one begins.
+    /// Set to the first part's lane if the session's only request must complete before another may begin.
     alone: Option<Lane>,
     broadcast: Option<Box<Part>>,
-    /// Is a part in flight on an unresponsive link, with no reply to any other part since that was detected?
+    /// Whether a part is in flight on an unresponsive link, and no other part has received a reply since that was
+    /// detected.
     pub(super) awaits_silent_link: bool,
     parked: usize,
-    /// If the only request is paced, the first part that may be parked.
+    /// If the session's only request is paced (sent gradually), the index of its first part that may be parked.
     paced_from: Option<usize>,
     progress: Option<Box<Progress>>,
-    /// The first part whose reply was dropped for lack of memory. It and all later ones are reads, and are repeated.
+    /// The first part whose reply was dropped for lack of memory. That part and all later ones are reads, and are sent
+    /// again.
     rereads_from: Option<u64>,
     outages: Outages,
     stall: Option<Stall>,
     /// Did the last attempt fail only because its link was full? Such an attempt is not counted.
     is_congested: bool,
-    /// `Backend::generation` when the parts in flight were sent.
+    /// The value of `Backend::generation` when the parts in flight were sent.
     generation: u64,
-    /// A decaying maximum of the replies' lengths. The first request of a connection is sent alone.
+    /// The estimated reply length: a decaying maximum of earlier replies. None before the first reply, so a
+    /// connection's first request is sent alone.
     reply_estimate: Option<usize>,
-    /// The replies of the current pipeline so far.
+    /// The number of replies delivered so far in the current pipeline.
     delivered: usize,
     part_bytes: usize,
     charge: Charge,
@@ -114,7 +122,7 @@ pub enum Until {
     Window,
 }
 
-/// The keys that a client watches on a master. If the link is gone, its transaction aborts.
+/// The keys that a client watches on a master. If the link to that master is lost, its transaction aborts.
 pub(super) struct Watch {
     pub slot: Slot,
     pub link: u64,
@@ -122,11 +130,11 @@ pub(super) struct Watch {
     pub identity: Rc<Identity>,
 }
 
-/// The circumstances of an answer.
+/// Where and when an answer arrived, and whether memory was low at the time.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
     pub node: NodeKey,
-    /// The time of the answer, or since which a failed link was unresponsive.
+    /// The time of the answer. For a failed link, the time when it became unresponsive.
     pub since: MonoTime,
     pub is_short_of_memory: bool,
 }
@@ -142,7 +150,8 @@ struct Request {
     is_muted: bool,
 }
 
-/// Restarts whenever a part completes, unless that part may be repeated.
+/// The retry state of a stalled session. It is reset whenever a part completes, unless that part may have to be
+/// repeated.
 #[derive(Clone, Copy)]
 struct Stall {
     retry_at: MonoTime,
@@ -150,7 +159,7 @@ struct Stall {
 }
 
 impl Request {
-    /// Is the reply that of its only part?
+    /// Whether the request's reply is the unchanged reply of its only part.
     #[inline]
     fn is_verbatim(&self) -> bool {
         self.part_count == 1 && matches!(self.merge, Merge::Aggregate(_) | Merge::Interleave(_))
@@ -211,8 +220,8 @@ impl Session {
         self.watch.is_some()
     }
 
-    /// Must the requests be dropped if the client disconnects? A pop would lose its element, and a write that has waited
-    /// for a master could undo the writes that the client has made since it timed out.
+    /// Whether the requests must be dropped if the client disconnects. A blocking pop would lose its element. A write
+    /// that is waiting for a master could overwrite newer writes that the client has made after timing out.
     pub fn needs_client(&self) -> bool {
         self.alone == Some(Lane::Blocking)
             || self.awaits_silent_link
@@ -224,7 +233,8 @@ impl Session {
         self.has_window_for(is_short_of_memory, if is_delayed { START_ESTIMATE_MIN } else { WINDOW_BYTES_MAX })
     }
 
-    /// Writes have short replies, so they need not wait for the first reply of a connection.
+    /// Whether the window has space for a write. Writes have short replies, so they need not wait for the connection's
+    /// first reply to provide a size estimate.
     pub(super) fn has_window_for_write(&self, is_short_of_memory: bool) -> bool {
         self.has_window_for(is_short_of_memory, START_ESTIMATE_MIN)
     }
@@ -313,7 +323,7 @@ impl Session {
         let queues = self.requests.capacity() * size_of::<Request>() + self.parts.capacity() * size_of::<Part>();
         let broadcast = self.broadcast.as_ref().map_or(0, |model| model.memory_bytes());
         let relay = self.relay.as_ref().map_or(0, |relay| size_of::<Relay>() + relay.memory_bytes());
-        // Rounding spares most requests an atomic operation.
+        // The size is rounded, so that most requests do not need an atomic update of the account.
         let bytes =
             ((2 * size_of::<Session>() + queues) * 5 / 4 + broadcast + relay + self.part_bytes).next_multiple_of(1024);
         if bytes != self.charge.bytes() {
@@ -327,7 +337,8 @@ impl Session {
         self.parts.range(oldest..).filter(|part| part.state == State::Done).map(Part::memory_bytes).sum()
     }
 
-    /// The memory that closing the client would help to free. A request that progresses will soon be freed anyway.
+    /// The memory that disconnecting the client would free. A request that is making progress is not counted, because
+    /// it will soon be freed anyway.
     pub(super) fn abortable_bytes(&self) -> usize {
         let reply =
             |part: &Part| if part.state == State::Done { part.memory_bytes() } else { part.chunked_reply_len() };
@@ -374,7 +385,7 @@ impl Session {
         self.parts.back().is_some_and(|part| matches!(part.state, State::Sent(_))) && self.stall.is_none()
     }
 
-    /// Records the answer for a part. Returns what becomes of its link, unless that stays in use.
+    /// Records the answer for a part. Returns what to do with the part's link, or None if the link stays in use.
     pub(super) fn handle_answer(
         &mut self,
         view: View<'_>,
@@ -427,7 +438,7 @@ impl Session {
         (!stays).then_some(Disposal::Reuse)
     }
 
-    /// Sends the parts that are due. Returns the time of the next attempt, unless an answer will cause it.
+    /// Sends the parts that are due. Returns the time of the next attempt, or None if an answer will trigger it.
     pub(super) fn retry(&mut self, backend: &mut Backend, view: View<'_>, rng: &mut Rng) -> Option<MonoTime> {
         let may_retry = |session: &Session| {
             session.unsent > 0 && (session.in_flight == 0 || session.awaits_silent_link && session.alone.is_none())
@@ -440,13 +451,14 @@ impl Session {
         if view.now < stall.retry_at {
             return Some(stall.retry_at);
         }
-        // Without jitter, a read could be fenced by the same refused write at every attempt.
+        // Add jitter. Without it, a read could be blocked at every attempt by the fence of the same refused write.
         let backoff_us = RETRY_US_MAX.min(1000 << stall.attempts.min(16));
         stall.retry_at = view.now.plus_us(backoff_us - rng.below(backoff_us / 2));
         stall.attempts = stall.attempts.saturating_add(u32::from(!self.is_congested));
         let retry_at = stall.retry_at;
         self.replan_broadcast(view);
-        // Only the oldest part of a slot is sent. The value tells whether the slot has timed out instead.
+        // Only the oldest part of each slot is sent. `slots` maps each slot seen so far to whether it has timed out; if
+        // so, its parts fail instead.
         let in_flight =
             self.parts.iter().filter(|part| matches!(part.state, State::Sent(_)) && part.lane == Lane::Shared);
         let mut slots: BTreeMap<Slot, bool> = in_flight.map(|part| (part.slot, false)).collect();
@@ -465,7 +477,8 @@ impl Session {
         may_retry(self).then_some(retry_at)
     }
 
-    /// After a timeout, the time at which to check again whether the pipeline has ended. Its last requests may be local.
+    /// After a timeout, returns when to check again whether the pipeline has ended. Polling is needed because the
+    /// pipeline's last requests may execute locally.
     #[inline]
     pub(super) fn poll_pipeline_end(&mut self, now: MonoTime) -> Option<MonoTime> {
         if self.is_idle() {
@@ -480,7 +493,7 @@ impl Session {
         self.parked > 0 && self.parts.range(self.due_range()).any(|part| part.state == State::Parked)
     }
 
-    /// Releases the messages of the requests that have completed, as have all before them.
+    /// Releases the messages of completed requests, up to the first request that is incomplete.
     pub(super) fn release_messages(&mut self, outbox: &mut Outbox) {
         self.extend_done_prefix();
         outbox.release(self.client, self.first_part + self.done_prefix as u64);
@@ -532,7 +545,7 @@ impl Session {
             Some((Destination::Node(node), _)) => acquire(node),
             None => part.importer.or_else(|| view.nodes.owner(part.slot)).and_then(acquire),
         };
-        // Parts in flight for a fenced slot will be refused, and this one would overtake them.
+        // Parts in flight for a fenced slot will be refused, and this part would overtake their retries.
         let may_overtake = self.in_flight > 0 && self.stall.is_none();
         let link = number.and_then(|number| backend.pool.writable(number));
         self.is_congested = link.as_ref().is_some_and(|link| link.is_full());
@@ -585,7 +598,7 @@ impl Session {
         self.recount();
     }
 
-    /// Completes a part, or parks it if it needs another exchange.
+    /// Completes a part, or parks it if it needs another round trip.
     #[inline]
     fn handle_reply(&mut self, at: usize, reply: Cow<'_, [u8]>, origin: Origin) {
         match self.parts[at].options.as_deref() {
@@ -593,7 +606,8 @@ impl Session {
                 let reply = if reply.is_empty() { part.take_chunked_reply().read(usize::MAX).into() } else { reply };
                 part.bytes = blocking::resolve(&part.options().stream_wait.take().unwrap_or_default(), &reply);
             }),
-            // Later requests proceed during this wait: on a shared connection, one of them may be the fill that ends it.
+            // Later requests proceed during this wait, because on a shared connection one of them may be the cache fill
+            // that this request waits for.
             Some(Options { lease_wait: Some(_), .. }) if is_lease_taken(&reply) => self.change_part(at, |part| {
                 (part.lane, part.bytes) = (Lane::Blocking, part.options().lease_wait.take().unwrap_or_default());
             }),
@@ -608,8 +622,9 @@ impl Session {
         (self.parts[at].state, self.unsent, self.parked) = (State::Parked, self.unsent - 1, self.parked + 1);
     }
 
-    /// Must a reply be dropped? A shared link cannot pause, but a read can be repeated later if only reads follow it.
-    /// Those reads are then repeated too, or they could return older values.
+    /// Whether a reply must be dropped to save memory, and its read sent again later. A shared link cannot be paused,
+    /// but a read can be repeated if only reads follow it. Those later reads are repeated too, or they could return
+    /// older values than the repeated read.
     #[inline]
     fn must_reread(&self, at: usize, reply_bytes: usize, origin: Origin) -> bool {
         let is_excess = origin.is_short_of_memory
@@ -620,7 +635,7 @@ impl Session {
             && at >= self.requests[0].part_count
     }
 
-    /// The parts that need not stay parked.
+    /// The index range of the parts that may be sent now if they are parked.
     fn due_range(&self) -> Range<usize> {
         let count = self.requests[0].part_count;
         let reached = self.progress.as_ref().map_or(self.done_prefix, |progress| progress.offsets.len());
@@ -649,7 +664,8 @@ impl Session {
         result
     }
 
-    /// Keeps the replies of the shards whose slots are unchanged, so that the parts cover each slot once.
+    /// Plans a broadcast again after a topology change, so that its parts cover each slot once. The replies of shards
+    /// whose slots are unchanged are kept.
     fn replan_broadcast(&mut self, view: View<'_>) {
         let Some(model) = &self.broadcast else { return };
         let (planned, mut previous) = (for_each_master(view, model), std::mem::take(&mut self.parts));

@@ -30,7 +30,8 @@ pub fn reconnect_now(server: &mut Server) {
 }
 
 pub(crate) fn connect_if_due(server: &mut Server) {
-    // A master that the sentinels have replaced at its shutdown is ahead of its successor, and would begin a full sync.
+    // Do not connect while shutting down. A master that the sentinels replaced during its shutdown is ahead of its
+    // successor, and would start a full sync.
     if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
         return;
     }
@@ -345,7 +346,7 @@ pub(super) fn forget_client(replication: &mut Replication, clients: &mut Clients
     }
 }
 
-/// Closes the link of a replica that needs a full sync, which the next link requests.
+/// Closes the link if this replica needs a full sync to repair its data. The next connection requests that sync.
 pub(super) fn repair_if_needed(server: &mut Server) {
     if needs_repair(server.sync_replication.as_deref(), &server.replication)
         && server.replication.master.as_ref().is_some_and(|master| master.is_up())

@@ -38,7 +38,7 @@ pub fn cron(server: &mut Server) {
         deliver::after_command(server);
     }
     if awaits_disk(server) {
-        // No writes arrive, so no save point would become due.
+        // Retry the failed save here: no writes arrive, so no save point would become due.
         snapshot::retry_failed(server);
     }
     let takes = takes_stream(server);
@@ -60,7 +60,8 @@ pub fn cron(server: &mut Server) {
     }
     let offset = server.replication.offset();
     let Some(master) = &mut server.replication.master else { return };
-    // A master that pauses writes for a FAILOVER sends nothing more, and a Redis master requests no acknowledgement.
+    // Acknowledge when the stream has stopped advancing. A master that pauses writes for a FAILOVER sends nothing more,
+    // and a Redis master does not request an acknowledgement.
     let stands_still =
         std::mem::replace(&mut master.looked_at_offset, offset) == offset && offset != master.acked_offset;
     if now.since(master.last_ack) >= SECOND_US || stands_still && master.phase == Phase::Connected {

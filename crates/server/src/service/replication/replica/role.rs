@@ -42,7 +42,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
 
 /// Unblocks the clients of a master that becomes a replica. In a cluster, `redirect` replies to those blocked on keys.
 fn end_waits(server: &mut Server, host: &str, port: u16) {
-    // The transfer of this master's last slot may be the cause.
+    // This node may be demoted because its last slot was transferred, so advance that transfer first.
     sync_replication::open_slots::step(server, server.now.mono);
     let redirect = Refusal::to_master(host, port).error().to_string();
     for id in server.clients.ids() {
@@ -154,8 +154,8 @@ pub fn promote(server: &mut Server) {
     aof::follow_directive(server);
 }
 
-/// Deletes the keys of a replica that leaves its shard, also from the AOF. No partial resync from its offset is
-/// allowed.
+/// Deletes all keys of a replica that leaves its shard, including from the AOF. A partial resync from its offset is no
+/// longer allowed.
 pub fn drop_copy(server: &mut Server) {
     give_up(server);
     import::forget_replicated(&mut MigrationContext::of(server));
@@ -167,7 +167,8 @@ pub fn drop_copy(server: &mut Server) {
 }
 
 fn leave_master(server: &mut Server) {
-    // A master expires these keys like any other, and data loaded from another master contain none of them.
+    // The list of locally written keys with a TTL is obsolete: a master expires them like any other key, and data
+    // loaded from another master does not contain them.
     server.replication.own_expiring.clear();
     forget_client(&mut server.replication, &mut server.clients);
     full_sync::abandon(server);

@@ -204,8 +204,8 @@ pub fn has_more(server: &Server) -> bool {
     server.replication.master.as_deref().is_some_and(has_commands) && !is_paused(server)
 }
 
-/// Does CLIENT PAUSE hold the stream back? Not once the link has closed: the master may be dead, and this replica may
-/// hold the only copy of its last writes.
+/// Whether CLIENT PAUSE holds back the stream. It does not once the link has closed, because the master may be dead and
+/// this replica may hold the only copy of its last writes.
 fn is_paused(server: &Server) -> bool {
     server.pause.is_by_client() && server.replication.master.as_ref().is_some_and(|master| !master.has_ended)
 }
