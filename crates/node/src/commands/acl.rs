@@ -1,4 +1,5 @@
-//! ACL: users and what they may do. <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>
+//! The ACL command: managing users and their permissions.
+//! <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>
 
 use std::path::Path;
 
@@ -233,7 +234,8 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Writes a selector's database restriction, if any. An empty string, not a rule, means that no database is allowed.
+/// Writes a selector's database restriction, if it has one. A selector that allows no database is shown as an empty
+/// string instead of a rule.
 fn write_databases(reply: &mut Reply<'_>, dbs: Option<String>) {
     if let Some(dbs) = dbs {
         reply.bulk(b"databases");

@@ -1,4 +1,4 @@
-//! Bitmaps: strings seen as rows of bits, the most significant bit of each byte first.
+//! Bitmap commands. They treat a string as a sequence of bits, starting with the most significant bit of each byte.
 
 use smallvec::SmallVec;
 
@@ -275,7 +275,7 @@ fn prepare(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(usize, bool), Comman
     }
 }
 
-/// Changes the bytes of a string, made or grown to `len` bytes first.
+/// Edits the bytes of a string, after creating it or growing it to `len` bytes.
 fn change<R>(cx: &mut DataContext<'_>, key: &[u8], exists: bool, len: usize, edit: impl FnOnce(&mut [u8]) -> R) -> R {
     if !exists {
         let zeros = vec![0; len];

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: a value as bytes, and back.
+//! DUMP and RESTORE: serializing and deserializing a value.
 
 use std::rc::Rc;
 
@@ -104,7 +104,7 @@ fn dump(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Has the value enough elements to be serialized in slices?
+/// Whether the value has enough elements to be serialized in slices.
 fn is_large(object: &Object) -> bool {
     let elements = match object {
         Object::Blob(_) => 1,

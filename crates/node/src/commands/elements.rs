@@ -40,17 +40,17 @@ pub(super) struct ScanOptions<'a> {
     pub count: usize,
     /// The glob pattern of the MATCH option.
     pub pattern: Option<&'a [u8]>,
-    /// HSCAN NOVALUES, ZSCAN NOSCORES: the fields or members alone.
+    /// Whether only the fields or members are returned (HSCAN NOVALUES, ZSCAN NOSCORES).
     pub alone: bool,
 }
 
-/// The cursor of a scan.
+/// Parses the cursor of a scan.
 pub(super) fn scan_cursor(arg: &[u8]) -> Result<u64, CommandError> {
     number::parse_u64(arg).ok_or(CommandError::err("invalid cursor"))
 }
 
 impl<'a> ScanOptions<'a> {
-    /// The options from argument 3 on.
+    /// Parses the options, which start at argument 3.
     pub fn parse(argv: &'a [&'a [u8]], group: Group) -> Result<ScanOptions<'a>, CommandError> {
         let mut options = ScanOptions { count: 10, pattern: None, alone: false };
         let mut args = Args::new(argv, 3);
@@ -77,7 +77,7 @@ impl<'a> ScanOptions<'a> {
         Ok(options)
     }
 
-    /// Does an element of this text belong to the reply?
+    /// Whether an element with this text matches the MATCH pattern.
     pub fn wants(&self, text: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::is_match(pattern, text, Case::Sensitive))
     }
@@ -124,7 +124,7 @@ pub(super) fn random_options(argv: &[&[u8]], word: &str) -> Result<(Option<Rando
     Ok((count, pairs))
 }
 
-/// The count of SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: negative for repetitions.
+/// Parses the count of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER. A negative count allows repetitions.
 pub(super) fn random_count(arg: &[u8]) -> Result<RandomCount, CommandError> {
     let count = integer(arg)?;
     if count == i64::MIN {
@@ -168,8 +168,8 @@ pub(super) struct RandomChoice {
 }
 
 impl RandomChoice {
-    /// Replies with the elements as `show` writes them. A long reply is written from what `copy` makes of the entry, since the
-    /// key may change before all is sent.
+    /// Replies with the sampled elements, using `show` to write them. A long reply is written from a copy of the entry,
+    /// made by `copy`, because the key may change before the whole reply is sent.
     pub fn reply(
         mut self,
         reply: &mut Reply<'_>,

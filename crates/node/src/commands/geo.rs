@@ -347,7 +347,7 @@ const GEORADIUSBYMEMBER_RO: Command = Command {
     handler: Handler::Data(georadiusbymember_ro),
 };
 
-/// Metres in a unit.
+/// Parses a distance unit, and returns its length in metres.
 fn parse_unit(word: &[u8]) -> Result<f64, CommandError> {
     let units: [(&[u8], f64); 4] = [(b"m", 1.0), (b"km", 1000.0), (b"ft", 0.3048), (b"mi", 1609.34)];
     let found = units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word));
@@ -364,7 +364,8 @@ fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CommandError>
     Ok(point)
 }
 
-/// Writes a distance with four decimals, rounded as Redis does: ten thousand times it, to the nearest, ties to even.
+/// Writes a distance with four decimals. As in Redis, it is multiplied by 10,000 and rounded to the nearest integer,
+/// with ties to even.
 fn reply_distance(cx: &mut DataContext<'_>, distance: f64) {
     let scaled = (distance * 10_000.0).round_ties_even() as u64;
     cx.reply.bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000).as_bytes());
@@ -477,7 +478,7 @@ enum Form {
 struct Search<'a> {
     from: Option<Origin>,
     shape: Option<Shape>,
-    /// Metres in the unit of distances.
+    /// The length of the distance unit, in metres.
     unit: f64,
     with_coord: bool,
     with_dist: bool,
@@ -496,7 +497,7 @@ struct Found {
     member: Vec<u8>,
     score: f64,
     point: Point,
-    /// In the unit of the search.
+    /// The distance from the centre, in the unit of the search.
     distance: f64,
 }
 
@@ -551,7 +552,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Reads the options that are left.
+    /// Parses the remaining options.
     fn parse(
         &mut self,
         mut args: Args<'a>,

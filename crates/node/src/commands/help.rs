@@ -2,10 +2,10 @@
 
 use crate::resp::Reply;
 
-/// Subcommands with the lines about each.
+/// A subcommand and its lines of help text.
 type Entry = (&'static str, &'static [&'static str]);
 
-/// Writes the list.
+/// Writes the HELP reply.
 pub fn write(reply: &mut Reply<'_>, container: &str, entries: &[Entry]) {
     let lines: usize = entries.iter().map(|(_, about)| 1 + about.len()).sum();
     reply.array(lines + 3);

@@ -129,7 +129,7 @@ fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Vec<u8>>, CommandError
     Ok(Some(bytes))
 }
 
-/// Stores a HyperLogLog; one that exists keeps its expiry.
+/// Stores a HyperLogLog. An existing key keeps its expiry.
 fn store(cx: &mut DataContext<'_>, key: &[u8], bytes: &[u8]) {
     cx.db.set_value(key, Type::String, bitmap::new_bytes(bytes), KeepTtl::Keep);
     if let Some(mut entry) = cx.db.lookup_write(key) {
@@ -196,7 +196,7 @@ fn pfcount(cx: &mut DataContext<'_>) -> CommandResult {
             return Ok(Outcome::Done);
         }
         let cardinality = hll::estimate(&hll::registers(&bytes).map_err(refusal)?);
-        // Caching the answer changes the value: it is propagated like a write.
+        // Caching the cardinality changes the value, so the command is propagated like a write.
         if let Some(mut entry) = cx.db.lookup_write(key) {
             bitmap::change_bytes(&mut entry, 0, |bytes| hll::set_cached(bytes, cardinality));
         }
@@ -209,7 +209,7 @@ fn pfcount(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The greatest of each register over all keys, and whether any of them is dense.
+/// The maximum of each register across all keys, and whether any of the keys is dense.
 fn union_of(cx: &mut DataContext<'_>, keys: &[&[u8]]) -> Result<(Vec<u8>, bool), CommandError> {
     let mut union = vec![0; hll::REGISTERS];
     let mut dense = false;

@@ -1,5 +1,7 @@
-//! The commands: one file per family; each command declared beside its handler. Deliberately absent: when a command may run
-//! and what follows it (`dispatch`), how values are stored (`types`, `keyspace`). Called by `dispatch` through the table.
+//! The command handlers: one module per family, with each command declared beside its handler.
+//!
+//! Admission checks and the delivery of effects are in `dispatch`, and value storage is in `types` and `keyspace`.
+//! Called by `dispatch` through the command table.
 
 pub mod acl;
 pub mod array;

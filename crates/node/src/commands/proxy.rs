@@ -62,14 +62,16 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.server.cluster.as_ref().is_none_or(|cluster| cluster.nodes().myself().id.as_bytes() != node) {
         return Err(CommandError::coded("TRYAGAIN Another node has this address"));
     }
-    // The proxy sends these by their original names. Without them, a transaction would not be atomic.
+    // The proxy sends these commands under their original names. If one were renamed, a transaction would not be
+    // atomic.
     let commands = &cx.server.commands;
     let is_renamed =
         |name: &&str| commands.lookup(name.as_bytes()).is_none_or(|id| commands.entry(id).full_name != *name);
     if let Some(name) = ["multi", "exec", "unwatch", "asking"].into_iter().find(is_renamed) {
         return Err(CommandError::err(format!("'{name}' must not be changed by rename-command")));
     }
-    // Acting for another user, or outside `user-limit`, is no escalation for a user who could change any user.
+    // A user who may run ACL SETUSER gains no privilege by acting as another user or bypassing `user-limit`, so its
+    // link is trusted.
     let trust = match require(cx, "acl|setuser", &[b"acl", b"setuser", user]) {
         Ok(()) => ClientFlags::TRUSTED_LINK,
         Err(_) if cx.client().user == user => ClientFlags::NONE,

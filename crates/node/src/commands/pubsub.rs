@@ -308,7 +308,7 @@ fn unsubscribe(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
-    // Sentinels take such a message for this server's own request.
+    // Drop the message: sentinels would mistake it for a synchronous replication request from this server.
     if cx.argv[1] == HELLO_CHANNEL && cx.argv[2].starts_with(SYNC_REPLICATION_PREFIX) {
         cx.reply.int(0);
         return Ok(Outcome::Done);
@@ -371,7 +371,7 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
     Ok(Outcome::Done)
 }
 
-/// Ends one subscription. Returns how many of this sort are left.
+/// Removes one subscription. Returns the client's remaining subscription count for this kind.
 fn forget(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId, kind: Kind, name: &[u8]) -> usize {
     pubsub.unsubscribe(kind, name, id.0);
     let Some(client) = clients.get_mut(id) else { return 0 };

@@ -261,7 +261,7 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
 fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
     let value_of =
         |name: &[u8]| options.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(name)).map(|pair| pair[1]);
-    // After SYNC, Redis and Valkey know no offset and acknowledge the snapshot with -1.
+    // After SYNC, Redis and Valkey replicas have no offset, and acknowledge the snapshot with -1.
     let offset_of = |name: &[u8]| parse_i64(value_of(name)?).map(|offset| ReplOffset(offset.max(0) as u64));
     if cx.client().flags.has(ClientFlags::REPLICA)
         && let Some(offset) = offset_of(b"ack")

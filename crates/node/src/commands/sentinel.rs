@@ -193,7 +193,7 @@ const DOWN: &[Argument] = &[string("ip"), integer("port"), integer("current-epoc
 const MONITOR: &[Argument] = &[string("name"), string("ip"), integer("port"), integer("quorum")];
 const SET: &[Argument] = &[string("master-name"), block("data", &[string("option"), string("value")]).multiple()];
 
-/// A subcommand that takes just these arguments.
+/// Declares a subcommand that takes exactly these arguments.
 const fn subcommand(
     name: &'static str,
     summary: &'static str,
@@ -303,7 +303,7 @@ fn config_get(cx: &mut ServerContext<'_>, patterns: &[&[u8]]) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Checks all pairs first, and changes something only if all are right.
+/// Validates all name-value pairs first, and applies them only if all are valid.
 fn config_set(cx: &mut ServerContext<'_>, words: &[&[u8]]) -> CommandResult {
     let mut pairs: Vec<(&str, &str)> = Vec::new();
     let mut level = None;
@@ -602,7 +602,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
         rest = after;
         result = set_option(cx, name, words);
     }
-    // Options before a faulty one stay in force.
+    // The options before an invalid one remain applied.
     sentinel(cx)?.commit();
     apply_outputs(cx.server);
     result?;

@@ -1,4 +1,4 @@
-//! Transactions: MULTI gathers commands, EXEC runs them, unless a watched key changed.
+//! Transactions: MULTI queues commands, and EXEC runs them unless a watched key has changed.
 
 use crate::resp::CommandError;
 use crate::server::client::watch::Watched;

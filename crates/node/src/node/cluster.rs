@@ -125,7 +125,7 @@ impl Node {
         self.acknowledge_if_saved();
     }
 
-    /// Lets synchronous replication continue once nodes.conf shows the slots that have been opened or closed.
+    /// Resumes synchronous replication once nodes.conf contains the latest changes of migrating and importing slots.
     fn acknowledge_if_saved(&mut self) {
         if let Some((sync, conf)) = self.server.sync_replication.as_deref_mut().zip(self.nodes_conf.as_mut()) {
             if std::mem::take(&mut sync.has_changed_slots) {
@@ -135,7 +135,8 @@ impl Node {
         }
     }
 
-    /// A promoted replica accepts no writes before nodes.conf has its new role: after a crash it would discard them in a resync.
+    /// Pauses writes on a promoted replica until its new role is saved in nodes.conf. After a crash, it would otherwise
+    /// restart as a replica and discard those writes in a resync.
     fn pause_writes_until_saved(&mut self) {
         let is_voter = self.server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter());
         if let Some(file) = self.nodes_conf.as_mut().filter(|_| is_voter) {

@@ -26,7 +26,7 @@ const SLEEP_US_MIN: u64 = 500;
 const MEMORY_POLL_US: u64 = 200;
 /// A snapshot yields to requests. After this many microseconds without a request, it checks whether it can continue.
 const SNAPSHOT_IDLE_US: u64 = 1000;
-/// The maximum number of clients checked in one run of cron, unless checking each client once a second takes more.
+/// The maximum number of clients checked in one run of cron, unless more are needed to check each client once a second.
 const CLIENTS_PER_CRON: usize = 200;
 
 #[derive(Debug, Default)]
@@ -96,7 +96,7 @@ impl Node {
         if is_expiring(server)
             && let Some(at) = server.keyspace.next_due()
         {
-            // One slice of time may not have been enough for all expired keys: the rest is deleted a millisecond later.
+            // One time slice may not have been enough for all expired keys. The rest are deleted a millisecond later.
             let now = server.now.plus_us(now.since(server.now.mono));
             wait = wait.min(us_until_due(at, now).max(1000));
         }
@@ -114,8 +114,8 @@ impl Node {
             }
             wait = wait.min(SNAPSHOT_IDLE_US);
         }
-        // Compared with the time at which the turn began, because that time decided whether a sync was due. The sync
-        // may have become due since.
+        // Compare with the time at which the turn began, because that time decided whether an fsync was due. The fsync
+        // may have become due since then.
         let gathers_until = server.persistence.aof.gathers_until(server.held.len());
         if let Some(until) = gathers_until.filter(|&until| until > server.now.mono) {
             let left = until.since(now);
@@ -281,7 +281,8 @@ impl Node {
             memory::count_client(&mut server.clients, &mut server.client_memory, index);
             backpressure::note_output_sent(server, index);
             let Some(client) = server.clients.at(index) else { continue };
-            // Pushed messages count too, although the client sends nothing.
+            // Charge the client's user here too: pushed messages count toward the limit even if the client sends
+            // nothing.
             server.overload.users.charge(client, now);
             let spared = ClientFlags::BLOCKED
                 .or(ClientFlags::DELAYED)

@@ -1,6 +1,6 @@
 //! Requests: from bytes to executed commands. All complete requests that were read are parsed first, and the buckets
 //! and entries of their keys are prefetched. Then the requests are executed in order, for a slice of time: the rest of
-//! a long pipeline waits until the other clients have had their turn. A slice covers at least 16 KiB of input.
+//! a long pipeline waits until the other clients have been served. A slice covers at least 16 KiB of input.
 
 use smallvec::SmallVec;
 
@@ -21,23 +21,25 @@ use super::read_batch::{Read, ReadBatch, first_key, widen};
 use super::scheduler::RESCHEDULED;
 use super::{Node, log_closing};
 
-/// Requests parsed before the first of them is executed.
+/// The maximum number of requests that are parsed before the first of them is executed.
 const BATCH_MAX: usize = 64;
 /// Memory for up to this many arguments is kept from one batch to the next.
 const BATCH_ARGS_KEPT: usize = 64 * 1024;
-/// The limit of unexecuted input for a client that has never authenticated, and the least `client-query-buffer-limit`.
+/// The limit on unexecuted input for a client that has never authenticated. It is also the minimum of
+/// `client-query-buffer-limit`.
 const ANONYMOUS_QUERY_MAX: usize = 1 << 20;
 /// The longest argument from the source of a slot migration. Memory is allocated only as its bytes arrive.
 const SOURCE_BULK_MAX: i64 = 1 << 36;
-/// With more bytes of pending output, the output limit is checked after each request, and a client that has never
+/// Above this many bytes of pending output, the output limit is checked after each request, and a client that has never
 /// authenticated is disconnected.
 const OUTPUT_WATCH: usize = 64 * 1024;
-/// Above that size, the reply budget is checked each time the output grows by this many bytes.
+/// Above `OUTPUT_WATCH`, the reply budget is checked each time the output grows by this many bytes.
 const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
-/// Microseconds of requests from one client at a time. The rest of its pipeline continues after the other clients.
+/// The time slice for one client's requests, in microseconds. The rest of its pipeline continues after the other
+/// clients have been served.
 const SHARE_US: u64 = 100;
-/// A client does not yield before this much of its input has executed. Redis takes as much in one read and executes it
-/// without interruption, and programs rely on that.
+/// A client does not yield until this much of its input has executed. Redis reads this much at once and executes it
+/// without interruption, and applications rely on that.
 pub(super) const SHORT_PIPELINE_BYTES_MAX: usize = 16 * 1024;
 
 /// Buffers for the requests of one batch, kept between turns.
@@ -50,10 +52,10 @@ pub(super) struct Batch {
     /// The maximum number of requests to parse at once. It is reset to the number that fit into the last exhausted time
     /// slice, and doubles after each fully executed batch.
     limit: usize,
-    /// Requests that were executed when the slice was used up.
+    /// The number of requests that had been executed when the time slice ran out.
     executed: usize,
     parser: Parser,
-    /// When the current client's slice began, and when the other clients must get their turn.
+    /// When the current client's time slice began. The next field is when it ends and other clients must be served.
     slice_start_us: u64,
     slice_end_us: u64,
     /// The length of the current client's input when its slice began.
@@ -66,15 +68,15 @@ struct Request {
     end: usize,
     first_arg: usize,
     args: usize,
-    /// The argument that is its first key, if it has one.
+    /// The index of the argument that is the request's first key, if it has one.
     key: usize,
 }
 
-/// How much of a buffer was executed, and why it stopped there.
+/// How much of a buffer was executed, and why execution stopped.
 enum Used {
     /// This many bytes are executed; an unfinished request follows.
     Until(usize),
-    /// This many bytes are executed; the client may not have more requests executed for now.
+    /// This many bytes are executed; no more of the client's requests may be executed for now.
     Stopped(usize),
     /// This many bytes are executed; the client's slice of the turn is used up.
     Later(usize),
@@ -227,12 +229,12 @@ impl Node {
         self.batch.slice_start_us.max(self.server.clock_us) >= self.scheduler.deadline_us
     }
 
-    /// Has the client at `index` sent more than may be executed for now?
+    /// Whether the client at `index` has input that cannot be executed yet.
     pub fn has_input_left(&mut self, index: ClientIndex) -> bool {
         self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::INPUT_LEFT))
     }
 
-    /// Does a write of the client at `index` wait for a backlog?
+    /// Whether a write of the client at `index` is delayed until a backlog has drained.
     pub fn is_delayed(&mut self, index: ClientIndex) -> bool {
         self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
     }
@@ -252,18 +254,20 @@ impl Node {
         }
         let Batch { slice_start_us, slice_end_us, slice_input_bytes, .. } = self.batch;
         let spent_us = slice_end_us.max(self.server.clock_us) - slice_start_us;
-        // A queued client waits for all others, as on Redis, whose reads of a busy connection grow to twice the size.
+        // While the scheduler is active, a client that yields waits for all other clients, so it executes twice as much
+        // first. Redis also doubles the read size of a busy connection.
         let bytes_min = SHORT_PIPELINE_BYTES_MAX * if self.server.overload.is_scheduling { 2 } else { 1 };
         if slice_input_bytes >= rest.len() + bytes_min && spent_us >= time_share::slice_us(&self.server, SHARE_US) {
             return true;
         }
-        // The TTLs and timeouts of the remaining commands must not count from before a slow command.
+        // Advance the clock, so that the TTLs and timeouts of the remaining commands do not start before a preceding
+        // slow command.
         self.server.catch_up_clocks();
         self.batch.slice_end_us = self.server.now.mono.0 + SHARE_US;
         false
     }
 
-    /// Continues with input that came while the client could not be served.
+    /// Processes input that arrived while the client could not be served.
     pub(super) fn resume(&mut self, index: ClientIndex) {
         let Server { clients, overload, now, .. } = &mut self.server;
         if let Some(client) = clients.at(index)
@@ -278,9 +282,10 @@ impl Node {
         self.execute_kept(index);
     }
 
-    /// Executes one slice of a client's kept input.
+    /// Executes a client's buffered input for one time slice.
     pub(super) fn execute_kept(&mut self, index: ClientIndex) {
-        // While the input buffer is borrowed, eviction must not count it as data.
+        // Account for the input buffer first, so that eviction does not count it as data while it is moved out of the
+        // client.
         self.server.clients.recount(index);
         let Some(client) = self.server.clients.at(index) else { return };
         if !client.flags.has(stopped())
@@ -292,7 +297,7 @@ impl Node {
         self.finish_input(index);
     }
 
-    /// Executes the complete requests in a client's kept input, and keeps the rest.
+    /// Executes the complete requests in a client's buffered input, and keeps the rest.
     fn use_partial(&mut self, index: ClientIndex, mut partial: Box<Partial>) {
         loop {
             if partial.big.is_some() {
@@ -331,7 +336,7 @@ impl Node {
     fn limits(&mut self, index: ClientIndex) -> RequestLimits {
         let client = self.server.clients.at(index);
         let authenticated = client.as_ref().is_some_and(|client| client.is_authenticated());
-        // The source of a slot migration sends writes that have succeeded under its own limit.
+        // The source of a slot migration sends writes that have already passed its own `proto-max-bulk-len`.
         let is_source = client.is_some_and(|client| client.flags.has(ClientFlags::SLOT_SOURCE));
         let bulk_max = if is_source { SOURCE_BULK_MAX } else { self.server.config.proto_max_bulk_len as i64 };
         RequestLimits { bulk_max, authenticated }
@@ -426,7 +431,7 @@ impl Node {
         }
     }
 
-    /// Executes the batch. Some if the client must stop, or if its slice is used up.
+    /// Executes the batch. Returns `Some` if the client must stop, or if its time slice is used up.
     fn execute_batch(&mut self, client_index: ClientIndex, buf: &[u8]) -> Option<Used> {
         self.prefetch(client_index, buf);
         let mut argv: SmallVec<[&[u8]; 24]> = SmallVec::new();
@@ -446,7 +451,8 @@ impl Node {
         None
     }
 
-    /// Executes the request in `buf[start..end]`. Some if the client must stop, or if its slice is used up.
+    /// Executes the request in `buf[start..end]`. Returns `Some` if the client must stop, or if its time slice is used
+    /// up.
     #[inline(always)]
     fn execute_one(
         &mut self,
@@ -544,7 +550,7 @@ impl Node {
         self.keep_rest_of(index, rest, used);
     }
 
-    /// Keeps the part of a client's kept input that could not be executed yet.
+    /// Keeps the part of a client's buffered input that could not be executed yet.
     fn keep_rest_of(&mut self, index: ClientIndex, mut partial: Box<Partial>, mut used: Used) {
         let has_backlog = !partial.backlog.is_empty();
         match used {
@@ -614,7 +620,8 @@ impl Node {
     pub fn lend_argument(&mut self, index: ClientIndex) -> Option<Incoming> {
         let client = self.server.clients.at(index)?;
         let argument = client.partial.as_mut()?.big.as_mut()?;
-        // Queued reads come before the bytes that are still in the socket.
+        // Do not lend the argument while reads are queued: they must be processed before the bytes that are still in
+        // the socket.
         (!client.flags.has(ClientFlags::QUEUED) || self.scheduler.serving == Some(index)).then(|| argument.lend())
     }
 
@@ -649,8 +656,8 @@ impl Node {
         }
     }
 
-    /// Executes a request with long arguments. Returns the input after it, or None if the client may not have more
-    /// requests executed for now.
+    /// Executes a request with long arguments. Returns the input after it, or None if no more of the client's requests
+    /// may be executed for now.
     fn execute_partial(&mut self, client_index: ClientIndex, mut partial: Box<Partial>) -> Option<Box<Partial>> {
         let mut bigs: SmallVec<[BigArg; 2]> = SmallVec::new();
         let flow = {
@@ -697,7 +704,8 @@ impl Node {
         self.server.close_client(id, true);
     }
 
-    /// After input was executed: lists the client's output for writing, counts its memory, enforces its limits.
+    /// Finishes processing a client's input: schedules its output for writing, updates its memory usage, and enforces
+    /// its limits.
     fn finish_input(&mut self, index: ClientIndex) {
         let server = &mut self.server;
         deliver::note_output_at(server, index);
@@ -727,7 +735,8 @@ impl Node {
 }
 
 impl Node {
-    /// Closes a client whose unfinished request exceeds client-query-buffer-limit. False if it does.
+    /// Closes a client whose unexecuted input exceeds `client-query-buffer-limit`. Returns false if it closed the
+    /// client.
     fn keep_query_limit(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.server;
         let Some(client) = server.clients.at(index) else { return false };
@@ -750,7 +759,7 @@ impl Node {
     }
 }
 
-/// A client with one of these flags gets no requests executed.
+/// The flags that prevent a client's requests from being executed.
 pub(super) const fn stopped() -> ClientFlags {
     ClientFlags::BLOCKED
         .or(ClientFlags::CLOSING)

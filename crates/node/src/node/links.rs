@@ -88,7 +88,8 @@ impl Node {
         }
     }
 
-    /// Another node has connected to the cluster bus. None if there is no cluster: the connection is closed.
+    /// Accepts a connection from another node on the cluster bus. Returns None if cluster mode is off; the connection
+    /// is then closed.
     pub fn accept_link(&mut self, addresses: LinkAddresses) -> Option<LinkId> {
         let now = self.server.now;
         let link = self.refreshed_cluster()?.accept_link(now, addresses.peer, addresses.local);

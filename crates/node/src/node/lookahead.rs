@@ -1,8 +1,8 @@
-//! Searches the waiting requests of a client that is paused for its unread replies. The pause may delay only reads: a
-//! write would be lost if the client left, or wait in memory for as long as the client keeps sending. The exception is
-//! a process at its limit (`dispatch::backpressure`).
+//! Scans the pending requests of a client that is paused because it does not read its replies. The pause may delay only
+//! read commands: a delayed write would be lost if the client disconnected, or would wait in memory for as long as the
+//! client keeps sending. Writes are delayed only when the process is at its memory limit (`dispatch::backpressure`).
 //!
-//! Positions count the bytes that a client has sent, as `net_input_bytes` does.
+//! Positions are offsets in the bytes that the client has sent, as counted by `net_input_bytes`.
 
 use super::Node;
 use super::request_class::{self, Class};
@@ -17,8 +17,8 @@ const WINDOW_BYTES: usize = 256 * 1024;
 pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS);
 
 impl Node {
-    /// Ends a client's pause if a write is waiting, and prevents another until that write has executed. Only the
-    /// process's limit overrides that. Returns whether the pause has ended.
+    /// Lifts a client's output pause if a write command is pending, and prevents a new pause until that write has
+    /// executed. Only the process's memory limit overrides this. Returns whether the pause was lifted.
     #[cold]
     pub(super) fn look_ahead(&mut self, index: ClientIndex) -> bool {
         let Some(client) = self.server.clients.at(index) else { return false };
@@ -43,7 +43,8 @@ impl Node {
         !backpressure::pause_if_backlogged(&mut self.server, index)
     }
 
-    /// Advances an offset in the unexecuted input past all complete reads. Also returns whether a write follows them.
+    /// Advances an offset in the unexecuted input past all complete read commands. Also returns whether a write follows
+    /// them.
     fn skip_reads(&mut self, index: ClientIndex, mut offset: usize) -> (usize, bool) {
         let Some(partial) = self.server.clients.get_at(index).and_then(|client| client.partial.as_deref()) else {
             return (0, false);

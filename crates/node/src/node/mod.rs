@@ -92,7 +92,7 @@ pub struct Node {
     /// The cluster's nodes.conf, in cluster mode.
     nodes_conf: Option<crate::service::cluster::nodes_conf::NodesConf>,
     scheduler: scheduler::Scheduler,
-    /// For each client that was ever paused, the position up to which its input holds only reads (`lookahead`).
+    /// For each client that was ever paused, the position up to which its input holds only read commands (`lookahead`).
     reads_ends: BTreeMap<ClientId, u64>,
     cron: cron::Cron,
     /// Commands processed when the turn began.
@@ -476,9 +476,9 @@ impl Node {
         }
         let turn_us = self.server.host.mono_us().saturating_sub(self.turn_start_us);
         if self.is_script_parked() {
-            // A running snapshot can continue: it shows the instant at which it began, since old values are saved
-            // before the script changes them. No new snapshot may begin, and none may be installed, because it would
-            // hold only part of the script's changes.
+            // A running snapshot can continue, because old values are preserved before the script changes them. No new
+            // snapshot may start, and none may be installed, because it would contain only part of the script's
+            // changes.
             return snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
         }
         load::work(&mut self.server);

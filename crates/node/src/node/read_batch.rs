@@ -13,7 +13,7 @@ use crate::server::{ClientId, ClientIndex};
 
 /// The maximum number of bytes of one read from a connection. Less than any `proto-max-bulk-len`.
 pub const READ_BYTES_MAX: usize = 64 * 1024;
-/// Requests of one read that are parsed ahead. More would not fit in a client's share of a turn.
+/// The maximum number of requests of one read that are parsed ahead. More would not fit in a client's time slice.
 const REQUESTS_PER_READ_MAX: usize = 256;
 /// Memory for this many arguments is kept from one batch to the next.
 const ARGS_KEPT: usize = 4096;
@@ -55,7 +55,7 @@ pub(super) struct Request {
 }
 
 impl ReadBatch {
-    /// A batch that takes further reads until it holds more than `bytes`.
+    /// Creates a batch that accepts reads until it holds more than `bytes` bytes.
     pub fn new(bytes: usize) -> ReadBatch {
         ReadBatch {
             bytes: vec![0; bytes + READ_BYTES_MAX].into_boxed_slice(),

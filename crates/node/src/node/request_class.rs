@@ -14,7 +14,7 @@ pub(super) enum Class {
     Handshake,
     /// Reports the server's state.
     Monitoring,
-    /// Has no effect but its reply.
+    /// Has no effect other than its reply.
     Read,
     /// A read-only script command such as `EVAL_RO`. The scheduler orders these like writes.
     ReadOnlyScript,
@@ -26,7 +26,7 @@ pub(super) enum Class {
 }
 
 impl Class {
-    /// Is the request pointless once its client has left?
+    /// Whether the request can be discarded once its client has disconnected.
     pub(super) fn is_discardable(self) -> bool {
         matches!(self, Class::Handshake | Class::Monitoring | Class::Read)
     }
@@ -52,7 +52,8 @@ pub(super) fn parse_first(
         Status::Nothing { consumed } => return Some((Class::Handshake, *consumed)),
         Status::Incomplete | Status::Big { .. } => return None,
     };
-    // Libraries probe for optional commands in their handshakes. The error changes nothing.
+    // An unknown command counts as part of a handshake, because client libraries probe for optional commands. Its error
+    // has no side effects.
     let Ok(id) = find_command(server, &argv) else { return Some((Class::Handshake, consumed)) };
     let class = match classify(server, id) {
         // A forbidden command must not get priority.
@@ -62,7 +63,8 @@ pub(super) fn parse_first(
     Some((class, consumed))
 }
 
-/// Is the client a sentinel? Any client can take such a name, so its user must also be allowed to fail the server over.
+/// Whether the client is a sentinel. Any client can use a sentinel's connection name, so its user must also have
+/// permission to fail over the server.
 pub(super) fn is_sentinel(server: &Server, index: ClientIndex) -> bool {
     let Some(client) = server.clients.get_at(index).filter(|client| client.is_sentinel()) else { return false };
     !client.flags.has(ClientFlags::RESTRICTED)
@@ -81,7 +83,7 @@ fn classify(server: &Server, id: CommandId) -> Class {
         }
         "eval_ro" | "evalsha_ro" | "fcall_ro" => Class::ReadOnlyScript,
         _ if info.flags.has(Flags::WRITE.or(Flags::SCRIPT_RUNNER)) => Class::Write,
-        // One connection carries all the searches of another shard.
+        // Internal commands get no admin priority, because one connection carries all the searches of another shard.
         _ if name.starts_with('_') => Class::Other,
         _ if info.flags.has(Flags::ADMIN) => Class::Admin,
         _ if info.flags.has(Flags::READONLY) => Class::Read,

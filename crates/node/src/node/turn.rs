@@ -1,5 +1,5 @@
-//! The order of a turn after its requests are read. The owner of the node (the reactor, a test, the simulator) walks
-//! through the steps and does the work that needs sockets.
+//! The steps of a turn (one event loop iteration) after its requests are read. The node's owner (the reactor, a test or
+//! the simulator) iterates over the steps and performs those that need sockets.
 
 use crate::dispatch::sliced;
 use crate::service::proxy;
@@ -32,7 +32,8 @@ enum Step {
     Execute,
     Background,
     Cron,
-    /// Passes the turn's writes to the AOF and the replicas (`service::commit`). No reply that reveals them is sent before.
+    /// Passes the turn's writes to the AOF and the replicas (`service::commit`). No reply that reveals them is sent
+    /// before this step.
     Commit,
     Write,
     Act,

@@ -1,4 +1,4 @@
-//! Arrays: writing elements. `read` reads them, `grep` finds them by their text.
+//! Array commands that write elements. Reading is in `read`, and searching by text is in `grep`.
 
 mod grep;
 mod read;
@@ -146,7 +146,7 @@ fn index(arg: &[u8]) -> Result<u64, CommandError> {
     parse_part(arg).filter(|index| *index <= INDEX_MAX).ok_or(CommandError::err(BAD_INDEX))
 }
 
-/// Writes an index or a length; one beyond 63 bits as a big number.
+/// Writes an index or a length. A value that needs more than 63 bits is written as a big number.
 fn reply_index(reply: &mut Reply<'_>, index: u64) {
     match i64::try_from(index) {
         Ok(index) => reply.int(index),

@@ -172,7 +172,7 @@ pub(super) const AROP: Command = Command {
     handler: Handler::Data(arop),
 };
 
-/// The most elements that ARGETRANGE answers.
+/// The maximum number of elements that ARGETRANGE returns.
 const RANGE_MAX: u64 = 1_000_000;
 
 /// Writes an element.
@@ -344,7 +344,7 @@ impl Scan {
     }
 }
 
-/// How many elements an option LIMIT asks for.
+/// Parses the argument of the LIMIT option.
 pub(super) fn parse_limit(arg: &[u8]) -> Result<u64, CommandError> {
     let limit = u64::try_from(parse_integer(arg)?).ok().filter(|limit| *limit > 0);
     limit.ok_or(CommandError::err("LIMIT must be positive"))
@@ -370,7 +370,7 @@ fn arcount(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The directory that Redis would have for an array's slices: its size, and the number of its blocks if it has two levels.
+/// The size of the slice directory that Redis would use for this array, and its number of blocks if it has two levels.
 fn directory(array: &Array) -> (u64, u64) {
     const BLOCK: u64 = 2048;
     let last = (array.len() - 1) / u64::from(array.slice_size());

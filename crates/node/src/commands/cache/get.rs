@@ -1,4 +1,4 @@
-//! CACHE.GET. A hit takes the path of GET; only a miss looks at the lease table and the server.
+//! CACHE.GET. A hit takes the same code path as GET; only a miss accesses the lease table and the server.
 
 use crate::commands::string::reply_string;
 use crate::dispatch::{gates, memory};
@@ -22,8 +22,8 @@ pub(super) const GET: Command = Command {
         group: Group::Cache,
         complexity: "O(1) for a hit; otherwise O(log N) where N is the size of the lease table",
         summary: "Reads a string, and on a miss grants one caller a lease to fill it.",
-        // Not WRITE: hits are served while writes are paused or refused. Not READONLY: clients would send the command
-        // to replicas, which grant no leases.
+        // The command is not flagged WRITE, so that hits are served while writes are paused or refused. It is not
+        // flagged READONLY either, because clients would then send it to replicas, which grant no leases.
         flags: Flags::BLOCKING.or(Flags::FAST),
         categories: Categories::READ.or(Categories::STRING),
         keys: &[KeySpec::first(KeyFlags::RO.or(KeyFlags::ACCESS))],
@@ -61,7 +61,8 @@ impl Options {
 }
 
 fn get(cx: &mut DataContext<'_>) -> CommandResult {
-    // A hit needs no options, but rejects bad ones like a miss. The usual form is recognized without parsing.
+    // A hit does not use the options, but must reject invalid ones just as a miss does. The common form is recognized
+    // without parsing.
     match cx.argv {
         [_, _] => {}
         [_, _, b"WAIT" | b"LEASE", [b'1'..=b'9', rest @ ..]]

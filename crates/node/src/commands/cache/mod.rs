@@ -45,8 +45,9 @@ fn store(
     }
 }
 
-/// May this server keep a record of the key in its lease table? Only if every later write of the key will reach it. A
-/// replica misses the deletion of a missing key, and the source of a migrating slot redirects it.
+/// Whether this server may keep a record of the key in its lease table, which requires that it sees every later write
+/// of the key. A replica does not see the deletion of a missing key, and the source of a migrating slot redirects such
+/// a deletion.
 fn may_keep_record(server: &Server, db: DbIndex, key: &[u8]) -> bool {
     let slot = || server.keyspace.slot_in(db, key);
     !server.is_replica() && server.cluster.as_ref().is_none_or(|cluster| cluster.migrating_to(slot()).is_none())

@@ -8,7 +8,7 @@ use crate::service::search::access::Caller;
 use crate::service::search::protocol::Prefix;
 use crate::spec::*;
 
-/// The prefix is copied for every shard.
+/// The maximum length of the prefix. It is limited because the prefix is copied for every shard.
 const PREFIX_BYTES_MAX: usize = 4096;
 
 pub(super) const PURGE: Command = Command {

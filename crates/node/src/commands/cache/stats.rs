@@ -17,7 +17,7 @@ pub(super) const STATS: Command = Command {
         group: Group::Cache,
         complexity: "O(1)",
         summary: "Reports hits, causes of misses, memory and evictions by key prefix, and the hit ratio at other sizes.",
-        // In a script on the proxy port, the command would cover only one shard.
+        // Not allowed in scripts, because in a script on the proxy port the command would cover only one shard.
         flags: Flags::NOSCRIPT.or(Flags::STALE),
         categories: Categories::KEYSPACE.or(Categories::READ),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
@@ -31,7 +31,7 @@ fn stats(cx: &mut ServerContext<'_>) -> CommandResult {
         CommandError::err("Cache statistics are disabled. Enable them with CONFIG SET cache-stats yes")
     })?;
     let user = cx.server.clients.get(cx.client).and_then(|client| cx.server.acl.user(&client.user));
-    // A prefix's figures cover all databases.
+    // The statistics of a prefix cover all databases, so the user needs access to all of them.
     report.retain(|prefix| {
         let mut selectors = user.into_iter().flat_map(|user| user.all_selectors());
         selectors.any(|selector| {

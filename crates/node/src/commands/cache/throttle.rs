@@ -51,7 +51,7 @@ struct Quota {
 
 struct Decision {
     is_limited: bool,
-    /// None if the request is allowed, or can never be.
+    /// The time until a retry can succeed. None if the request is allowed, or can never be allowed.
     retry_after_ns: Option<u64>,
     reset_after_ns: u64,
 }

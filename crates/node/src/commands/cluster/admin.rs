@@ -1,4 +1,4 @@
-//! CLUSTER's subcommands that change cluster membership and roles.
+//! The CLUSTER subcommands that change cluster membership and roles.
 
 use std::net::IpAddr;
 

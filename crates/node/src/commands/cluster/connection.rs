@@ -71,7 +71,8 @@ fn readwrite(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Outside a cluster only a client that has asked for it is redirected.
+/// Outside a cluster, these commands are accepted only from a client that has enabled redirections (CLIENT CAPA
+/// redirect).
 fn check_redirects(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     if cx.client().capa_redirect { Ok(()) } else { cluster_of(cx).map(drop) }
 }

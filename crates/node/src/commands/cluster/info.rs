@@ -298,7 +298,8 @@ fn is_listed_master(node: &Node) -> bool {
     node.is_master() && !node.flags.has(NodeFlags::HANDSHAKE)
 }
 
-/// A master's replicas. Ordered by their ids, all nodes list them alike: clients and tools compare the replies of several nodes.
+/// A master's replicas, sorted by node ID. All nodes must list them in the same order, because clients and tools
+/// compare the replies of several nodes.
 fn replicas_by_id(cluster: &Cluster, master: NodeKey) -> Vec<(NodeKey, &Node)> {
     let mut replicas: Vec<(NodeKey, &Node)> = cluster.nodes().replicas_of(master).collect();
     replicas.sort_by_key(|(_, node)| node.id);
@@ -394,7 +395,7 @@ fn slots(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Writes a node for CLUSTER SLOTS. Endpoints other than the preferred one go into a map.
+/// Writes a node for CLUSTER SLOTS. Endpoints other than the preferred one are listed in a map.
 fn write_server(reply: &mut Reply<'_>, cluster: &Cluster, node: &Node, transport: ClientTransport) {
     let endpoint = cluster.endpoint(node, transport);
     reply.array(4);

@@ -1,5 +1,5 @@
-//! CLUSTER's subcommands that move whole slots between masters: those of Valkey, sent to the source, and that of Redis, sent to the
-//! target.
+//! The CLUSTER subcommands that migrate whole slots between masters: Valkey's, which are sent to the source, and
+//! Redis's, which is sent to the target.
 
 use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
@@ -90,7 +90,8 @@ fn getslotmigrations(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// A replica that learnt of a move from a snapshot does not know the source.
+/// Formats a node ID for a reply. The ID may be unknown: a replica that learned of a migration from a snapshot does not
+/// know the source.
 fn shown_id(id: NodeId) -> String {
     if id == NodeId::ZERO { String::new() } else { id.to_string() }
 }

@@ -1,5 +1,5 @@
-//! CLUSTER, and how a connection takes part in a cluster. Each subcommand queries or updates `server.cluster`;
-//! `dispatch` decides who is redirected.
+//! The CLUSTER command and the cluster-related connection commands. Each subcommand queries or updates
+//! `server.cluster`; `dispatch` decides which requests are redirected.
 
 mod admin;
 mod connection;
@@ -81,7 +81,7 @@ fn check_count(cx: &ServerContext<'_>, most: usize) -> Result<(), CommandError> 
     if cx.argv.len() > most { Err(CommandError::subcommand_syntax("CLUSTER", cx.argv[1])) } else { Ok(()) }
 }
 
-/// Answers OK after a change of the cluster, once nodes.conf has it.
+/// Replies OK to a cluster change once the change is saved in nodes.conf.
 fn done(_cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Wait(WaitReason::NodesConf))
 }

@@ -136,7 +136,8 @@ pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> Command
     finish(cx, walk, &if next == u64::MAX { 0 } else { cursor::encode(next, fingerprint) }.to_string())
 }
 
-/// Scans from an offset within a slot, at most up to the slot `end`. Returns the table's cursor, or `u64::MAX` at its end.
+/// Scans from an offset within a slot, at most up to the slot `end`. Returns the table's cursor, or `u64::MAX` at the
+/// end of the table.
 fn advance(cx: &mut ServerContext<'_>, walk: &mut Walk<'_>, slot: Slot, offset: u64, end: usize) -> u64 {
     let (db, mut cursor) = (cx.db_index(), (slot.index() as u64) << TABLE_OFFSET_BITS | offset);
     while walk.continues() && cursor >> TABLE_OFFSET_BITS < end as u64 {
@@ -155,7 +156,7 @@ fn finish(cx: &mut ServerContext<'_>, walk: Walk<'_>, next: &str) -> CommandResu
     Ok(Outcome::Done)
 }
 
-/// The first slot after this one that is not owned.
+/// The first slot after `slot` that is not in `owned`.
 fn end_of_range(owned: &SlotSet, slot: Slot) -> usize {
     (slot.index()..SLOTS).find(|index| !Slot::new(*index as u64).is_some_and(|slot| owned.has(slot))).unwrap_or(SLOTS)
 }

@@ -14,7 +14,7 @@ use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
 use crate::spec::*;
 
-/// Milliseconds that CLUSTER SETSLOT waits for the replicas of this master, if its request names no other time.
+/// How many milliseconds CLUSTER SETSLOT waits for this master's replicas if the request has no TIMEOUT option.
 const SETSLOT_TIMEOUT_MS: u64 = 2000;
 
 pub(super) const CLUSTER_ADDSLOTS: Command = Command {
@@ -386,7 +386,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Takes `TIMEOUT ms` off the end of CLUSTER SETSLOT: how long the client waits for the replicas.
+/// Splits a trailing `TIMEOUT ms` off CLUSTER SETSLOT. The timeout is how long the client waits for the replicas.
 fn split_timeout<'a, 'b>(argv: &'a [&'b [u8]]) -> Result<(&'a [&'b [u8]], u64), CommandError> {
     let at = if argv[3].eq_ignore_ascii_case(b"stable") { 4 } else { 5 };
     if !argv.get(at).is_some_and(|word| word.eq_ignore_ascii_case(b"timeout")) {

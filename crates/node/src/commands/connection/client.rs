@@ -243,7 +243,8 @@ fn client_kill(cx: &mut ServerContext<'_>) -> CommandResult {
     let is_old_form = cx.argv.len() == 3;
     let filter = if is_old_form { Filter::of_addr(cx.argv[2]) } else { Filter::parse(cx, Skip::Me)? };
     let mut victims: Vec<ClientId> = Vec::new();
-    // A sentinel disconnects all clients at a failover, also at one that SHUTDOWN has requested.
+    // A sentinel kills all clients during a failover, even one that SHUTDOWN has requested. Spare the client that is
+    // blocked in SHUTDOWN.
     let is_sentinel = cx.client().is_sentinel();
     for client in cx.server.clients.iter().filter(|client| !(is_sentinel && client.awaits_exit())) {
         if !client.is_gone() && filter.matches(cx.server, client, cx.client) {

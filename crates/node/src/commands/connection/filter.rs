@@ -1,4 +1,4 @@
-//! The options of CLIENT LIST and CLIENT KILL that choose connections.
+//! The options of CLIENT LIST and CLIENT KILL that select connections.
 
 use crate::base::shown::shown;
 use crate::resp::CommandError;
@@ -64,7 +64,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// The connection from this address.
+    /// A filter that matches the connection from this address.
     pub fn of_addr(addr: &[u8]) -> Filter {
         Filter { addr: Some(addr.to_vec()), ..Filter::default() }
     }

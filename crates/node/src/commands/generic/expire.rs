@@ -1,4 +1,4 @@
-//! Times to live.
+//! Commands that set and read key expiry times (TTLs).
 
 use crate::base::shown::shown;
 use crate::keyspace::{Freeing, Notify};
@@ -220,7 +220,7 @@ impl Condition {
     }
 }
 
-/// The time that an argument names, in milliseconds since the epoch.
+/// Parses an expiry argument into milliseconds since the epoch.
 pub(super) fn expire_time(arg: &[u8], unit_ms: i64, base_ms: i64, command: &'static str) -> Result<i64, CommandError> {
     let number = context::integer(arg)?;
     let invalid = || CommandError::InvalidExpire(command);
@@ -273,7 +273,7 @@ fn pexpireat(cx: &mut DataContext<'_>) -> CommandResult {
     set_expiry(cx, 1, false, "pexpireat")
 }
 
-/// Answers -2 for no key, -1 for no expiry, or what `show` makes of the time.
+/// Replies -2 if the key is missing, -1 if it has no expiry, and otherwise the result of `show` for its expiry time.
 fn reply_expiry(cx: &mut DataContext<'_>, show: impl Fn(i64, i64) -> i64) -> CommandResult {
     let now = cx.now.0;
     let shown = match cx.db.lookup_untouched(cx.argv[1]).map(|entry| entry.expire_at()) {

@@ -1,4 +1,4 @@
-//! MIGRATE: keys move to another server.
+//! MIGRATE: moves keys to another server.
 
 use std::collections::BTreeSet;
 

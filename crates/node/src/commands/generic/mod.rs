@@ -209,7 +209,7 @@ const UNLINK: Command = Command {
     handler: Handler::Data(unlink),
 };
 
-/// A database that an argument names.
+/// Parses a database index argument.
 pub(super) fn database(cx: &mut DataContext<'_>, arg: &[u8]) -> Result<DbIndex, CommandError> {
     let number = context::database_number(arg)?;
     let known = u16::try_from(number).ok().filter(|&n| usize::from(n) < cx.db.keyspace().databases());
@@ -260,7 +260,7 @@ fn type_(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Moves a key to another name. False if that one exists and must not be replaced.
+/// Renames a key. Returns false if the new name exists and must not be replaced.
 fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandError> {
     let (from, to) = (cx.argv[1], cx.argv[2]);
     if !cx.db.exists(from) {
@@ -312,7 +312,8 @@ fn same_objects() -> CommandError {
     CommandError::err("source and destination objects are the same")
 }
 
-/// Refuses a destination in which the key would have another slot. A replayed command may predate the pinning.
+/// Refuses a destination database in which the key would belong to a different slot. Replayed commands are exempt,
+/// because they may predate the database's pinning.
 fn check_same_slot(cx: &mut DataContext<'_>, target: DbIndex) -> Result<(), CommandError> {
     let (source, keyspace) = (cx.db.index(), cx.db.keyspace());
     if keyspace.pinned_slot(source) != keyspace.pinned_slot(target) && !cx.is_repeated() {
@@ -386,11 +387,12 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
         Value::Int(number) => Copied::Int(number),
         Value::Compressed(value) => Copied::Compressed(value.into()),
         Value::Bytes(bytes) => Copied::Bytes(entry.encoding(), bytes.to_vec()),
-        // Two keys must not share a string: when a key is deleted, any other reference is accounted as a reply.
+        // The string is copied, because two keys must not share one: when a key is deleted, any remaining reference to
+        // its string is accounted as reply memory.
         Value::Object(Object::Blob(blob)) => {
             Copied::Object(Encoding::Blob, Box::new(Object::Blob(Shared::new(blob.to_vec()))))
         }
-        // The nodes are shared until one of the two changes.
+        // The two values share their nodes until one of them changes (copy-on-write).
         Value::Object(object) => Copied::Object(entry.encoding(), Box::new(object.clone())),
     };
     let mut other = cx.db.at(target);

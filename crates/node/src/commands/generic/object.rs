@@ -1,4 +1,4 @@
-//! OBJECT: how a value is kept, and when it was last used.
+//! OBJECT: inspects a value's encoding and access statistics.
 
 use crate::commands::help;
 use crate::keyspace::{AccessPolicy, lru};

@@ -1,4 +1,4 @@
-//! Finding keys.
+//! Commands that iterate over or search for keys.
 
 use crate::base::glob::{self, Case};
 use crate::base::number::parse_u64;
@@ -111,7 +111,7 @@ fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
 fn scan(cx: &mut DataContext<'_>) -> CommandResult {
     let cursor = parse_u64(cx.argv[1]).ok_or_else(|| CommandError::err("invalid cursor"))?;
     let mut walk = Walk::parse(Args::new(cx.argv, 2))?;
-    // A cursor beyond the last position ends the scan, as an unknown one does in Redis.
+    // A cursor beyond the last position finishes the scan, as an unknown cursor does in Redis.
     let mut cursor = if cursor >> 48 == 0 { Some(cursor) } else { None };
     while let Some(at) = cursor.filter(|_| walk.continues()) {
         cursor = Some(walk.step(&mut cx.db, at, cx.now)).filter(|next| *next != 0);
@@ -123,8 +123,9 @@ fn scan(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Propagates the deletions of the expired keys that the running command finds without MULTI: the keys are unrelated,
-/// and may belong to different slots. A command nested in a transaction or script stays part of that unit.
+/// Makes the running command propagate its deletions of expired keys without MULTI, because the keys are unrelated and
+/// may belong to different slots. If the command is nested in a transaction or script, the deletions stay part of that
+/// unit.
 pub(in crate::commands) fn expire_separately(propagation: &mut Propagation, is_nested: bool) {
     if !is_nested {
         propagation.end_unit();
@@ -148,7 +149,7 @@ pub(in crate::commands) struct Walk<'a> {
 
 impl Default for Walk<'_> {
     fn default() -> Self {
-        // Enough for the default COUNT.
+        // The initial capacity is enough for the default COUNT.
         let (found, found_lens) = (Vec::with_capacity(1024), Vec::with_capacity(32));
         Walk { pattern: None, type_: None, wanted: 10, looked_at: 0, buckets: 0, found, found_lens, due: Vec::new() }
     }
@@ -188,7 +189,7 @@ impl<'a> Walk<'a> {
         self.looked_at < self.wanted && self.buckets < self.wanted.saturating_mul(BUCKETS_PER_KEY)
     }
 
-    /// Looks at a bucket, and returns the cursor of the next one, or 0.
+    /// Scans one bucket, and returns the cursor of the next bucket, or 0 at the end.
     pub fn step(&mut self, db: &mut Db<'_>, cursor: u64, now: UnixMillis) -> u64 {
         self.buckets += 1;
         db.scan(cursor, |entry| {

@@ -202,7 +202,7 @@ fn look_up(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -> Option<V
     }
 }
 
-/// What an element is sorted by.
+/// The sort key of an element.
 enum Weight {
     Number(f64),
     Text(Option<Vec<u8>>),
@@ -211,7 +211,7 @@ enum Weight {
 fn compare(a: &(Weight, Vec<u8>), b: &(Weight, Vec<u8>), is_by: bool) -> Ordering {
     match (&a.0, &b.0) {
         (Weight::Number(x), Weight::Number(y)) => {
-            // Equal numbers are put in order of the elements, so that the result is the same every time.
+            // Equal weights are ordered by their elements, so that the result is deterministic.
             x.partial_cmp(y).unwrap_or(Ordering::Equal).then_with(|| a.1.cmp(&b.1))
         }
         (Weight::Text(x), Weight::Text(y)) if is_by => x.cmp(y),
@@ -288,7 +288,8 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
     }
     match options.store {
         Some(destination) => {
-            // Elements with equal texts keep the order of the source's encoding, which may differ on a replica.
+            // Propagate the result: elements with equal weights keep the order of the source's encoding, which may
+            // differ on a replica.
             if is_sorted && options.alpha && options.by.is_some() && !results.is_empty() && cx.propagates() {
                 propagate_list(cx, destination, &results);
             }

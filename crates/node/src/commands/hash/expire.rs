@@ -1,4 +1,4 @@
-//! Hashes: fields that expire.
+//! Commands for hash field expiration.
 
 use crate::base::number;
 use crate::base::shown::shown;
@@ -12,7 +12,7 @@ use crate::types::hash::{self, Field, FieldTtl, HashRef};
 use super::read::{reply_value, reply_values};
 use super::{delete_if_empty, limits, look_at, lookup, write};
 
-/// The latest expiry of a field, in milliseconds since the epoch: Redis keeps 46 bits of it.
+/// The latest possible expiry time of a field, in milliseconds since the epoch. Redis stores it in 46 bits.
 const FIELD_EXPIRE_MAX: i64 = (1 << 46) - 1;
 
 pub(super) const HEXPIRE: Command = Command {
@@ -293,7 +293,7 @@ pub(super) const HGETDEL: Command = Command {
     handler: Handler::Data(hgetdel),
 };
 
-/// The unit of a time, and what it counts from.
+/// The unit of a time argument, and whether the time is relative or absolute.
 #[derive(Clone, Copy)]
 struct TimeUnit {
     ms: i64,
@@ -313,7 +313,7 @@ impl TimeUnit {
         units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, unit)| unit)
     }
 
-    /// The time that an argument gives, in milliseconds since the epoch. A master may allow later times than this server.
+    /// Parses a time argument into milliseconds since the epoch. A master may allow later times than this server does.
     fn parse(self, cx: &mut DataContext<'_>, arg: &[u8], name: &'static str) -> Result<i64, CommandError> {
         let time = context::integer(arg)?;
         if time < 0 {
@@ -326,7 +326,7 @@ impl TimeUnit {
     }
 }
 
-/// When a field's expiry is to be changed.
+/// The condition under which a field's expiry is changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Always,
@@ -357,8 +357,8 @@ impl Condition {
 
 const NUM_FIELDS: &str = "Number of fields must be a positive integer";
 
-/// The fields named from argument `at` on: `FIELDS numfields field ...`, to the end of the request. Counts above `most` are
-/// refused like those below one.
+/// Parses `FIELDS numfields field ...`, from argument `at` to the end of the request. A count above `most` gets the
+/// same error as a count below one.
 fn parse_fields<'a>(
     argv: &'a [&'a [u8]],
     at: usize,
@@ -383,7 +383,7 @@ fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
     decides && at <= cx.now.0
 }
 
-/// Removes these fields because the time set for them has passed.
+/// Removes these fields because their new expiry time is in the past.
 fn remove_fields(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     cx.db.change_hash(key, |entry| {
         names.iter().for_each(|name| {
@@ -393,7 +393,7 @@ fn remove_fields(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     tell_removed(cx, key, names);
 }
 
-/// Counts fields that were removed because the time set for them has passed, and emits the event.
+/// Counts fields that were removed because their new expiry time is in the past, and emits the keyspace event.
 fn tell_removed(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     cx.db.keyspace().stats.expired_subkeys += names.len() as u64;
     for name in names {
@@ -506,7 +506,7 @@ fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Removes the expiry of these fields. Returns the answer of HPERSIST for each.
+/// Removes the expiry of these fields. Returns HPERSIST's reply code for each field.
 fn persist(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) -> Vec<i64> {
     let answers = cx.db.change_hash(key, |entry| {
         let mut answers = Vec::with_capacity(names.len());
@@ -535,7 +535,8 @@ fn tell_persisted(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]], answers
     }
 }
 
-/// Writes `show` applied to the expiry of each field named: -2 where there is no field, -1 where it does not expire.
+/// Replies for each named field with -2 if it is missing, -1 if it has no expiry, and otherwise the result of `show`
+/// for its expiry time.
 fn reply_expiry(cx: &mut DataContext<'_>, show: impl Fn(i64, i64) -> i64) -> CommandResult {
     let (key, now, clock) = (cx.argv[1], cx.now.0, cx.db.field_clock());
     let hash = lookup(&mut cx.db, key)?;
@@ -614,7 +615,7 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Which of the fields must be there already for HSETEX to set any.
+/// The condition on the existence of the fields under which HSETEX sets them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
     Any,
@@ -737,7 +738,8 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Writes an array of the values of these fields and removes them. Returns those that were there.
+/// Replies with an array of the values of these fields, and removes the fields. Returns the names of the fields that
+/// existed.
 fn take_values<'n>(cx: &mut DataContext<'_>, key: &[u8], names: &[&'n [u8]]) -> Vec<&'n [u8]> {
     let mut removed = Vec::new();
     let reply = &mut cx.reply;

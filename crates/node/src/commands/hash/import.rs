@@ -1,4 +1,5 @@
-//! HIMPORT: hashes of the same fields, whose names a client states once. The names belong to its connection.
+//! HIMPORT: creates many hashes with the same fields. The client declares the field names once, and they are stored
+//! with its connection.
 
 use crate::keyspace::{KeepTtl, Notify};
 use crate::persistence::rdb::encode;

@@ -1,4 +1,4 @@
-//! Hashes: writing fields. `read` reads them, `expire` has the fields that expire.
+//! Hash commands that write fields. Reading is in `read`, and field expiration is in `expire`.
 
 mod expire;
 mod import;
@@ -174,7 +174,7 @@ fn limits(cx: &DataContext<'_>) -> Limits {
     Limits::new(cx.config.hash_max_listpack_entries, cx.config.hash_max_listpack_value)
 }
 
-/// Runs `write` on the hash of a key, which is made if there is none. `write` must leave at least one field in it.
+/// Runs `write` on a key's hash, creating the hash if it is missing. `write` must leave at least one field in it.
 #[inline]
 fn write<R>(cx: &mut DataContext<'_>, key: &[u8], write: impl Fn(&mut EntryMut<'_>) -> R) -> Result<R, CommandError> {
     let written = cx.db.change_hash(key, |entry| (entry.type_() == Type::Hash).then(|| write(entry)));
@@ -313,7 +313,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
     if expires {
         cx.propagate_as(&[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", name, text.as_bytes()]);
     } else {
-        // HSET also works on servers without field expiration.
+        // Propagate as HSET, which also works on servers without field expiration.
         cx.propagate_as(&[b"HSET", key, name, text.as_bytes()]);
     }
     Ok(Outcome::Done)

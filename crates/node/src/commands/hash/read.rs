@@ -205,12 +205,12 @@ pub(super) const HSCAN: Command = Command {
 /// The most expired fields that HRANDFIELD deletes before sampling. Any others are skipped.
 const EXPIRE_FIELDS_MAX: usize = 1024;
 
-/// Is this field to be treated as absent?
+/// Whether this field has expired and must be treated as absent.
 fn is_due(field: &Field<'_>, clock: UnixMillis) -> bool {
     field.expire_at.is_some_and(|at| clock.0 > at)
 }
 
-/// Does any field of the hash have to be treated as absent?
+/// Whether any field of the hash has expired and must be treated as absent.
 fn has_due(hash: HashRef<'_>, clock: UnixMillis) -> bool {
     hash.next_expiry().is_some_and(|at| clock.0 > at)
 }
@@ -342,7 +342,7 @@ fn reply_each(cx: &mut DataContext<'_>, parts: Parts, part: impl Fn(Field<'_>) -
     Ok(Outcome::Done)
 }
 
-/// What a reply contains of each field.
+/// Which parts of each field (name, value or both) a reply contains.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parts {
     Names,
@@ -405,7 +405,8 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
         }
         return Ok(Outcome::Done);
     };
-    // In a large hash with expired fields, each slice of a long reply would otherwise have to list the fields again.
+    // The copy omits expired fields. In a large hash, each slice of a long reply would otherwise have to list the live
+    // fields again.
     let copy = |entry: EntryRef<'_>| {
         let mut copy = OwnedEntry::copy_of(entry);
         hash::pop_due(&mut copy.edit(), clock.0.saturating_sub(1), usize::MAX, |_| {});

@@ -117,7 +117,7 @@ fn json_arrpop(cx: &mut DataContext<'_>) -> CommandResult {
         }))
     })?;
     if format_name.is_some() && popped.iter().any(Option::is_some) && !cx.propagation.is_rewritten() {
-        // A legacy path that reads FORMAT would be parsed as the option.
+        // A legacy path named FORMAT would be parsed as the option on replay, so it is normalized.
         let path = if path.eq_ignore_ascii_case(b"FORMAT") { Path::normalize(path) } else { path.into() };
         let key = cx.argv[1];
         cx.propagate_as(&[b"JSON.ARRPOP", key, &path, index.to_string().as_bytes()]);
@@ -206,7 +206,7 @@ fn search_range(array: Container<'_>, start: i64, stop: i64) -> Range<usize> {
     from_start(start, len).min(len - 1).max(0) as usize..end as usize
 }
 
-/// -1 if the range does not contain the value.
+/// The index of the value within the range, or -1 if the range does not contain it.
 fn position_of(
     array: Container<'_>,
     wanted: Value<'_>,

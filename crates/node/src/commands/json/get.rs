@@ -105,7 +105,7 @@ fn json_mget(cx: &mut DataContext<'_>) -> CommandResult {
             spill_excess_reply(reply, index);
             let text = match (lookup(&mut cx.db, key), &path) {
                 (Ok(Some(document)), Some(path)) => {
-                    // If a repeated key raised the budget again, nothing would limit the reply.
+                    // A repeated key raises the budget only once; otherwise nothing would limit the size of the reply.
                     if seen.insert(*key) {
                         budget.add_input(document.size());
                     }
@@ -166,7 +166,7 @@ fn evaluate<'a>(
     Ok(results)
 }
 
-/// None if a legacy path matches nothing.
+/// The JSON text of a path's result. None if a legacy path matches nothing.
 fn text_at(document: &Document, path: &Path, style: Style<'_>, budget: &mut Budget) -> Result<Option<Vec<u8>>, Error> {
     let mut formatter = Formatter::new(style, budget);
     let is_written = if path.is_legacy() {
@@ -177,7 +177,8 @@ fn text_at(document: &Document, path: &Path, style: Style<'_>, budget: &mut Budg
     is_written.then(|| formatter.finish()).transpose()
 }
 
-/// An object with a member for each distinct path. One JSONPath among them turns every value into a list of matches.
+/// Builds a JSON object with a member for each distinct path. If any of the paths is a JSONPath, every value is a list
+/// of matches.
 fn text_by_path(
     document: &Document,
     paths: &[&[u8]],
@@ -200,7 +201,7 @@ fn text_by_path(
     Ok(formatter.finish()?)
 }
 
-/// False if there is no result.
+/// Writes the first result of a path. Returns false if there is none.
 fn write_first(out: &mut Formatter<'_>, document: &Document, path: &Path, budget: &mut Budget) -> Result<bool, Error> {
     Ok(evaluate(document, path, 1, budget)?.first().map(|item| out.value(item.value())).is_some())
 }

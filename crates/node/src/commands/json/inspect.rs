@@ -181,7 +181,8 @@ pub(super) fn read_matches<R>(
     read(&mut cx.reply, &values, &mut budget).map(Some)
 }
 
-/// `legacy_error` receives the first match, if any, when it has no length. Without an error the reply is null.
+/// Replies with the length of each match. For a legacy path whose first match is missing or has no length,
+/// `legacy_error` is called with that match; if it returns no error, the reply is null.
 fn reply_lengths(
     cx: &mut DataContext<'_>,
     length: fn(Value<'_>) -> Option<usize>,

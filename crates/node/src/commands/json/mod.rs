@@ -1,11 +1,13 @@
 //! The commands of RedisJSON, with its replies and error texts. This file holds what they share: key access, the work
 //! budget, and the parsing of paths and values.
 //!
-//! A JSONPath yields one reply element per match, and null for a match of the wrong type. A legacy path yields one value:
-//! that of the first match in a read, and of the last in a write. As in RedisJSON, most commands ignore surplus arguments.
+//! A JSONPath yields one reply element per match, and null for a match of the wrong type. A legacy path yields one
+//! value: that of the first match in a read, and of the last in a write. As in RedisJSON, most commands ignore surplus
+//! arguments.
 //!
-//! Redis 8 has changed the results of a few writes. A replayed write follows the legacy rules unless it comes from Redis
-//! 8, and a write whose result depends on the rules is propagated as that result. Files and streams thus need no version.
+//! Redis 8 has changed the results of a few writes. A replayed write follows the legacy (pre-Redis 8) rules unless it
+//! comes from Redis 8, and a write whose result depends on the rules is propagated as that result. Files and streams
+//! thus need no version.
 
 pub mod array;
 pub mod get;
@@ -51,7 +53,7 @@ const LEGACY_WARNINGS_MAX: u64 = 100;
 /// The default path.
 const LEGACY_ROOT: &[u8] = b".";
 
-/// A change of each match of one type.
+/// An update that is applied to each match of one JSON type.
 struct Update<'a> {
     path: &'a [u8],
     applies: fn(Value<'_>) -> bool,
@@ -127,7 +129,8 @@ fn finish(cx: &mut DataContext<'_>, key: &[u8], event: Option<&'static str>, bud
     }
 }
 
-/// Logs a replayed write that the legacy rules have decided, because its origin may have been Redis 8 after all.
+/// Logs a replayed write whose result was determined by the legacy rules, because it may actually have come from Redis
+/// 8.
 #[cold]
 fn warn_of_legacy_result(db: &mut Db<'_>, key: &[u8]) {
     let warnings = &mut db.keyspace().legacy_json_warnings;
@@ -152,7 +155,8 @@ fn budget(cx: &mut DataContext<'_>) -> Budget {
     budget
 }
 
-/// Parses the argument at `index`. RedisJSON ignores text after the value, so a master may have accepted some.
+/// Parses the JSON value in the argument at `index`. RedisJSON ignores trailing text after the value, so a replicated
+/// command may contain some.
 #[inline]
 fn parse_value(cx: &mut DataContext<'_>, index: usize) -> Result<Document, CommandError> {
     let text = cx.argv[index];
@@ -171,7 +175,8 @@ fn path_at<'a>(argv: &[&'a [u8]], index: usize) -> &'a [u8] {
     argv.get(index).copied().unwrap_or(LEGACY_ROOT)
 }
 
-/// The result of a write with a legacy path. `lack` completes the error message if there is none.
+/// The result of a write with a legacy path: that of the last match. If there is none, `lack` completes the error
+/// message.
 fn last_result<T>(results: Vec<Option<T>>, path: &[u8], lack: &str) -> Result<T, CommandError> {
     results.into_iter().flatten().last().ok_or_else(|| no_path(&Path::normalize(path), lack))
 }

@@ -4,7 +4,7 @@ use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
 use crate::types::json::{Number, Value};
 
-/// A longer text is sent from its own allocation.
+/// A text longer than this is sent from its own allocation instead of being copied.
 const COPIED_TEXT_BYTES_MAX: usize = 64 * 1024;
 
 /// The FORMAT option of JSON.GET and JSON.ARRPOP.
@@ -89,7 +89,7 @@ pub(super) fn count(reply: &mut Reply<'_>, count: usize) {
     reply.int(count as i64);
 }
 
-/// An array with an element per match.
+/// Writes an array with one element per match.
 pub(super) fn each<T>(
     reply: &mut Reply<'_>,
     results: impl IntoIterator<Item = Option<T>, IntoIter: ExactSizeIterator>,

@@ -73,7 +73,7 @@ fn json_set(cx: &mut DataContext<'_>) -> CommandResult {
         value = rounded.ok_or_else(|| CommandError::coded(format!("value out of range for {name}")))?;
         rounded_text = (budget.is_ambiguous && cx.propagates()).then(|| value.value().to_text());
     }
-    // The rounded value replaces FPHA, which saves propagating the whole document.
+    // Propagate the rounded value without the FPHA option, which avoids propagating the whole document.
     if write(cx, exists, value, Write::Replace, condition)?
         && let Some(text) = rounded_text.filter(|_| !cx.propagation.is_rewritten())
     {
@@ -154,7 +154,7 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
             store(&mut cx.db, key, document);
             finish(cx, key, Some("json.mset"), &budget);
         } else {
-            // The key's result has been propagated once.
+            // This key is repeated, and its result has already been propagated.
             finish(cx, key, Some("json.mset"), &Budget::UNLIMITED);
         }
     }
@@ -190,7 +190,7 @@ fn json_del(cx: &mut DataContext<'_>) -> CommandResult {
         Ok((count, count > 0 && document.value().as_container().is_some_and(Container::is_empty)))
     })?;
     let (count, is_emptied) = deleted.unwrap_or_default();
-    // The legacy rules keep an emptied root.
+    // Under the legacy rules, the key is kept even if its root becomes empty.
     if budget.choose(is_emptied, false) {
         cx.db.delete(key);
     }
@@ -215,7 +215,7 @@ fn json_clear(cx: &mut DataContext<'_>) -> CommandResult {
     reply_changed(cx, count.ok_or_else(no_key)?, "json.clear", &budget)
 }
 
-/// Writes a value at the command's path. `exists` describes its key. Returns whether the value was written.
+/// Writes a value at the command's path. `exists` says whether the key exists. Returns whether the value was written.
 #[inline]
 fn write(
     cx: &mut DataContext<'_>,

@@ -1,5 +1,5 @@
-//! Lists: adding, reading, searching and changing elements. Taking and moving them, and waiting for them, is in `pop` and
-//! `transfer`.
+//! List commands that add, read, search and change elements. Popping and moving elements, including the blocking forms,
+//! are in `pop` and `transfer`.
 
 mod pop;
 mod transfer;
@@ -260,7 +260,7 @@ const RPUSHX: Command = Command {
     handler: Handler::Data(rpushx),
 };
 
-/// The sizes of nodes that configuration and DEBUG ask for.
+/// The size limits of list nodes, from the configuration and DEBUG.
 #[inline]
 fn limits(cx: &DataContext<'_>) -> NodeLimits {
     let threshold = cx.debug.quicklist_packed_threshold;
@@ -336,7 +336,7 @@ fn rpushx(cx: &mut DataContext<'_>) -> CommandResult {
     push(cx, End::Back, false)
 }
 
-/// Adds elements, to a new list only if it may `create` one.
+/// Pushes elements. A missing list is created only if `create` is set.
 #[inline]
 fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
     let (key, values) = (cx.argv[1], &cx.argv[2..]);

@@ -1,4 +1,4 @@
-//! Taking elements from the ends of lists, and waiting until there are some.
+//! Commands that pop elements from the ends of lists, including the blocking forms.
 
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
@@ -144,7 +144,7 @@ fn pop_name(end: End) -> &'static [u8] {
     if end == End::Front { b"LPOP" } else { b"RPOP" }
 }
 
-/// Takes up to `count` elements of a list that exists, and writes them. Returns how many.
+/// Pops up to `count` elements from an existing list, and writes them to the reply. Returns the number popped.
 fn pop_into_reply(cx: &mut DataContext<'_>, key: &[u8], end: End, count: usize) -> Result<usize, CommandError> {
     let limits = limits(cx);
     let mut taken = 0;
@@ -287,7 +287,7 @@ fn pop_many(cx: &mut DataContext<'_>, at: usize, is_blocking: bool) -> CommandRe
     Ok(Outcome::Done)
 }
 
-/// A number of elements to take, at least one.
+/// Parses the number of elements to pop, which must be at least one.
 pub(super) fn parse_count(arg: &[u8]) -> Result<usize, CommandError> {
     let count = parse_integer(arg).ok().and_then(|count| usize::try_from(count).ok()).filter(|&count| count > 0);
     count.ok_or(CommandError::err("count should be greater than 0"))

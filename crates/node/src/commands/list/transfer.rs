@@ -1,4 +1,4 @@
-//! Moving elements from one list to another, or within one, and waiting until there are some.
+//! Commands that move elements between lists or within one list, including the blocking forms.
 
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
@@ -191,7 +191,7 @@ impl<'a> Route<'a> {
     }
 }
 
-/// In which order several elements arrive.
+/// The order in which several moved elements are pushed to the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Arrival {
     /// As if they were moved one by one.
@@ -305,7 +305,7 @@ enum Quantity {
     Exactly(usize),
 }
 
-/// The options of LMOVEM from argument `at` on.
+/// Parses the options of LMOVEM, starting at argument `at`.
 fn parse_quantity(argv: &[&[u8]], at: usize) -> Result<(Quantity, Arrival), CommandError> {
     let [selector, count, arrival] = *argv.get(at..).unwrap_or_default() else {
         return if argv.len() == at { Ok((Quantity::UpTo(1), Arrival::Bulk)) } else { Err(CommandError::Syntax) };

@@ -113,7 +113,7 @@ fn request(cx: &mut ServerContext<'_>, sha: Sha, keys: Texts, args: Texts, by_re
 
 type KeysAndArgs = (Texts, Texts);
 
-/// What follows a script: the number of keys, the keys, and further arguments.
+/// Parses the arguments after a script: the number of keys, the keys, and the remaining arguments.
 fn keys_and_args(argv: &[&[u8]]) -> Result<KeysAndArgs, CommandError> {
     let count = context::integer(argv[2])?;
     split_keys(argv, count)

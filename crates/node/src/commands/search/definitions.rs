@@ -67,7 +67,8 @@ fn create(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::coded("Cannot create index on db != 0"));
     }
     if is_replayed(cx) && cx.server.keyspace.indexes.get(cx.argv[1]).is_some() {
-        // The master's definition replaces one that a Redis master's FLUSHALL has left here.
+        // The master's definition replaces any index of the same name that remained here after a Redis master's
+        // FLUSHALL.
         edit_of(cx, Change::Drop, 2).run_locally(&mut SearchContext::of(cx.server), Framing::Together)?;
     }
     edit(cx, Change::Create)
@@ -220,7 +221,8 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     let is_unused = |name: &Vec<u8>| catalog.find(name).is_err();
     if let Some(mut new) = indexes::read_one(cx.argv[3], version).filter(|new| is_unused(&new.schema.name)) {
         new.aliases.retain(is_unused);
-        // The version is unchanged: of two catalogs with equal versions, the one with more indexes wins.
+        // The version can stay unchanged, because among catalogs with equal versions, the one with more indexes takes
+        // precedence.
         let catalog = Catalog::new(catalog.version, [catalog.definitions(), &[new]].concat());
         definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
     }
@@ -242,7 +244,7 @@ fn alter_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     }
 }
 
-/// A master has already propagated the deletions of the documents.
+/// Drops an index if it exists, but not its documents: the master has already propagated their deletions.
 fn drop_if_present(cx: &mut ServerContext<'_>) -> CommandResult {
     if !is_known(cx) {
         return succeed(cx);
@@ -264,7 +266,7 @@ fn edit(cx: &mut ServerContext<'_>, change: Change) -> CommandResult {
     run(cx, edit)
 }
 
-/// The edit with the command's arguments before `end`.
+/// Builds a catalog edit from the command's arguments before index `end`.
 fn edit_of(cx: &mut ServerContext<'_>, change: Change, end: usize) -> Edit {
     let caller = (!is_replayed(cx)).then(|| Caller::of(cx));
     Edit { change, args: cx.argv[1..end].iter().map(|arg| arg.to_vec()).collect(), deletes_documents: false, caller }

@@ -43,7 +43,8 @@ const FT_WRITE: Command = Command {
 };
 
 fn execute(cx: &mut ServerContext<'_>) -> CommandResult {
-    // A request names the user that it runs as. Whoever may replicate can read all data anyway.
+    // A request names the user that it runs as, so the sender must be allowed to replicate. Such a sender can read all
+    // data anyway.
     let (psync, index) = (cx.server.commands.lookup(b"psync"), cx.server.clients.index_of(cx.client));
     let may_replicate = |(id, index)| permission::check(cx.server, index, id, &[b"psync", b"?", b"-1"]).is_ok();
     if !psync.zip(index).is_some_and(may_replicate) {

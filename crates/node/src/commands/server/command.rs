@@ -378,7 +378,7 @@ fn write_key_spec(reply: &mut Reply<'_>, spec: &KeySpec) {
     }
 }
 
-/// Writes the fields of a map whose number is known at the end only.
+/// Writes the fields of a map whose length is known only at the end.
 struct Fields<'r, 'a> {
     reply: &'r mut Reply<'a>,
     mark: crate::resp::output::Mark,

@@ -152,7 +152,7 @@ pub(super) fn rewrite_file(
     };
     let name = path.as_os_str().as_encoded_bytes();
     let mut owned = Vec::new();
-    // With an ACL file the users are kept there.
+    // If an ACL file is configured, the users are stored there instead.
     if config.aclfile.is_empty() {
         owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }
@@ -183,7 +183,7 @@ const CONFIG_SET: Command = Command {
     handler: Handler::Server(config_set),
 };
 /// Applies changed directives to the AOF. The change is complete once the AOF job has executed the returned number of
-/// orders.
+/// requests.
 fn follow_append_only(server: &mut Server, changed: &[&str]) -> Result<Option<u64>, CommandError> {
     let mut orders = None;
     if changed.contains(&"appendfsync") {
@@ -217,7 +217,7 @@ fn check_arrays(directive: &str, config: &Config) -> Result<(), String> {
     Err(refusal.to_owned())
 }
 
-/// Directives that say which files the server writes.
+/// The directives that determine which files the server writes.
 const NAMING_FILES: [&str; 4] = ["appendonly", "dbfilename", "dir", "save"];
 
 fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
@@ -260,7 +260,8 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
         apply::apply_changes(cx.server, &changed);
         let limit = russet_server::internal::cache_stats::limit_of(cx.server);
         russet_data::internal::cache_stats::cron(&mut cx.server.keyspace, limit);
-        // With few keys, all access bits are valid for the new policy by the time of the reply.
+        // Start converting the keys' access bits to the new eviction policy. With few keys, this finishes before the
+        // reply.
         memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);
         snapshot::give_back_claims(&mut cx.server.persistence, &cx.server.config);
         crate::service::sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));

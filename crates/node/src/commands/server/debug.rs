@@ -337,7 +337,7 @@ fn object(cx: &mut ServerContext<'_>, key: &[u8]) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The name of an encoding, as OBJECT ENCODING has it.
+/// The name of a value's encoding, as OBJECT ENCODING reports it.
 fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.encoding() {
         Encoding::Int | Encoding::Inline | Encoding::Blob | Encoding::Compressed => string::encoding_name(entry),
@@ -354,7 +354,7 @@ fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     }
 }
 
-/// Bytes that a value takes in a file: what DUMP answers without the type, the version and the checksum around it.
+/// The size of a value in an RDB file: the DUMP payload without its type, version and checksum.
 fn serialized_bytes(entry: EntryRef<'_>) -> usize {
     const AROUND: usize = 1 + 2 + 8;
     crate::persistence::rdb::encode::dump(entry).len() - AROUND

@@ -1,4 +1,4 @@
-//! HOTKEYS: sessions that count which keys take most time and most bytes.
+//! HOTKEYS: sessions that measure which keys use the most CPU time and network bytes.
 
 use crate::base::number::parse_i64;
 use crate::base::slot::{SLOTS, Slot};
@@ -120,7 +120,7 @@ fn start(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The number that follows an option, if it lies between these bounds.
+/// Parses the number that follows an option, and fails unless it is within `bounds`.
 fn bounded(args: &mut Args<'_>, bounds: std::ops::RangeInclusive<i64>, refusal: &str) -> Result<i64, CommandError> {
     let number = parse_i64(args.required()?).filter(|number| bounds.contains(number));
     number.ok_or_else(|| CommandError::err(refusal.to_owned()))

@@ -118,7 +118,7 @@ fn graph(name: &str, series: &EventSeries, now: i64) -> String {
     let mut text = format!("{name} - high {high} ms, low {low} ms (all time high {} ms)\n", series.max_ms);
     text.push_str(&"-".repeat(GRAPH_COLUMNS));
     text.push('\n');
-    // Three steps to a row, drawn as a low, a middle and a high stroke.
+    // Each row has three levels, drawn as a low, a middle and a high stroke.
     let steps = GRAPH_ROWS * 3 - 1;
     let height = |spike: &Spike| ((spike.ms - low) * steps).checked_div(high - low).unwrap_or(0);
     for row in (0..GRAPH_ROWS).rev() {

@@ -1,4 +1,4 @@
-//! MEMORY: what takes memory, and how much of it.
+//! MEMORY: reports on memory usage.
 
 use crate::keyspace::{Db, DbIndex};
 use crate::resp::{CommandError, Reply};
@@ -54,7 +54,7 @@ fn memory_doctor(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// MEMORY DOCTOR gives no diagnosis below this usage.
 const DOCTOR_BYTES_MIN: usize = 5 << 20;
-/// A smaller excess is not reported, whatever its ratio.
+/// MEMORY DOCTOR does not report an overhead smaller than this, regardless of its ratio.
 const EXCESS_BYTES_MIN: i64 = 10 << 20;
 const CLIENT_BYTES_MAX: usize = 200 << 10;
 const REPLICA_BYTES_MAX: usize = 10 << 20;

@@ -1,5 +1,5 @@
-//! MODULE: tools ask which modules there are before they do anything else. The built-in equivalents of Redis's modules are
-//! listed; none can be loaded.
+//! MODULE. Many tools list the modules before they do anything else, so the built-in equivalents of Redis's modules are
+//! listed. Modules cannot be loaded.
 
 use crate::base::log;
 use crate::base::quote::quoted;
@@ -24,7 +24,7 @@ pub(super) const MODULE: Command = Command {
     handler: Handler::Container(&[MODULE_HELP, MODULE_LIST, MODULE_LOAD, MODULE_LOADEX, MODULE_UNLOAD]),
 };
 
-/// The flags of the subcommands that would change which modules there are.
+/// The flags of the subcommands that would load or unload modules.
 const CHANGE: Flags = Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT);
 
 const MODULE_HELP: Command = Command {

@@ -1,4 +1,4 @@
-//! Saving on demand.
+//! Commands that save the dataset on demand.
 
 use crate::base::log;
 use crate::resp::CommandError;

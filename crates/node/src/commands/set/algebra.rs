@@ -191,7 +191,7 @@ enum Operation {
     Diff,
 }
 
-/// The sets of these keys, none where there is no key.
+/// Looks up the sets of these keys. A missing key gives None.
 fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>, CommandError> {
     for key in keys {
         lookup(db, key)?;
@@ -254,8 +254,8 @@ fn combine(operation: Operation, sets: &[Option<SetRef<'_>>], result: &mut SetBu
         Operation::Diff => {
             let Some(Some(first)) = sets.first() else { return };
             let (count, all) = sets.iter().flatten().fold((0, 0), |(count, all), set| (count + 1, all + set.len()));
-            // Either look every member of the first set up in the others, or remove all members of the others from a
-            // copy. The choice affects the encoding of the result.
+            // Choose the cheaper algorithm: look up each member of the first set in the other sets, or remove the
+            // members of the other sets from a copy of the first. The choice affects the encoding of the result.
             if first.len().saturating_mul(count) / 2 <= all {
                 return subtract(sets, |member| {
                     result.add(member);
@@ -321,7 +321,7 @@ fn reply_cardinality(cx: &mut DataContext<'_>, operation: Operation) -> CommandR
             let given = args.next().and_then(number::parse_i64).and_then(|limit| usize::try_from(limit).ok());
             limit = given.ok_or(CommandError::err("LIMIT can't be negative"))?;
         } else if operation != Operation::Union || !args.take_word("APPROX") {
-            // APPROX allows a cheaper, inexact answer; the exact one serves as well.
+            // APPROX allows an inexact result, but the exact count is returned anyway.
             return Err(CommandError::Syntax);
         }
     }

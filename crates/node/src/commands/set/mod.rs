@@ -1,4 +1,4 @@
-//! Sets: members of one set. `algebra` combines several.
+//! Set commands that work on the members of a single set. Operations on several sets are in `algebra`.
 
 mod algebra;
 
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
     algebra::SDIFFCARD,
 ];
 
-/// Members that one propagated SREM of a SPOP names at most.
+/// The maximum number of members in one SREM that is propagated for SPOP.
 const SREM_MEMBERS_MAX: usize = 1024;
 
 const SADD: Command = Command {
@@ -256,7 +256,7 @@ fn delete_if_empty(cx: &mut DataContext<'_>, key: &[u8]) {
     }
 }
 
-/// Adds members to the set of a key, which is made if there is none. Returns how many are new.
+/// Adds members to a key's set, creating the set if it is missing. Returns the number of new members.
 #[inline]
 fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Result<u64, CommandError> {
     let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
@@ -278,7 +278,7 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
     Ok(fill(&mut cx.db.add(key, Type::Set, value, None)))
 }
 
-/// Removes members from the set of a key. Returns how many there were.
+/// Removes members from a key's set. Returns the number removed.
 fn remove_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Result<u64, CommandError> {
     let Some(mut entry) = cx.db.lookup_write(key) else { return Ok(0) };
     if entry.type_() != Type::Set {

@@ -420,7 +420,7 @@ fn add_items(cx: &mut DataContext<'_>, first: usize, parameters: Option<BloomPar
     }
     if let Some(failure) = failure {
         if failure == AddError::Growth(CreateError::OutOfMemory) && cx.is_repeated() {
-            // Only an error of the whole command is reported as a divergence from the master.
+            // Fail the whole command, because only such an error is reported as a divergence from the master.
             cx.reply.truncate(mark);
             return Err(add_error(failure));
         }

@@ -198,7 +198,8 @@ fn check_absent(cx: &mut DataContext<'_>) -> Result<(), CommandError> {
     if cx.db.lookup_before_write(cx.argv[1]).is_some() { Err(error("CMS: key already exists")) } else { Ok(()) }
 }
 
-/// Propagates the dimensions, so that they do not depend on a replica's logarithms.
+/// Creates a sketch. The computed dimensions are propagated, so that they do not depend on a replica's floating-point
+/// logarithms.
 fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandResult {
     let sketch = CountMin::new(width, depth, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
         CreateError::Invalid => error("CMS: invalid init arguments"),

@@ -38,7 +38,8 @@ pub const COMMANDS: &[Command] = &[
 const READS: Categories = Categories::CUCKOO.or(Categories::READ);
 const WRITES: Categories = Categories::CUCKOO.or(Categories::WRITE);
 
-/// `cf-max-expansions` is checked before a command. While it runs, a filter may grow to this many layers if that is more.
+/// `cf-max-expansions` is checked only before a command. During a command, a filter may grow to this many layers, or to
+/// that setting if it is higher.
 const LAYERS_WITHIN_COMMAND: usize = 1024;
 
 const NOT_FOUND: &str = "ERR not found";
@@ -437,7 +438,7 @@ fn insert(cx: &mut DataContext<'_>, duplicates: Duplicates) -> CommandResult {
     }
     let insertions = insert_items(cx, &cx.argv[args.position()..], duplicates, creates.then_some(capacity as u64))?;
     if insertions.contains(&Err(InsertError::OutOfMemory)) && cx.is_repeated() {
-        // Only an error of the whole command is reported as a divergence from the master.
+        // Fail the whole command, because only such an error is reported as a divergence from the master.
         return Err(insert_error(InsertError::OutOfMemory));
     }
     cx.reply.array(insertions.len());

@@ -57,7 +57,7 @@ pub(super) struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// Only the machine's memory bounds a command from a master or the AOF, which has succeeded before.
+    /// A command from a master or the AOF has already succeeded once, so only the machine's memory limits it.
     #[inline]
     pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
         let is_repeated = cx.is_repeated();
@@ -95,7 +95,8 @@ fn lookup_before_write<'a, T: Sketch>(db: &'a mut Db<'_>, key: &[u8]) -> Result<
     db.lookup_before_write(key).map(|entry| sketch::read(entry).ok_or(CommandError::WrongType)).transpose()
 }
 
-/// Calls `change` with the value of a key. None if the key does not exist. The caller announces the modification.
+/// Calls `change` with the value of a key. None if the key does not exist. The caller must signal that the key was
+/// modified.
 #[inline]
 fn update<T: Sketch, R>(
     db: &mut Db<'_>,

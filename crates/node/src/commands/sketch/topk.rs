@@ -21,7 +21,7 @@ const READS: Categories = Categories::TOPK.or(Categories::READ);
 const WRITES: Categories = Categories::TOPK.or(Categories::WRITE);
 
 const NO_KEY: &str = "TopK: key does not exist";
-/// RedisBloom's text, with its run of spaces.
+/// RedisBloom's error text, including its repeated spaces.
 const BAD_INCREMENT: &str = concat!(
     "TopK: increment must be an integer greater or equal to 0",
     "                            and smaller or equal to 100,000"

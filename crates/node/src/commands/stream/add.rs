@@ -134,7 +134,7 @@ impl GivenId {
         id(arg, 0).map(GivenId::Exact)
     }
 
-    /// The ID of an entry that comes after `last`.
+    /// The ID for a new entry, which must be greater than `last`.
     fn after(self, last: StreamId, now: i64) -> Result<StreamId, CommandError> {
         const EXHAUSTED: &str = "The stream has exhausted the last possible ID, unable to add more items";
         const SMALLER: &str = "The ID specified in XADD is equal or smaller than the target stream top item";
@@ -153,7 +153,7 @@ impl GivenId {
 #[derive(Clone, Copy)]
 struct Addition<'a> {
     producer: &'a [u8],
-    /// None: the ID is derived from the fields.
+    /// The idempotency ID. None means that it is derived from the entry's fields.
     id: Option<&'a [u8]>,
 }
 

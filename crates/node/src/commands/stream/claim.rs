@@ -1,4 +1,4 @@
-//! Giving pending entries to another consumer.
+//! Commands that transfer pending entries to another consumer.
 
 use std::ops::Bound;
 

@@ -112,7 +112,7 @@ pub(super) struct IdsOptions<'a> {
 }
 
 impl<'a> IdsOptions<'a> {
-    /// The arguments from `at` on.
+    /// Parses the arguments, starting at index `at`.
     pub fn parse(argv: &'a [&'a [u8]], mut at: usize) -> Result<IdsOptions<'a>, CommandError> {
         let (mut references, mut ids) = (None, None);
         while at < argv.len() {

@@ -185,7 +185,7 @@ fn no_group(group: &[u8], key: &[u8]) -> CommandError {
     CommandError::coded(format!("NOGROUP No such consumer group '{}' for key name '{}'", shown(group), shown(key)))
 }
 
-/// The stream at a key and the group that must be in it.
+/// Fails unless the key holds a stream that has this group.
 fn existing_group(cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandError> {
     let stream = look_at_stream(&mut cx.db, key)?.ok_or(CommandError::err(KEY_NEEDED))?;
     stream.group(group).map(drop).ok_or_else(|| no_group(group, key))

@@ -158,7 +158,8 @@ fn xinfo_stream(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The nodes that Redis's radix tree would have: exact for a short stream, otherwise extrapolated from its beginning.
+/// The number of nodes that Redis's radix tree would have: exact for a short stream, otherwise extrapolated from its
+/// beginning.
 fn radix_nodes(stream: &Stream) -> usize {
     const SAMPLES: usize = 64;
     let sampled = stream::radix_nodes(stream.nodes().take(SAMPLES).map(|(id, _)| id));
@@ -199,7 +200,7 @@ fn write_additions(reply: &mut Reply<'_>, stream: &Stream, now: i64) {
     number(reply, "iids-duplicates", duplicates as i64);
 }
 
-/// A group in full.
+/// Writes a group for XINFO STREAM FULL.
 fn write_group(reply: &mut Reply<'_>, stream: &Stream, label: &[u8], group: &ConsumerGroup, count: usize) {
     reply.map(8);
     name(reply, "name");

@@ -1,5 +1,5 @@
-//! Streams. Adding is in `add`, deleting and trimming in `delete`, reading by ID in `range`, reading what is new in `read`,
-//! groups in `group`, what groups have pending in `pending` and `claim`, and XINFO in `info`.
+//! Stream commands. Adding is in `add`, deleting and trimming in `delete`, reading by ID in `range`, reading new
+//! entries in `read`, consumer groups in `group`, pending entries in `pending` and `claim`, and XINFO in `info`.
 
 mod add;
 mod claim;
@@ -62,7 +62,7 @@ fn read_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>,
     }
 }
 
-/// The stream at a key that is about to be changed: not counted as read.
+/// Looks up a key's stream before a write. The lookup does not count as a read.
 fn look_at_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>, CommandError> {
     match db.peek(key) {
         None => Ok(None),
@@ -78,7 +78,7 @@ fn write_entry<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryMut<'a>
     }
 }
 
-/// Changes the stream at a key that holds one; None if it holds none.
+/// Calls `change` with a key's stream. Returns None if the key does not exist.
 fn change<R>(db: &mut Db<'_>, key: &[u8], change: impl FnOnce(&mut Stream) -> R) -> Result<Option<R>, CommandError> {
     let mut entry = write_entry(db, key)?;
     Ok(entry.as_mut().and_then(stream::write).map(change))
@@ -89,7 +89,7 @@ fn note_extras(cx: &mut DataContext<'_>) {
     cx.db.keyspace().has_stream_extras = true;
 }
 
-/// The limits of nodes, as configured.
+/// The configured size limits of stream nodes.
 fn node_limits(cx: &DataContext<'_>) -> NodeLimits {
     stream::node_limits(cx.config.stream_node_max_bytes, cx.config.stream_node_max_entries)
 }
@@ -103,7 +103,7 @@ fn id(arg: &[u8], seq: u64) -> Result<StreamId, CommandError> {
     parse_id(arg, seq).ok_or_else(invalid_id)
 }
 
-/// An ID, `-` or `+`.
+/// Parses an ID, `-` or `+`.
 fn id_or_end(arg: &[u8]) -> Result<StreamId, CommandError> {
     parse_id_or_end(arg, 0).ok_or_else(invalid_id)
 }
@@ -113,7 +113,7 @@ fn ids(args: &[&[u8]]) -> Result<Vec<StreamId>, CommandError> {
     args.iter().map(|arg| id(arg, 0)).collect()
 }
 
-/// The beginning of an interval: an ID, `-`, `+`, or `(` and an ID that does not belong to it.
+/// Parses the start of a range: an ID, `-`, `+`, or `(` followed by an exclusive ID.
 fn start(arg: &[u8]) -> Result<StreamId, CommandError> {
     match arg {
         [b'(', rest @ ..] => {
@@ -124,7 +124,7 @@ fn start(arg: &[u8]) -> Result<StreamId, CommandError> {
     }
 }
 
-/// The end of an interval.
+/// Parses the end of a range.
 fn end(arg: &[u8]) -> Result<StreamId, CommandError> {
     match arg {
         [b'(', rest @ ..] => {

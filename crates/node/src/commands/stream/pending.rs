@@ -170,7 +170,7 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
 /// How XNACK changes the number of deliveries.
 #[derive(Clone, Copy)]
 enum NackMode {
-    /// As if it had not been delivered.
+    /// Resets the delivery count as if the last delivery had not happened.
     Silent,
     Fail,
     /// Sets the delivery count to its maximum.
@@ -269,7 +269,7 @@ fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// What XPENDING is to list.
+/// The filter that selects the entries that XPENDING lists.
 struct PendingFilter<'a> {
     min_idle: Option<i64>,
     from: StreamId,
@@ -344,7 +344,7 @@ fn xpending(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The pending entries of the group, or of one consumer, from the filter's beginning on.
+/// The pending entries of the group, or of one consumer, starting at the filter's first ID.
 fn pending_between<'g>(
     group: &'g ConsumerGroup,
     filter: &PendingFilter<'_>,

@@ -97,7 +97,7 @@ fn xrevrange(cx: &mut DataContext<'_>) -> CommandResult {
     }))
 }
 
-/// Replies with up to `limit` entries. If they turn out to be many, returns what is needed to continue in slices.
+/// Replies with up to `limit` entries. If there are many, returns the state needed to continue the reply in slices.
 fn reply_first<'a>(
     reply: &mut Reply<'_>,
     entries: impl Iterator<Item = Entry<'a>>,
@@ -119,9 +119,9 @@ fn reply_first<'a>(
     None
 }
 
-/// The progress of a large range.
+/// The progress of a large range reply.
 struct Rest {
-    /// The first entries, until they become part of a slice.
+    /// The encoded first entries, kept until they are written with a slice.
     written: Vec<u8>,
     next: StreamId,
     count: usize,
@@ -149,7 +149,7 @@ fn empty(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// COUNT; a negative one is none.
+/// Parses the COUNT option. A negative count is treated as zero.
 fn parse_count(argv: &[&[u8]]) -> Result<Option<usize>, CommandError> {
     let mut args = Args::new(argv, 4);
     let mut count = None;

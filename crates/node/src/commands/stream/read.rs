@@ -177,7 +177,7 @@ impl<'a> ReadOptions<'a> {
 /// Where reading of a stream begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
-    /// After this ID: entries of the stream or, for a group, what its consumer has pending.
+    /// The entries after this ID: in the stream or, for a group, among the consumer's pending entries.
     After(StreamId),
     /// The last entry (`+`).
     Last,
@@ -212,7 +212,7 @@ impl Start {
 struct Budget {
     count: usize,
     size: Option<usize>,
-    /// Length of the output before the streams.
+    /// The length of the output before the first stream was written.
     start: usize,
     given: usize,
 }
@@ -438,7 +438,7 @@ fn serve_group(
     Ok(is_served)
 }
 
-/// Writes what the consumer has pending after an ID.
+/// Writes the consumer's pending entries after an ID.
 #[allow(clippy::too_many_arguments)]
 fn history(
     reply: &mut Reply<'_>,

@@ -86,7 +86,7 @@ impl TrimOptions {
         }
     }
 
-    /// The trimming, if one is asked for. `entries` is how many a node takes.
+    /// The requested trim, if any. `entries` is the number of entries per node.
     pub fn trim(&self, entries: i64) -> Option<Trim> {
         let strategy = self.strategy?;
         let usual = match u64::try_from(entries) {

@@ -18,7 +18,7 @@ pub(super) enum Condition<'a> {
 }
 
 impl<'a> Condition<'a> {
-    /// The condition that a word with its operand states.
+    /// Parses a condition from its keyword and operand.
     pub fn parse(word: &[u8], operand: &'a [u8]) -> Option<Condition<'a>> {
         let make = match word.to_ascii_uppercase().as_slice() {
             b"IFEQ" => Condition::Equals,

@@ -31,7 +31,7 @@ impl<'a> Expiration<'a> {
         Expiration { text, unit, base }
     }
 
-    /// Takes `EX seconds`, `PX ms`, `EXAT seconds` or `PXAT ms` if that comes next.
+    /// Consumes `EX seconds`, `PX ms`, `EXAT seconds` or `PXAT ms` if the next argument is one of these options.
     pub fn take(args: &mut Args<'a>) -> Option<Expiration<'a>> {
         if args.left() < 2 {
             return None;
@@ -47,7 +47,8 @@ impl<'a> Expiration<'a> {
         Some(Expiration { text, unit, base })
     }
 
-    /// Is it given by the same option as `other`? Repeating an option is allowed, a second one is not.
+    /// Whether this expiry uses the same option as `other`. Repeating an option is allowed; combining different ones is
+    /// not.
     pub fn is_same_form(self, other: Expiration<'_>) -> bool {
         (self.unit, self.base) == (other.unit, other.base)
     }

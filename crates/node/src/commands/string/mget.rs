@@ -1,4 +1,5 @@
-//! The reply of MGET. Plain values are shared or copied at once, but decompressing many would block other clients.
+//! The reply of MGET. Uncompressed values are shared or copied immediately. Decompressing many values at once would
+//! block other clients, so that is done in slices.
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ use crate::types::string;
 
 use super::reply_string;
 
-/// The command itself decompresses this many bytes.
+/// Up to this many bytes are decompressed within the command; the rest is left to later turns.
 const INLINE_BYTES_MAX: usize = 128 * 1024;
 
 pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
@@ -39,7 +40,7 @@ pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
 /// Reads the keys from argument `first` on, and leaves their decompression to later turns.
 #[cold]
 fn slice_from(cx: &mut DataContext<'_>, first: usize) -> Outcome {
-    // Each compressed value, after the other elements that precede it.
+    // Each part is a compressed value together with the uncompressed reply elements that precede it.
     let (mut parts, mut others) = (VecDeque::new(), Output::default());
     for key in &cx.argv[first..] {
         let mut reply = Reply::new(&mut others, cx.reply.proto());

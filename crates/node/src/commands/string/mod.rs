@@ -1,4 +1,5 @@
-//! Strings: reading them, and changing a part of them. Whole strings are set in `set`, numbers counted in `number`.
+//! String commands that read a value or change part of it. Setting whole strings is in `set`, and incrementing is in
+//! `number`.
 
 mod condition;
 pub(super) mod expiration;

@@ -1,4 +1,4 @@
-//! Strings that are numbers. An integer is changed in place.
+//! Commands on strings that hold numbers. An integer is changed in place.
 
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
@@ -286,7 +286,7 @@ impl<'a> Increx<'a> {
 
 /// The result of INCREX.
 enum Sum<N> {
-    /// The new number, and by how much it differs.
+    /// The new number, and the increment that was applied.
     New(N, N),
     /// The result would be out of bounds.
     Outside,

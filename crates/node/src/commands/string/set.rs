@@ -1,4 +1,5 @@
-//! Setting and removing whole strings: SET with its options and its older forms, many keys at a time, and on conditions.
+//! Commands that set or remove whole strings: SET with its options and older forms, and the multi-key and conditional
+//! variants.
 
 use crate::keyspace::{Db, Freeing, KeepTtl, Notify};
 use crate::resp::CommandError;
@@ -294,7 +295,7 @@ pub(super) const SETNX: Command = Command {
     handler: Handler::Data(setnx),
 };
 
-/// On what condition keys are set.
+/// The condition under which keys are set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum When<'a> {
     Always,
@@ -319,7 +320,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// The options from argument `at` on; those that only SET has if `is_set`.
+    /// Parses the options, starting at argument `at`. Options specific to SET are accepted only if `is_set` is true.
     fn parse(argv: &'a [&'a [u8]], at: usize, is_set: bool) -> Result<Options<'a>, CommandError> {
         let mut options = Options { when: When::Always, ttl: Ttl::Clear, get: false };
         let mut args = Args::new(argv, at);
@@ -449,7 +450,8 @@ fn set(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// SET without GET, which only affects the reply, and without a comparison, which not every replica supports.
+/// The SET command to propagate. It omits GET, which only affects the reply, and any comparison, which not every
+/// replica supports.
 fn propagated_set<'a>(argv: &[&'a [u8]], options: &Options<'_>) -> Vec<&'a [u8]> {
     let (mut propagated, words) = (argv[..3].to_vec(), argv[3..].iter().copied());
     match options.when {
@@ -641,7 +643,7 @@ fn msetex(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Deletes a key as its user asked for.
+/// Deletes a key at the client's request.
 fn delete_for_user(db: &mut Db<'_>, key: &[u8]) -> bool {
     let lazy = db.keyspace().policy.lazyfree_lazy_user_del;
     let is_deleted = db.delete_by(key, if lazy { Freeing::Lazy } else { Freeing::Sync });

@@ -13,7 +13,7 @@ use crate::types::vectors::{self, EF_MAX, M_MAX, M_MIN};
 use super::{GivenVector, MODULE, change, dim_mismatch, invalid_vector, projection_mismatch, too_many};
 
 const EF_DEFAULT: usize = 200;
-/// A larger `EF` counts as this one: the neighbours that it would find are no better, and other clients wait meanwhile.
+/// A larger `EF` is reduced to this value, because it would find no better neighbours and would delay other clients.
 const EF_USEFUL: usize = 1000;
 /// With CAS, a search for neighbours that takes more microseconds than this runs on a background thread.
 const SHORT_US: usize = 100;

@@ -183,7 +183,7 @@ fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a VectorSet>, C
     }
 }
 
-/// The vector set of a key and the number of an element that is about to be changed.
+/// Looks up an element that is about to be changed, and returns its number within the key's vector set.
 fn find(db: &mut Db<'_>, key: &[u8], element: &[u8]) -> Result<Option<u32>, CommandError> {
     match db.lookup_before_write(key) {
         None => Ok(None),
@@ -208,7 +208,7 @@ fn invalid_vector() -> CommandError {
     CommandError::err("invalid vector specification")
 }
 
-/// A vector as arguments: `FP32` and its bytes, or `VALUES`, how many there are, and numbers.
+/// A vector given as arguments: `FP32` followed by its bytes, or `VALUES` followed by a count and the numbers.
 struct GivenVector {
     components: Vec<f32>,
     /// The index of the argument after the vector.
@@ -236,7 +236,7 @@ impl GivenVector {
         Ok(GivenVector { components, end })
     }
 
-    /// Can the set take this vector?
+    /// Checks that this vector is compatible with the set.
     fn check(&self, set: &VectorSet) -> Result<(), CommandError> {
         let (given, dim) = (self.components.len(), set.shape().dim);
         match &set.shape().projection {
@@ -258,7 +258,7 @@ fn projection_mismatch(given: usize, input_dim: usize) -> CommandError {
     ))
 }
 
-/// How alike two vectors are: 1 for the same direction, 0 for the opposite one.
+/// Converts a distance to a similarity: 1 for the same direction, 0 for the opposite direction.
 fn similarity(distance: f32) -> f64 {
     1.0 - f64::from(distance) / 2.0
 }

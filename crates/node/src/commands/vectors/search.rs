@@ -18,7 +18,8 @@ const COUNT_DEFAULT: usize = 10;
 /// A search estimated to take more microseconds than this runs on a background thread. Offloading a shorter one costs
 /// as much as running it.
 const SHORT_US: usize = 200;
-/// The threshold if the client or the operator disables threads: one turn's time budget for requests.
+/// The threshold that replaces `SHORT_US` if the client or the operator disables threads. It equals one turn's time
+/// budget for requests.
 const STAYING_US: usize = 500;
 /// The estimated nanoseconds per filter step. Each byte of the attributes adds one more.
 const ASK_NS: usize = 100;
@@ -53,7 +54,7 @@ pub const VSIM: Command = Command {
     handler: Handler::Data(vsim),
 };
 
-/// A search as VSIM asks for it.
+/// A parsed VSIM query.
 struct Query {
     vector: Stored,
     count: usize,
@@ -62,7 +63,7 @@ struct Query {
     epsilon: Option<f64>,
     filter: Option<Filter>,
     effort: Option<usize>,
-    /// Are all elements compared?
+    /// Whether the search compares all elements instead of using the graph (TRUTH).
     is_truth: bool,
     with_scores: bool,
     with_attributes: bool,
@@ -130,7 +131,7 @@ impl Query {
         self.effort.unwrap_or(self.count.saturating_mul(EFFORT_PER_ELEMENT))
     }
 
-    /// The elements that belong to the answer, the most similar first.
+    /// The matching elements, most similar first.
     fn run(&self, set: &VectorSet) -> Vec<Near> {
         let count = self.count.min(set.len());
         let mut accepts = |id| match (&self.filter, set.attributes(id)) {
@@ -150,7 +151,7 @@ impl Query {
         found
     }
 
-    /// About how long the search takes on a usual processor.
+    /// The estimated duration of the search on a typical CPU, in microseconds.
     fn estimated_us(&self, set: &VectorSet) -> usize {
         let compared = if self.is_truth { set.len() } else { set.compared(self.ef.max(self.count)) };
         let compare_ns = set.compare_ns();

@@ -225,7 +225,7 @@ enum Use {
     Count,
 }
 
-/// How scores of one member are put together.
+/// How the scores of a member from different sets are combined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Aggregate {
     Sum,
@@ -247,7 +247,7 @@ impl Aggregate {
         found.map(|(_, aggregate)| aggregate).ok_or(CommandError::Syntax)
     }
 
-    /// A score as its set contributes it. May be NaN: zero times infinity.
+    /// A score multiplied by its set's weight. The result is NaN for zero times infinity.
     fn weigh(self, score: f64, weight: f64) -> f64 {
         if self == Aggregate::Count { weight } else { score * weight }
     }
@@ -267,7 +267,7 @@ fn or_zero(number: f64) -> f64 {
     if number.is_nan() { 0.0 } else { number }
 }
 
-/// A source of members with scores; those of a plain set are 1.
+/// A source of members with scores. The members of a plain set have the score 1.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     Zset(ZsetRef<'a>),
@@ -313,7 +313,8 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// The request whose number of keys is argument `at`. As in Redis, the keys are looked at before the options are.
+    /// Parses a request whose key count is argument `at`. As in Redis, the keys are looked up before the options are
+    /// parsed.
     fn parse(
         cx: &mut DataContext<'a>,
         at: usize,
@@ -363,7 +364,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Looks every key up, for expiry and counters, and refuses other types.
+/// Looks up every key, which applies expiry and updates the hit counters, and rejects keys of other types.
 fn look_at(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
     for key in keys {
         if db.lookup_read(key).is_some_and(|entry| Source::of(entry).is_none()) {
@@ -379,7 +380,7 @@ type Scored = (f64, Member);
 
 fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate) -> Vec<Scored> {
     let mut scores: BTreeMap<Member, f64> = BTreeMap::new();
-    // The smallest first, as in Redis: sums are rounded, so the order affects the result.
+    // Sort the sources by size, smallest first, as in Redis. Sums are rounded, so the order affects the result.
     let mut sources: Vec<(Source<'_>, f64)> =
         sources.iter().filter_map(|(source, weight)| Some(((*source)?, *weight))).collect();
     sources.sort_by_key(|(source, _)| source.len());
@@ -464,7 +465,7 @@ fn hash_join(members: &mut Vec<Scored>, source: Source<'_>, seed: HashSeed, merg
     source.each(|member, score| {
         let (mut at, tag) = home_and_tag(member);
         while slots[at] != EMPTY {
-            // With another tag, the index is out of range.
+            // If the slot has a different tag, XOR leaves high bits set and the index is out of range.
             let index = (slots[at] ^ tag) as usize;
             if let Some((sum, _)) = members.get_mut(index).filter(|candidate| *candidate.1 == *member) {
                 merge(sum, score);
@@ -484,7 +485,8 @@ fn subtract(sources: &[(Option<Source<'_>>, f64)]) -> Vec<Scored> {
     let others: Vec<Source<'_>> = others.iter().filter_map(|(source, _)| *source).collect();
     let all: usize = others.iter().map(|source| source.len()).sum();
     let mut result = Vec::new();
-    // Either look every member of the first set up in the others, or remove all members of the others from a copy.
+    // Choose the cheaper algorithm: look up each member of the first set in the other sets, or remove the members of
+    // the other sets from a copy of the first.
     if first.len().saturating_mul(others.len()) / 2 <= first.len() + all {
         first.each(|member, score| {
             if !others.iter().any(|source| source.score(member).is_some()) {

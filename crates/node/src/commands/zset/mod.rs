@@ -1,4 +1,5 @@
-//! Sorted sets: members and their scores. `range` shows and removes ranges, `pop` the ends, `algebra` combines several.
+//! Sorted set commands on members and their scores. Ranges are in `range`, popping is in `pop`, and operations on
+//! several sets are in `algebra`.
 
 mod algebra;
 mod pop;
@@ -276,7 +277,7 @@ fn delete_if_empty(cx: &mut DataContext<'_>, key: &[u8]) {
     }
 }
 
-/// Which scores ZADD sets.
+/// The options of ZADD that determine which scores it sets.
 #[derive(Clone, Copy, Default)]
 pub(super) struct AddFlags {
     /// Only add new members.
@@ -294,7 +295,7 @@ pub(super) struct AddFlags {
 }
 
 impl AddFlags {
-    /// The options from argument 2 on, and where they end.
+    /// Parses the options, starting at argument 2. Also returns the index after them.
     pub fn parse(argv: &[&[u8]]) -> (AddFlags, usize) {
         let mut flags = AddFlags::default();
         let mut at = 2;
@@ -315,7 +316,7 @@ impl AddFlags {
     }
 }
 
-/// What `add_scores` did.
+/// The result of `add_scores`.
 #[derive(Default)]
 struct Added {
     added: u64,

@@ -1,4 +1,4 @@
-//! Sorted sets: taking members from the ends, waiting for some if need be.
+//! Commands that pop members from the ends of sorted sets, including the blocking forms.
 
 use crate::base::number;
 use crate::commands::elements::{reply_double, reply_element};
@@ -153,14 +153,15 @@ impl End {
     }
 }
 
-/// Whether a member and its score make an array of their own.
+/// Whether each member and its score are nested in a separate array in the reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pairs {
     Flat,
     Nested,
 }
 
-/// Writes up to `count` members of an end of a sorted set that has some, and removes them. Returns how many.
+/// Pops up to `count` members from one end of a non-empty sorted set, and writes them to the reply. Returns the number
+/// popped.
 fn pop(cx: &mut DataContext<'_>, key: &[u8], end: End, count: usize, pairs: Pairs) -> Result<usize, CommandError> {
     let Some(zset) = look_at(&mut cx.db, key)? else { return Ok(0) };
     let (len, count) = (zset.len(), count.min(zset.len()));
@@ -234,7 +235,7 @@ struct MultiPop<'a> {
 }
 
 impl<'a> MultiPop<'a> {
-    /// The request whose number of keys is argument `at`.
+    /// Parses a request whose key count is argument `at`.
     fn parse(argv: &'a [&'a [u8]], at: usize) -> Result<MultiPop<'a>, CommandError> {
         let positive = |arg: &[u8]| number::parse_i64(arg).filter(|&n| n > 0).and_then(|n| usize::try_from(n).ok());
         let num_keys = positive(argv[at]).ok_or(CommandError::err("numkeys should be greater than 0"))?;

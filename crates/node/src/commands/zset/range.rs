@@ -1,4 +1,4 @@
-//! Sorted sets: ranges by rank, score or member: shown, stored, counted, removed.
+//! Commands that return, store, count or remove a range of a sorted set, by rank, score or member.
 
 use std::ops::{Bound, Range};
 
@@ -354,7 +354,7 @@ struct Defaults {
 }
 
 impl<'a> RangeRequest<'a> {
-    /// The request whose lower bound is argument `at`.
+    /// Parses a request whose first bound is argument `at`.
     fn parse(argv: &'a [&'a [u8]], at: usize, defaults: Defaults) -> Result<RangeRequest<'a>, CommandError> {
         let (mut by, mut direction) = (defaults.by, defaults.direction);
         let (mut limit, mut with_scores) = (None, false);
@@ -383,7 +383,7 @@ impl<'a> RangeRequest<'a> {
         if with_scores && by == By::Lex {
             return Err(CommandError::err("syntax error, WITHSCORES not supported in combination with BYLEX"));
         }
-        // Backwards, the greater bound is given first.
+        // For a reverse range, the greater bound is given first.
         let is_swapped = direction == Direction::Backward && by != By::Rank;
         let (min, max) = if is_swapped { (argv[at + 1], argv[at]) } else { (argv[at], argv[at + 1]) };
         let bounds = Bounds::parse(by, min, max)?;
@@ -391,7 +391,7 @@ impl<'a> RangeRequest<'a> {
         Ok(RangeRequest { bounds, direction, limit, with_scores })
     }
 
-    /// The ranks asked for.
+    /// The ranks that the request selects.
     fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
         let ranks = self.bounds.ranks(zset, self.direction);
         let (Ok(offset), count) = (usize::try_from(self.limit.0), self.limit.1) else { return 0..0 };
@@ -492,7 +492,7 @@ fn zrangestore(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Gives a key these members, in order, or deletes it if there are none.
+/// Stores these sorted members under a key, or deletes the key if there are none.
 pub(in crate::commands) fn store_sorted<M: AsRef<[u8]>>(
     cx: &mut DataContext<'_>,
     destination: &[u8],
