@@ -52,8 +52,8 @@ pub const CODES: [&str; 30] = [
     "not-checked",
 ];
 
-/// This key exists while a restore is incomplete, and holds the fingerprint of its files. It lets the same restore run again
-/// although the cluster has keys.
+/// This key exists while a restore is incomplete, and holds the fingerprint of its files. It allows the same restore to
+/// be repeated although the cluster already has keys.
 pub const RESTORE_MARKER: &str = "russet:restore-in-progress";
 
 const LAG_BYTES_MAX: u64 = 16 << 20;
@@ -61,7 +61,7 @@ const LAG_BYTES_MAX: u64 = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Requests fail now.
+    /// Requests are currently failing.
     Critical,
     /// Redundancy or security is reduced.
     Warning,
@@ -142,7 +142,7 @@ pub fn pinning_conflict<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Option
 pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> Result<bool> {
     let owner = survey.owner_of(Slot::of_key(RESTORE_MARKER.as_bytes())).filter(|node| node.is_cluster_up());
     let Some(owner) = owner else { return Ok(false) };
-    // Unlike EXISTS, this does not count as a keyspace miss.
+    // Unlike EXISTS, MEMORY USAGE does not count as a keyspace miss.
     Ok(client.call(&owner.address, &["MEMORY", "USAGE", RESTORE_MARKER]).await?.count() > 0)
 }
 
@@ -152,7 +152,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// `ADDR` in the remedy stands for a reachable node.
+    /// Adds a finding. `ADDR` in the remedy is a placeholder for the address of a reachable node.
     fn add(&mut self, severity: Severity, code: &'static str, message: String, remedy: &str) {
         debug_assert!(CODES.contains(&code));
         let seed = self.survey.reachable().next().map_or("ADDR".to_owned(), |node| node.address.to_string());
@@ -440,7 +440,7 @@ fn list(nodes: &[&Node]) -> String {
     }
 }
 
-/// HTTP handlers and `tokio::spawn` require `Send`.
+/// Checks at compile time that the futures are `Send`, as HTTP handlers and `tokio::spawn` require.
 const _: fn(&Client, &super::address::Address) = |client, seed| {
     let _: &dyn Send = &async { Some(check(client, &Survey::take(client, seed).await.ok()?).await) };
 };

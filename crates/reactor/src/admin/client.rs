@@ -10,10 +10,10 @@ use super::address::Address;
 use super::connection::{Connection, Frame, FrameExt};
 use super::{Error, ErrorKind, Result};
 
-/// A connection that was idle for longer is tested before use, since commands are never sent twice. The test is
-/// HELLO, which every user may run.
+/// A connection that has been idle for longer than this is tested before use, because a failed command is never
+/// retried. The test is HELLO, which every user may run.
 const IDLE_UNTESTED_MAX: Duration = Duration::from_millis(500);
-/// Further connections are closed after use.
+/// The maximum number of idle connections. Beyond it, connections are closed after use.
 const IDLE_COUNT_MAX: usize = 512;
 
 /// Opens authenticated connections. Addresses come from `CLUSTER NODES`: the implementation decides which of them may
@@ -37,7 +37,7 @@ impl Client {
         self.connector.connect(address).await
     }
 
-    /// Runs a command. An error reply is an error.
+    /// Runs a command. An error reply is returned as `Err`.
     pub fn call<'a>(&'a self, address: &'a Address, words: &'a [&'a str]) -> BoxFuture<'a, Result<Frame>> {
         // Boxing keeps the futures of the many callers small.
         Box::pin(async move {
@@ -50,7 +50,7 @@ impl Client {
         })
     }
 
-    /// Runs a command such as INFO or CONFIG GET.
+    /// Runs a command such as INFO or CONFIG GET, and parses its reply into named fields.
     pub async fn fields(&self, address: &Address, words: &[&str]) -> Result<Fields> {
         Ok(Fields::parse(&self.call(address, words).await?))
     }
@@ -58,7 +58,7 @@ impl Client {
     /// Keeps a connection for reuse. It must be in its initial state, with no reply outstanding.
     pub(crate) fn keep(&self, mut connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        // The buffer has the size of the largest reply.
+        // Free the input buffer, which has grown to the size of the largest reply.
         if std::mem::take(&mut connection.input).is_empty() && idle.len() < IDLE_COUNT_MAX {
             idle.insert(connection.address.clone(), (connection, Instant::now()));
         }
@@ -96,12 +96,12 @@ impl Fields {
         Fields(lines.chain(pairs).collect())
     }
 
-    /// Empty if the field is missing.
+    /// The value of a field, or an empty string if it is missing.
     pub fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    /// Zero if the field is missing.
+    /// The numeric value of a field, or zero if it is missing.
     pub fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or(0)
     }

@@ -30,16 +30,16 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 type AllocationHook = Box<dyn Fn(usize) -> Result<()> + Send + Sync>;
 
-/// After an error of the kind `Connection`, or a cancelled call, the connection must be dropped.
+/// A connection to a node. It must be dropped after an error of the kind `Connection`, or after a cancelled call.
 pub struct Connection {
     stream: Box<dyn Stream>,
     pub(crate) address: Address,
     /// Bytes that were received and not yet consumed.
     pub input: BytesMut,
-    /// How long the node may make no progress.
+    /// How long a read or write may make no progress before it fails.
     pub timeout: Duration,
     pub(crate) reply_bytes_max: usize,
-    /// Dropped with the connection, so that a connector can count the open ones.
+    /// A token that is dropped with the connection, so that a connector can count its open connections.
     pub reservation: Option<Arc<()>>,
     /// Called with the size of each allocation for replies. An error aborts the read.
     pub(crate) on_allocate: Option<AllocationHook>,
@@ -68,7 +68,7 @@ impl Connection {
         (Connection { stream: Box::new(join(reader, empty())), ..self }, writer)
     }
 
-    /// Runs a command. An error reply is an error.
+    /// Runs a command. An error reply is returned as `Err`.
     pub async fn call(&mut self, words: &[&str]) -> Result<Frame> {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         self.call_bytes(&words).await
@@ -91,11 +91,11 @@ impl Connection {
         flushed.map_err(|_| self.timed_out())?.map_err(|error| self.io_error(&error))
     }
 
-    /// Reads the next reply. An error reply is an error.
+    /// Reads the next reply. An error reply is returned as `Err`.
     pub async fn reply(&mut self) -> Result<Frame> {
         let length = self.buffer_reply().await?;
         let bytes = self.input.split_to(length).freeze();
-        // The decoder rejects error replies that quote binary arguments.
+        // Error replies are handled here, because the decoder rejects those that quote binary arguments.
         if let Some(message) = bytes.strip_prefix(b"-") {
             return Err(self.error_reply(String::from_utf8_lossy(message).trim_end()));
         }
@@ -105,7 +105,8 @@ impl Connection {
         }
     }
 
-    /// Buffers one complete reply and returns its length. The decoder is recursive and has no limits of its own.
+    /// Buffers one complete reply and returns its length. The size and depth limits are enforced here, because the
+    /// decoder is recursive and has no limits of its own.
     async fn buffer_reply(&mut self) -> Result<usize> {
         let (mut offset, mut elements) = (0, 0);
         let mut remaining_by_depth = vec![1];

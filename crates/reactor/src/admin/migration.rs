@@ -7,7 +7,7 @@ use super::address::Address;
 use super::client::{Client, Fields};
 use super::connection::FrameExt;
 
-/// The family of migration commands. Russet implements both.
+/// The variant of the migration commands: Redis's or Valkey's. Russet implements both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     Valkey,

@@ -1,5 +1,6 @@
-//! Would one node accept a new connection from another? An established link proves nothing, since it survives a change
-//! of passwords. The answer is computed from the settings of both nodes, so no secret is sent anywhere.
+//! Determines whether one node would accept a new connection from another. An established link proves nothing, because
+//! it survives a password change. The answer is computed from the settings of both nodes, so no secret is sent
+//! anywhere.
 
 use std::net::IpAddr;
 
@@ -20,7 +21,8 @@ pub fn obstacles(all: &[&Settings<'_>]) -> Vec<String> {
         settings.node.member.master_id.clone().unwrap_or_else(|| settings.node.id().to_owned())
     };
     let mut found = Vec::new();
-    // Nodes with equal credentials get the same result. Two of them cover every target, including each other.
+    // Nodes with equal credentials get the same result, so only two of them are checked. Two are enough to cover every
+    // target, including each other.
     let mut proxies: Vec<&Settings<'_>> = Vec::new();
     for from in all {
         let peers = || all.iter().filter(|to| to.node.id() != from.node.id());
@@ -48,7 +50,7 @@ pub fn obstacle(from: &Settings<'_>, to: &Settings<'_>, purpose: Purpose) -> Opt
     Some(format!("{} could not {action} {}: {}", from.node.address, to.node.address, cause(from, to, purpose)?))
 }
 
-/// Would the cluster bus connect these nodes, as far as its secrets decide?
+/// Whether the cluster bus secrets of these two nodes allow them to connect.
 pub fn shares_bus_secret(one: &Fields, other: &Fields) -> bool {
     const SECRETS: [&str; 2] = ["cluster-bus-secret", "cluster-bus-previous-secret"];
     let mut secrets = SECRETS.iter().map(|name| one.text(name)).filter(|secret| !secret.is_empty());

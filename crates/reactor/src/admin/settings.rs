@@ -60,7 +60,7 @@ pub struct Settings<'a> {
     pub config: Fields,
     /// The rules of each ACL user.
     pub users: Fields,
-    /// Unlike `config`, this preserves bytes that are not UTF-8.
+    /// The value of `masterauth`. Unlike `config`, this preserves bytes that are not UTF-8.
     pub masterauth: Vec<u8>,
     /// INFO's TLS section.
     pub(super) certificates: Fields,
@@ -77,7 +77,8 @@ impl<'a> Settings<'a> {
         config.0.entry("maxmemory-exempt-databases".to_owned()).or_default();
         let mut users = Fields::default();
         for line in client.call(&node.address, &["ACL", "LIST"]).await?.elements().iter().map(FrameExt::text) {
-            // Servers differ in which defaults they list, and the order of passwords has no meaning.
+            // Normalize the rules, because servers differ in which defaults they list, and the order of passwords is
+            // irrelevant.
             let mut words = line.split(' ').skip(1);
             let name = words.next().unwrap_or_default();
             let mut rules: Vec<&str> = words.filter(|word| !matches!(*word, "sanitize-payload" | "alldbs")).collect();
@@ -107,7 +108,7 @@ impl<'a> Settings<'a> {
         Some(with_rules(User::new(name.as_bytes(), &CATALOG, NewChannels::None), &words))
     }
 
-    /// Models ACL SETUSER.
+    /// Applies ACL rules to this copy of a user, as ACL SETUSER would.
     pub fn edit_user(&mut self, name: &str, rules: &[&[u8]]) {
         let user = self.user(name).unwrap_or_else(|| User::new(name.as_bytes(), &CATALOG, NewChannels::None));
         self.users.0.insert(name.to_owned(), String::from_utf8_lossy(&with_rules(user, rules).text()).into_owned());
@@ -127,7 +128,7 @@ pub(super) fn writes_every_key(user: &User) -> bool {
 
 fn with_rules(mut user: User, words: &[&[u8]]) -> User {
     for rule in rules::merge(words).unwrap_or_default() {
-        // Another server may know commands that Russet lacks.
+        // Errors are ignored, because another server may know commands that Russet lacks.
         let _ = user.apply(&rule, &CATALOG, NewChannels::None);
     }
     user

@@ -19,9 +19,9 @@ pub struct Status {
 #[derive(Debug, Serialize)]
 pub struct Shard {
     pub slot_count: usize,
-    /// Inclusive ranges.
+    /// The shard's slots, as inclusive ranges.
     pub(crate) slots: Vec<(usize, usize)>,
-    /// The master comes first. A replica whose master is unknown forms its own shard.
+    /// The shard's nodes, master first. A replica whose master is unknown forms its own shard.
     pub nodes: Vec<NodeStatus>,
 }
 

@@ -17,12 +17,12 @@ pub struct Survey {
 }
 
 pub struct Node {
-    /// Where the node was contacted.
+    /// The address at which the node was contacted.
     pub address: Address,
     pub member: Member,
     /// Why the node could not be queried. The following fields are then empty.
     pub error: Option<Error>,
-    /// INFO and CLUSTER INFO.
+    /// The fields of INFO and CLUSTER INFO.
     pub info: Fields,
     /// The nodes that this node knows, itself included.
     pub view: Vec<Member>,
@@ -31,7 +31,7 @@ pub struct Node {
 }
 
 impl Survey {
-    /// Fails only if the seed node cannot list the cluster's members.
+    /// Surveys the cluster. Fails only if the seed node cannot list the cluster's members.
     pub async fn take(client: &Client, seed: &Address) -> Result<Survey> {
         let mut queries = Vec::new();
         for member in View::fetch(client, seed).await?.members {
@@ -115,7 +115,7 @@ impl Node {
         if let Some(dialect) = node.dialect()
             && node.info.text("cluster_slot_migration_active_tasks") != "0"
         {
-            // A monitoring user may lack the permission.
+            // Errors are ignored, because a monitoring user may lack the permission to list migrations.
             node.migrations = Migration::list(client, address, dialect).await.unwrap_or_default();
             node.migrations.retain(Migration::is_running);
         }
@@ -132,7 +132,7 @@ impl Node {
         Ok(Node { address: address.clone(), member, error: None, info, view: Vec::new(), migrations: Vec::new() })
     }
 
-    /// False for Redis, Valkey and older releases, which lack the field.
+    /// Whether the node compresses values. False for Redis, Valkey and older releases, which lack the INFO field.
     pub fn compresses_values(&self) -> bool {
         self.info.text("value_compression") == "yes"
     }
@@ -222,7 +222,7 @@ impl Node {
             .unwrap_or_default()
     }
 
-    /// None if the server lacks atomic slot migration.
+    /// The node's variant of the migration commands. None if it lacks atomic slot migration.
     pub fn dialect(&self) -> Option<Dialect> {
         let (name, version) = self.product();
         let version: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();

@@ -22,7 +22,7 @@ pub struct Member {
     pub master_id: Option<String>,
     pub config_epoch: u64,
     pub slots: Box<SlotSet>,
-    /// Slots in a key-by-key migration, with the other node's ID. A node reports only its own.
+    /// Slots in a key-by-key migration, with the other node's ID. A node reports only its own migrations.
     pub migrating: Vec<(Slot, String)>,
     pub importing: Vec<(Slot, String)>,
 }
@@ -129,7 +129,7 @@ pub fn common_slots(one: &SlotSet, other: &SlotSet) -> SlotSet {
     one.without(&one.without(other))
 }
 
-/// The first few ranges, for messages.
+/// Formats the first few slot ranges, for use in messages.
 pub fn abbreviate(slots: &SlotSet) -> String {
     let text = slots.to_string();
     text.match_indices(' ').nth(2).map_or_else(|| text.clone(), |(end, _)| format!("{} ...", &text[..end]))

@@ -16,12 +16,13 @@ const PROXY_HEADERS: [&str; 5] = ["forwarded", "x-forwarded-for", "x-forwarded-h
 pub(super) struct Caller {
     pub(super) addr: SocketAddr,
     pub(super) laddr: SocketAddr,
-    /// Did it present a trusted client certificate?
+    /// Whether the sender presented a trusted client certificate.
     pub(super) has_certificate: bool,
 }
 
 impl Caller {
-    /// A local proxy or sidecar relays requests from anywhere. Their address is unknown, and must not count as loopback.
+    /// Returns the caller to assume for one request. A local proxy or sidecar relays requests from anywhere, so the
+    /// address of a relayed request is unknown and must not count as loopback.
     pub(super) fn for_request(mut self, headers: &HeaderMap) -> Caller {
         let is_relayed = !self.laddr.ip().is_loopback() || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
         if self.is_local() && is_relayed {
@@ -43,7 +44,8 @@ pub(super) struct Policy {
     is_protected: bool,
     /// Does every TCP client need a certificate?
     requires_certificate: bool,
-    /// Is the only way in a Unix socket, whose file permissions a TCP port would bypass?
+    /// Whether the console requires a user with a password. It does if clients can connect only over a Unix socket,
+    /// because the HTTP port would otherwise bypass that socket's file permissions.
     pub(super) requires_password: bool,
     pub(super) metrics_auth: bool,
     pub(super) is_https: bool,
@@ -74,7 +76,8 @@ impl Policy {
     }
 
     pub(super) fn admit_scrape(&self, caller: Caller, headers: &HeaderMap) -> Result<()> {
-        // Remote scrapers use whichever name their service discovery yields.
+        // The Host header is checked only on loopback, because remote scrapers use whichever name their service
+        // discovery yields.
         if caller.laddr.ip().is_loopback() {
             self.check_host(headers)?;
         }
@@ -121,7 +124,7 @@ impl Policy {
     }
 }
 
-/// Refuses requests that a page of another origin has caused. A proxy that terminates TLS may have changed the scheme.
+/// Refuses cross-origin requests. The scheme is not compared, because a proxy that terminates TLS may have changed it.
 pub(super) fn check_origin(headers: &HeaderMap) -> Result<()> {
     let is_own = |origin: &str| {
         origin.split_once("://").is_some_and(|(_, authority)| Some(authority) == header(headers, "host"))

@@ -1,4 +1,4 @@
-//! Accepts connections, bounds their number and idle time, and speaks TLS and HTTP/1.1 on them.
+//! Accepts connections, bounds their number and idle time, and serves HTTP/1.1 on them, optionally over TLS.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
@@ -27,13 +27,15 @@ use crate::base::log;
 
 pub(super) const CONNECTIONS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 32 << 10;
-/// For the TLS handshake, and for the head of each request.
+/// The timeout for the TLS handshake, and for receiving the head of each request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// A connection is closed after a whole such period without a new request, which frees an unread response.
+/// A connection is closed after a full period of this length without a new request. This frees a response that the
+/// client does not read.
 const STALLED_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Behind a lock, so that CONFIG SET can close the sockets from the main thread before it binds again.
+/// The listening sockets. They are behind a lock, so that CONFIG SET can close them from the main thread before it
+/// binds again.
 #[derive(Default)]
 pub(super) struct Listeners(Mutex<Sockets>);
 
@@ -41,7 +43,7 @@ pub(super) struct Listeners(Mutex<Sockets>);
 struct Sockets {
     listeners: Vec<TcpListener>,
     acceptor: Option<Waker>,
-    /// The oldest first.
+    /// The open connections, oldest first.
     connections: Vec<(IpAddr, AbortHandle)>,
 }
 
@@ -57,7 +59,7 @@ impl Listeners {
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
         let mut sockets = lock(&self.0);
         sockets.acceptor = Some(context.waker().clone());
-        // A busy listener must not starve the others.
+        // Rotate the listeners, so that a busy listener cannot starve the others.
         let shift = sockets.listeners.len().min(1);
         sockets.listeners.rotate_left(shift);
         sockets
@@ -68,8 +70,8 @@ impl Listeners {
             .unwrap_or(Poll::Pending)
     }
 
-    /// At the limit, closes the oldest connection of the address that has the most. If new ones were refused instead, idle
-    /// connections could fail the liveness probe and get the server killed.
+    /// Registers a connection. At the limit, closes the oldest connection of the address that has the most. If new
+    /// connections were refused instead, idle ones could make the liveness probe fail and get the server killed.
     fn track(&self, ip: IpAddr, task: AbortHandle) {
         let connections = &mut lock(&self.0).connections;
         connections.retain(|(_, task)| !task.is_finished());
@@ -95,7 +97,7 @@ pub(super) async fn accept_forever(shared: Arc<Shared>) {
                     }
                 });
                 shared.listeners.track(addr.ip(), task.abort_handle());
-                // An aborted task releases its descriptor only when it runs.
+                // Yield, because an aborted task releases its file descriptor only when it is next polled.
                 tokio::task::yield_now().await;
             }
             Err(error) if concerns_one_connection(&error) => {}

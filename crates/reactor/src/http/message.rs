@@ -55,7 +55,7 @@ pub(super) fn json(value: &impl Serialize) -> Result<Response> {
     Ok(content(JSON, body.into()))
 }
 
-/// A header that is not ASCII reads as empty.
+/// The value of a header. A value that is not ASCII is returned as an empty string.
 pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
@@ -67,7 +67,8 @@ pub(super) fn authorization<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<
 }
 
 pub(super) async fn read_json<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result<T> {
-    // A foreign page cannot send this type without a CORS preflight, which is never granted.
+    // Require the JSON media type: a page from another origin cannot send it without a CORS preflight, which is never
+    // granted.
     let media_type = header(request.headers(), "content-type").and_then(|value| value.split(';').next());
     if !media_type.is_some_and(|name| name.trim_end().eq_ignore_ascii_case(JSON)) {
         return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Expected Content-Type: application/json"));
@@ -76,7 +77,7 @@ pub(super) async fn read_json<T: DeserializeOwned>(request: Request, bytes_max: 
     if request.body().size_hint().lower() > bytes_max as u64 {
         return Err(too_large());
     }
-    // Each chunk is copied at once: a retained one would pin a whole read buffer.
+    // Each chunk is copied immediately, because a retained chunk would keep a whole read buffer allocated.
     let (mut body, mut bytes) = (Limited::new(request.into_body(), bytes_max), Vec::new());
     while let Some(frame) = body.frame().await {
         match frame {

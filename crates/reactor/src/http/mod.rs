@@ -29,7 +29,7 @@ pub(crate) use state::Tls;
 
 const PUBLISH_INTERVAL_US: u64 = 100_000;
 const PENDING_CLIENTS_MAX: usize = 32;
-/// The listeners, the runtime's own descriptors, and connections that are being closed.
+/// File descriptors reserved for the listeners, the runtime itself, and connections that are being closed.
 const SPARE_DESCRIPTORS: usize = 24;
 
 /// The event loop's handle to the endpoint.
@@ -51,19 +51,19 @@ pub struct PendingClient {
 }
 
 struct Shared {
-    /// None until the first turn.
+    /// The published server state. None until the event loop's first turn.
     state: watch::Sender<Option<Arc<State>>>,
     listeners: Listeners,
     pending_clients: mpsc::Sender<PendingClient>,
     wake: Wake,
     login_throttle: Mutex<throttle::Throttle>,
-    /// Separate, so that a scraper with an old password does not lock operators out.
+    /// A separate login throttle for scrapers, so that a scraper with an old password does not lock operators out.
     scrape_throttle: Mutex<throttle::Throttle>,
     console: console::Console,
 }
 
 impl Endpoint {
-    /// Also returns the function that the endpoint's thread must run. `wake` wakes the event loop.
+    /// Creates the endpoint, and the function that its thread must run. `wake` wakes the event loop.
     pub fn new(wake: Wake) -> io::Result<(Endpoint, impl FnOnce() + Send + 'static)> {
         let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
         let (sender, pending_clients) = mpsc::channel(PENDING_CLIENTS_MAX);
@@ -98,7 +98,7 @@ impl Endpoint {
         now >= self.next_publish
     }
 
-    /// Copies the state that requests read.
+    /// Publishes a copy of the server state for HTTP requests to read.
     pub fn publish(&mut self, server: &mut Server, tls: Tls) {
         self.next_publish = MonoTime(server.now.mono.0 + PUBLISH_INTERVAL_US);
         let previous = self.shared.state.borrow().clone();

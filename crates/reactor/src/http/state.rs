@@ -19,9 +19,9 @@ use crate::server::sync_replication::State as SyncState;
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 
 pub struct Tls {
-    /// For HTTPS.
+    /// The TLS configuration for HTTPS.
     pub(crate) server: Option<Arc<ServerConfig>>,
-    /// For connections to other nodes.
+    /// The TLS configuration for connections to other nodes.
     pub(crate) client: Option<Arc<ClientConfig>>,
 }
 
@@ -33,10 +33,10 @@ pub(super) struct State {
     pub(super) unready_cause: Option<&'static str>,
     pub(super) policy: Policy,
     pub(super) tls: Tls,
-    /// Sorted by name.
+    /// The ACL users, sorted by name.
     users: Arc<[User]>,
     pub(super) commands: Arc<Catalog>,
-    /// This node comes first, and is the only member outside cluster mode.
+    /// The cluster's members. This node comes first, and is the only member outside cluster mode.
     pub(super) members: Vec<Member>,
     pub(super) timeline: Arc<Timeline>,
     pub(super) snapshot: Arc<Snapshot>,
@@ -46,7 +46,7 @@ pub(super) struct State {
 pub(super) struct Member {
     /// The address that clients are given.
     pub(super) address: Address,
-    /// Hosts that may replace the one of `address` in replies.
+    /// Other host names under which replies may refer to this member.
     #[serde(skip)]
     aliases: [String; 2],
     /// The address at which other nodes reach the client port.
@@ -55,11 +55,11 @@ pub(super) struct Member {
     pub(super) is_master: bool,
     /// Does the node respond, and has it identified itself on an open bus link?
     pub(super) is_linked: bool,
-    /// Does a search of all keys include this node?
+    /// Whether the node holds keys, and is therefore included in a scan of all keys.
     pub(super) owns_keys: bool,
 }
 
-/// Published data that a user sees only if it may run the command that reports such data.
+/// Kinds of published data. A user sees each kind only if that user may run the command that reports it.
 #[derive(Clone, Copy)]
 pub(super) enum Permission {
     Info,
@@ -120,7 +120,7 @@ impl State {
             member.address.port == address.port
                 && (member.address.host == address.host || member.aliases.contains(&address.host))
         });
-        // A failed node's address may belong to a new node by now.
+        // Prefer a linked member, because a failed node's address may now belong to a new node.
         matches.min_by_key(|(_, member)| !member.is_linked).map(|(index, _)| index)
     }
 }
@@ -131,7 +131,7 @@ impl Member {
         let members = nodes.map(|(key, node)| {
             let [ipv4, ipv6] =
                 [false, true].map(|is_ipv6| cluster.client_ip(node, ClientTransport { is_tls, is_ipv6 }));
-            // A node learns its own address from its first peer.
+            // A node does not know its own address until its first peer connects.
             let host = if ipv4.is_empty() && key == MYSELF { "localhost" } else { ipv4 };
             let port = if is_tls { node.address.tls_port } else { node.address.port };
             Member {
@@ -161,7 +161,8 @@ impl Member {
     }
 }
 
-/// The conditions of `russet ping --ready`, and shutdown.
+/// Why the server is not ready, if it is not. Checks the same conditions as `russet ping --ready`, and also for a
+/// shutdown.
 fn unready_cause(server: &Server) -> Option<&'static str> {
     let cluster = server.cluster.as_deref();
     let sync_state = server.sync_replication.as_ref().map(|sync| sync.status.state);

@@ -1,4 +1,5 @@
-//! Limits failed logins per address. An attempt is counted before it is checked, so concurrent ones cannot exceed the limit.
+//! Limits failed logins per address. An attempt is counted before it is checked, so concurrent attempts cannot exceed
+//! the limit.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -10,7 +11,7 @@ use super::message::{Refusal, Result};
 
 const FAILURES_MAX: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Further remote addresses are refused until a window ends.
+/// The maximum number of tracked addresses. Further remote addresses are refused until a window expires.
 const ADDRESSES_MAX: usize = 4096;
 
 /// The start of each address's window, and the failures since.
@@ -36,13 +37,14 @@ impl Throttle {
         Ok(())
     }
 
-    /// Cancels one charge. Earlier failures remain, or one valid account would allow guessing at the others.
+    /// Cancels the count of one attempt after a successful login. Earlier failures remain counted; otherwise one valid
+    /// account would allow unlimited guessing at other accounts.
     pub(super) fn refund(&mut self, ip: IpAddr) {
         self.0.entry(network_of(ip)).and_modify(|(_, failures)| *failures = failures.saturating_sub(1));
     }
 }
 
-/// Maps all addresses that a single machine can choose from to one address.
+/// Maps an address to its network, so that all addresses that a single machine can choose from are throttled together.
 pub(super) fn network_of(ip: IpAddr) -> IpAddr {
     match ip {
         _ if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),

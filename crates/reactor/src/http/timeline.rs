@@ -14,10 +14,10 @@ const EVENTS_MAX: usize = 200;
 
 #[derive(Default)]
 pub(super) struct Timeline {
-    /// The newest first.
+    /// The events, newest first.
     pub(super) events: VecDeque<Event>,
     pub(super) failovers: u64,
-    /// By node ID, or by master name on a sentinel.
+    /// The last observed state of each node, by node ID, or by master name on a sentinel.
     view: BTreeMap<String, Observed>,
 }
 
@@ -45,7 +45,7 @@ impl Timeline {
         }
         let (mut events, mut failovers) = (previous.events.clone(), previous.failovers);
         let mut changes = changes(&previous.view, &view, server.sentinel.is_some());
-        // A failure and its failover may fall into one interval.
+        // List failures first, because a failure and its failover may be observed in the same interval.
         changes.sort_by_key(|(kind, _)| *kind != "failure");
         for (kind, message) in changes {
             failovers += u64::from(kind == "failover");

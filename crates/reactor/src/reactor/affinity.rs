@@ -1,15 +1,14 @@
-//! The processors that a thread may run on: `server-cpulist`, `bio-cpulist`, `bgsave-cpulist` and
-//! `aof-rewrite-cpulist`.
+//! CPU affinity of threads: `server-cpulist`, `bio-cpulist`, `bgsave-cpulist` and `aof-rewrite-cpulist`.
 
 use crate::base::disk::reason;
 use crate::base::log;
 
 use super::sys;
 
-/// Processor numbers in a list must be below this.
+/// CPU numbers in a list must be below this value.
 const PROCESSORS_MAX: usize = 1024;
 
-/// Binds the calling thread to the processors of a list. An empty list changes nothing.
+/// Binds the calling thread to the CPUs in a list. An empty list changes nothing.
 pub(super) fn bind_thread(directive: &str, list: &str) {
     if list.is_empty() {
         return;
@@ -22,7 +21,7 @@ pub(super) fn bind_thread(directive: &str, list: &str) {
     }
 }
 
-/// Numbers and ranges with a step, between commas: `1,4-7,8-16:2`.
+/// Parses a comma-separated list of CPU numbers and ranges with an optional step, such as `1,4-7,8-16:2`.
 fn parse(list: &str) -> Option<Vec<usize>> {
     let mut processors = Vec::new();
     for part in list.split(',') {

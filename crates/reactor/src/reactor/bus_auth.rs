@@ -32,7 +32,7 @@ const VERSION: u8 = 1;
 const HELLO_PAYLOAD_BYTES: usize = NONCE_BYTES + 2 * TAG_BYTES;
 /// Starts ACCEPT and PROOF. No bus packet starts with it.
 const SIGNATURE: &[u8; 4] = b"RSau";
-/// The most plaintext in one record.
+/// The maximum number of plaintext bytes in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 * 1024;
 /// Plaintext kept while the handshake is incomplete. At this bound the session accepts no more until the peer replies.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -88,7 +88,7 @@ impl fmt::Display for AuthError {
     }
 }
 
-/// One end of one link.
+/// The authentication state of one end of a link.
 pub(super) struct Session {
     policy: Policy,
     nonce: Nonce,
@@ -106,7 +106,7 @@ pub(super) struct Session {
 enum State {
     AwaitingHello,
     AwaitingAccept,
-    /// `skip_bytes` of a plaintext packet that precedes PROOF are still to come.
+    /// Waiting for PROOF. `skip_bytes` bytes of a plaintext packet that precedes it must still be skipped.
     AwaitingProof {
         transcript: Transcript,
         skip_bytes: usize,
@@ -117,7 +117,7 @@ enum State {
 }
 
 impl Session {
-    /// The end that opened the connection.
+    /// Creates the session for the side that opened the connection.
     pub(super) fn initiator(policy: Policy, nonce: Nonce) -> Session {
         let mut session = Session { state: State::AwaitingAccept, ..Session::responder(policy, nonce) };
         session.outgoing.extend(hello_prefix());
@@ -128,7 +128,7 @@ impl Session {
         session
     }
 
-    /// The end that accepted the connection.
+    /// Creates the session for the side that accepted the connection.
     pub(super) fn responder(policy: Policy, nonce: Nonce) -> Session {
         let (partial, held, outgoing, plaintext) = Default::default();
         Session { policy, nonce, state: State::AwaitingHello, partial, held, outgoing, plaintext }
@@ -139,7 +139,7 @@ impl Session {
         matches!(&self.state, State::Authenticated(keys) if policy.secrets.contains(&keys.secret))
     }
 
-    /// Has the handshake still to succeed, fail or turn out to be unsupported?
+    /// Whether the handshake is still in progress: it has not yet succeeded, failed or turned out to be unsupported.
     pub(super) fn is_handshaking(&self) -> bool {
         matches!(self.state, State::AwaitingHello | State::AwaitingAccept | State::AwaitingProof { .. })
     }
@@ -164,7 +164,7 @@ impl Session {
         true
     }
 
-    /// Handles bytes from the socket, split anywhere.
+    /// Handles bytes from the socket, which may be split at any point.
     pub(super) fn handle_received(&mut self, bytes: &[u8]) {
         let mut input = std::mem::take(&mut self.partial);
         input.extend(bytes);
@@ -280,7 +280,7 @@ impl Transcript {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), &self.message(label))
     }
 
-    /// Compares in constant time.
+    /// Verifies a tag, comparing in constant time.
     fn verifies(&self, label: &str, tag: &[u8]) -> bool {
         hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), &self.message(label), tag).is_ok()
     }
@@ -454,7 +454,7 @@ mod tests {
             let (wire, from) = (&wires[below(2)], below(2));
             let mut input = wire[from].clone();
             for _ in 0..=below(3) {
-                // Most of HELLO is padding, so prefer the end.
+                // Most of HELLO is padding, so mutations favour the end of the input.
                 let reach = [input.len(), input.len().min(200)][below(2)];
                 let start = input.len() - below(reach + 1);
                 let other = &wire[below(2)];

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// Version 1 reports "no limit" as a number near the largest one.
+/// cgroup v1 reports "no limit" as a value close to the largest integer. Values from this one up count as unlimited.
 const UNLIMITED_MIN: u64 = 1 << 62;
 
 /// The memory limit of the process's cgroup.
@@ -16,7 +16,7 @@ pub(super) struct Cgroup {
 }
 
 impl Cgroup {
-    /// `read` returns the content of a file. None if the process's cgroups cannot be listed.
+    /// Finds the process's cgroup, using `read` to read files. Returns None if the process's cgroups cannot be listed.
     pub(super) fn find(read: impl Fn(&Path) -> Option<String>) -> Option<Cgroup> {
         let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
         let limited = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
@@ -26,8 +26,9 @@ impl Cgroup {
         Some(limited.min_by_key(|cgroup| cgroup.limit).unwrap_or_default())
     }
 
-    /// The bytes of socket buffers that do not fit between `process_limit` and the cgroup's limit. The cgroup may
-    /// contain other processes, whose sockets must not count toward a limit that is only this process's.
+    /// The bytes of socket buffers that exceed the gap between `process_limit` and the cgroup's limit. Only this excess
+    /// counts, because the cgroup may contain other processes, whose sockets must not count toward this process's own
+    /// limit.
     pub(super) fn socket_bytes(&self, process_limit: usize, read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
         let bytes = usize::try_from(statistic(&read(self.socket_stat.as_ref()?)?, "sock")?).ok()?;
         Some(bytes.saturating_sub(self.limit?.saturating_sub(process_limit)))
@@ -77,7 +78,7 @@ impl Mount {
             // Above `memory.high`, the kernel throttles a process whose memory it cannot reclaim.
             numbers("memory.max").chain(numbers("memory.high")).collect()
         } else if let Some(limit) = stat.and_then(|stat| statistic(&stat, "hierarchical_memory_limit")) {
-            // This includes ancestors outside the container, and omits those without `memory.use_hierarchy`.
+            // This value includes ancestors outside the container, and omits ancestors without `memory.use_hierarchy`.
             vec![limit]
         } else {
             numbers("memory.limit_in_bytes").collect()

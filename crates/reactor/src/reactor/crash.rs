@@ -1,8 +1,8 @@
-//! Crash reports: a panic, a failed allocation or a fatal signal leaves its cause and a backtrace in the log.
+//! Crash reports: a panic, a failed allocation or a fatal signal writes its cause and a backtrace to the log.
 //!
-//! The crashing thread may hold any lock, and the heap may be exhausted or corrupt. So a report first logs the cause and
-//! the return addresses, without allocating. Only then does it resolve symbols, which allocates and may hang or crash
-//! again; a timer bounds that.
+//! The crashing thread may hold any lock, and the heap may be exhausted or corrupt. So a report first logs the cause
+//! and the return addresses, without allocating. Only then does it resolve symbols, which allocates and may hang or
+//! crash again; a timer bounds that.
 
 use std::backtrace::Backtrace;
 use std::fmt;
@@ -62,7 +62,7 @@ fn handle_panic(panic: &PanicHookInfo<'_>) {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("unnamed");
         let (file, line) = panic.location().map_or(("unknown", 0), |location| (location.file(), location.line()));
-        // Only a formatted message can quote keys or values.
+        // Only a formatted message can contain keys or values, so a string literal is safe to log.
         let message = match panic.payload().downcast_ref::<&'static str>() {
             Some(literal) => literal,
             None => log::user_data(panic.payload_as_str().unwrap_or_default()),

@@ -7,7 +7,8 @@ use crate::server::Server;
 use super::start::RESERVED_FILES;
 use super::sys;
 
-/// Links beyond the expected ones: to the master, to a joining node, and those that are being replaced.
+/// File descriptors reserved for links beyond the expected ones: the link to the master, links to a joining node, and
+/// links that are being replaced.
 const SPARE_LINKS: usize = 4;
 /// The limit is raised by this much more where possible, for outbound links that are opened later.
 const HEADROOM: u64 = 1024;
@@ -30,15 +31,16 @@ pub(super) fn admits_proxy_link(server: &Server, links: usize) -> bool {
     fits(server, links + reserved_links(server) + 1)
 }
 
-/// Two bus links per peer are reserved even while the peer is down.
+/// The number of descriptors reserved for links. Two bus links are reserved per peer, even while the peer is down.
 fn reserved_links(server: &Server) -> usize {
     server.cluster.as_ref().map_or(0, |cluster| 2 * (cluster.nodes().len() - 1) + SPARE_LINKS)
 }
 
-/// Does the limit allow `sockets` beside the present clients and all files? Raises it if necessary.
+/// Whether the open-file limit allows `sockets` in addition to the current clients and all files. Raises the limit if
+/// necessary.
 fn fits(server: &Server, sockets: usize) -> bool {
     let spill_files = if server.replication.is_active { spill_budget::FILES_MAX } else { 0 };
-    // A poll, a waker and both ends of a pipe each.
+    // Each I/O thread needs a poll, a waker and both ends of a pipe.
     let io_threads = 4 * server.stats.io_threads.len();
     let http = crate::http::descriptors_max(server);
     let needed = (server.clients.len() + sockets + spill_files + io_threads + http) as u64 + RESERVED_FILES;

@@ -1,4 +1,4 @@
-//! The real disk.
+//! The `Disk` implementation that uses the real file system.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -16,7 +16,7 @@ pub struct RealDisk;
 
 /// The most bytes that are read from a lock file to name its owner.
 const OWNER_BYTES_MAX: u64 = 64;
-/// How often a lock file is opened again because its owner removed it in the meantime.
+/// How many times a lock file is reopened if its owner has removed it in the meantime.
 const LOCK_TRIES: u32 = 100;
 
 /// See `Disk::full_errors`.
@@ -24,14 +24,14 @@ static FULL_ERRORS: AtomicU64 = AtomicU64::new(0);
 
 struct RealFile(File);
 
-/// A locked file. Dropping the value removes the file and ends the lock.
+/// A locked file. Dropping the value removes the file and releases the lock.
 struct Locked {
     file: File,
     path: PathBuf,
 }
 
 impl Locked {
-    /// Does the path still lead to this file?
+    /// Whether the path still refers to this file.
     fn is_in_place(&self) -> bool {
         let number = |facts: io::Result<fs::Metadata>| facts.map(|facts| (facts.dev(), facts.ino())).ok();
         let ours = number(self.file.metadata());
@@ -127,7 +127,7 @@ impl Disk for RealDisk {
 
     fn unlink(&self, path: &Path) -> io::Result<Unlinked> {
         // The path may name anything: O_NONBLOCK avoids waiting for the other end of a pipe, O_NOFOLLOW avoids
-        // following a link. A file that cannot be opened is removed all the same.
+        // following a link. A file that cannot be opened is removed anyway.
         let held = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW).open(path);
         fs::remove_file(path)?;
         Ok(Box::new(held.ok()))
@@ -157,7 +157,7 @@ impl Disk for RealDisk {
     fn lock(&self, path: &Path, owner: &str) -> Result<Option<FileLock>, String> {
         for _ in 0..LOCK_TRIES {
             let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
-            // A file of another user may only be readable; it can be locked all the same.
+            // Another user's file may be read-only for this process, but it can still be locked.
             let Ok(file) = open.or_else(|_| File::open(path)) else { return Ok(None) };
             match file.try_lock() {
                 Ok(()) => {}

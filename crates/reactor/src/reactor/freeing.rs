@@ -1,4 +1,4 @@
-//! The lazy-free thread: frees values away from the reactor's thread.
+//! The lazy-free thread, which frees values off the main thread.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -10,13 +10,13 @@ use crate::storage::alloc;
 
 use super::affinity;
 
-/// The reactor's end of the lazy-free thread.
+/// The event loop's handle to the lazy-free thread.
 pub(super) struct Freeing {
     sender: Sender<Vec<Waste>>,
 }
 
 impl Freeing {
-    /// Starts the thread on the processors of `cpulist`. It adds the number of keys that it frees to `done`.
+    /// Starts the thread on the CPUs in `cpulist`. It adds the number of keys that it frees to `done`.
     pub(super) fn start(done: Arc<AtomicU64>, cpulist: Text) -> std::io::Result<Freeing> {
         let (sender, receiver) = channel::<Vec<Waste>>();
         super::threads::spawn("lazyfree", move || {
@@ -31,9 +31,9 @@ impl Freeing {
         Ok(Freeing { sender })
     }
 
-    /// Hands values to the thread.
+    /// Sends values to the thread to be freed.
     pub(super) fn send(&self, wastes: Vec<Waste>) {
-        // If the thread is gone, the values are freed here.
+        // If the thread has exited, the values are freed here.
         drop(self.sender.send(wastes));
     }
 }

@@ -1,4 +1,4 @@
-//! The real machine, as the node's `Host`.
+//! The node's `Host` implementation for the real machine.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -34,8 +34,8 @@ use super::title::Title;
 use super::tls::Configured;
 use super::{crash, logging, sys, tls};
 
-/// The clocks. The system's clock is read once a turn; between two readings the processor's cycle counter tells the
-/// time, which costs a fraction of a system call for each command.
+/// The clocks. The system clock is read once per turn. Between two readings, the time is derived from the CPU's cycle
+/// counter, which is much cheaper per command than a system call.
 #[derive(Clone)]
 pub struct Clock {
     state: Rc<ClockState>,
@@ -45,7 +45,8 @@ struct ClockState {
     start: Instant,
     /// Cycles per microsecond; zero if the counter cannot be trusted.
     cycles_per_us: u64,
-    /// The last reading of the system's clock, in microseconds, and the value of the counter then.
+    /// The last reading of the system clock, in microseconds. The next field is the cycle counter's value at that
+    /// moment.
     us: Cell<u64>,
     cycles: Cell<u64>,
 }
@@ -70,14 +71,14 @@ impl Clock {
         }
     }
 
-    /// Microseconds since the program's start; never zero and never going back.
+    /// Microseconds since the program started. The value is never zero and never decreases.
     #[inline]
     pub(super) fn mono_us(&self) -> u64 {
         let state = &*self.state;
         if state.cycles_per_us == 0 {
             return state.start.elapsed().as_micros() as u64 + 1;
         }
-        // If the counter has gone back, the difference is huge, and the system's clock is read.
+        // If the counter has gone backwards, the wrapped difference is huge, so the system clock is read.
         let passed = sys::cycles().wrapping_sub(state.cycles.get()) / state.cycles_per_us;
         if passed > COUNTED_US_MAX {
             return self.read_system_us();
@@ -85,17 +86,20 @@ impl Clock {
         state.us.get() + passed
     }
 
-    /// Reads the system's clock and restarts the counting: the counter may have jumped while the machine slept.
+    /// Reads the system clock and restarts cycle counting, because the counter may have jumped while the machine was
+    /// suspended.
     #[cold]
     fn read_system_us(&self) -> u64 {
         let state = &*self.state;
         let cycles = sys::cycles();
-        // The latest time that `mono_us` can have returned since the last reading.
+        // Pass the latest time that `mono_us` can have returned since the last reading, so that time never goes
+        // backwards.
         self.synchronize(state.us.get() + if cycles >= state.cycles.get() { COUNTED_US_MAX } else { 0 })
     }
 
-    /// Restarts the counting from the system's clock. If `counted_us` is ahead of that clock, time pauses until the
-    /// clock has caught up: it must not go back, and a lead that accumulated would shorten every timeout and lease.
+    /// Restarts cycle counting from the system clock. If `counted_us` is ahead of that clock, time is held constant
+    /// until the clock has caught up. Time must not go backwards, and an accumulated lead would shorten every timeout
+    /// and lease.
     fn synchronize(&self, counted_us: u64) -> u64 {
         let state = &*self.state;
         let system_us = state.start.elapsed().as_micros() as u64 + 1;
@@ -118,8 +122,8 @@ impl Clock {
     }
 }
 
-/// The measured rate is never too low, so counted time does not run ahead of the system clock. A preemption only raises
-/// one sample.
+/// Measures the rate of the cycle counter. The result is never too low, so counted time does not run ahead of the
+/// system clock. Preemption can only raise a sample, so the lowest sample is used.
 fn measure_cycles_per_us() -> u64 {
     let sample = |_| {
         let (first, start) = (sys::cycles(), Instant::now());
@@ -132,7 +136,7 @@ fn measure_cycles_per_us() -> u64 {
     (0..4).map(sample).min().unwrap_or(0)
 }
 
-/// Listeners and TLS configuration that CONFIG SET made, for the loop to take over.
+/// Listeners and TLS configuration that CONFIG SET has created, for the event loop to install.
 #[derive(Default)]
 pub(super) struct Changes {
     /// All listening sockets.
@@ -141,7 +145,7 @@ pub(super) struct Changes {
     pub(super) has_new_listeners: bool,
     /// A new TLS configuration for new connections.
     pub(super) tls: Option<Configured>,
-    /// Present once `http-port` has been set.
+    /// The HTTP endpoint. Present once `http-port` has been set.
     pub(super) http: Option<Endpoint>,
 }
 
@@ -152,9 +156,9 @@ pub struct RealHost {
     pub(super) jobs: Jobs,
     /// None if the process title must not be changed.
     pub(super) title: Option<Title>,
-    /// Answers other nodes while the loop is busy.
+    /// Answers the pings of other nodes while the event loop is busy.
     pub(super) ping_responder: Arc<PingResponder>,
-    /// Programs that run, by their numbers.
+    /// The running child processes, each with its number.
     pub(super) programs: Vec<(u64, Child)>,
     pub(super) is_replica: bool,
     /// The cgroup's state, as last read by `memory_limit`.
@@ -171,7 +175,7 @@ impl RealHost {
         let mut changes = self.changes.borrow_mut();
         changes.has_new_listeners = true;
         // Listeners on the wanted port are closed first: those of this kind, because a wildcard address overlaps a
-        // specific one, and those of the other kind if they are about to leave the port.
+        // specific one, and those of the other kind if they are about to move to another port.
         let leaves = |listener: &Listener| {
             matches!(listener.kind(), Kind::Tcp | Kind::Tls)
                 && kind.ports(config).contains(&listener.port())
@@ -184,7 +188,7 @@ impl RealHost {
         Ok(())
     }
 
-    /// Reads the TLS files if TLS is wanted, and leaves the configuration for the loop.
+    /// Reads the TLS files if TLS is enabled, and stores the configuration for the event loop to install.
     fn configure_tls(&mut self, config: &Config) -> Result<(), String> {
         let made = tls::configure(config);
         let made = made.map_err(|()| "Unable to update TLS configuration. Check server logs.".to_owned())?;
@@ -369,7 +373,8 @@ impl Host for RealHost {
 
     fn start_program(&mut self, number: u64, argv: &[String]) -> io::Result<u32> {
         let (path, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        // A bare name is a file in the working directory, as `is_program` looks for it: `Command` would search PATH.
+        // Prefix `./`, so that a bare name refers to a file in the working directory, as in `is_program`. `Command`
+        // would otherwise search PATH.
         let child = Command::new(Path::new(".").join(path)).args(arguments).stdin(Stdio::null()).spawn()?;
         let process_id = child.id();
         self.programs.push((number, child));
@@ -377,7 +382,7 @@ impl Host for RealHost {
     }
 
     fn kill_program(&mut self, number: u64) {
-        // A program that has ended by itself needs no signal.
+        // Errors are ignored: a program that has already exited needs no signal.
         let found = self.programs.iter_mut().find(|(known, _)| *known == number);
         let _ = found.map(|(_, child)| child.kill());
     }
@@ -403,7 +408,7 @@ impl Host for RealHost {
     fn resolve(&mut self, name: &str) -> Option<IpAddr> {
         let (sender, receiver) = std::sync::mpsc::channel();
         let name = name.to_owned();
-        // The system's resolver may take long, and cannot be cancelled.
+        // Resolve on a separate thread, because the system resolver may be slow and cannot be cancelled.
         let lookup = super::threads::spawn("resolver", move || {
             let found = (name.as_str(), 0).to_socket_addrs().ok().and_then(|mut found| found.next());
             // The caller may have stopped waiting.
@@ -417,7 +422,7 @@ impl Host for RealHost {
         self.is_replica = is_replica;
         logging::set_replica(is_replica);
         if let Some(config) = config.downcast_ref() {
-            // A failure is in the log already.
+            // A failure has already been logged.
             let _ = set_oom_score(config, is_replica);
         }
     }
@@ -458,7 +463,7 @@ impl Host for RealHost {
     }
 }
 
-/// The process's score before this server changed it; None if the server has not changed it.
+/// The process's OOM score adjustment before this server changed it. None if the server has not changed it.
 static OOM_SCORE_BEFORE: Mutex<Option<i32>> = Mutex::new(None);
 
 /// Turns the allocator's background thread, which returns unused memory, on or off. A failure is logged.

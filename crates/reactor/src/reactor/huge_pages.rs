@@ -1,5 +1,6 @@
-//! Decides when the data may get transparent huge pages. They save most page faults and TLB misses of a large heap, and
-//! without a fork nothing copies them. Forbidding them keeps those that exist. See docs/design/memory.md.
+//! Decides when the heap may use transparent huge pages. They avoid most page faults and TLB misses of a large heap,
+//! and since Russet does not fork, they are never copied on write. Disabling them does not split existing huge pages.
+//! See docs/design/memory.md.
 
 use crate::config::Config;
 use crate::server::Server;
@@ -8,12 +9,13 @@ use crate::storage::alloc;
 use super::sys;
 
 const HEAP_BYTES_MIN: usize = 128 << 20;
-/// The resident memory may exceed the allocated by an eighth and this much. Beyond that, the kernel would fill the gaps
-/// that deleted keys have left.
+/// Huge pages are allowed while resident memory exceeds allocated memory by at most an eighth plus this many bytes.
+/// Beyond that, the kernel would make the gaps left by deleted keys resident again.
 const SLACK_BYTES: usize = 32 << 20;
-/// An eighth of the process's limit must be free, and at least this much.
+/// Huge pages are allowed only while an eighth of the process's memory limit is free, and at least this many bytes.
 const HEADROOM_MIN: usize = 96 << 20;
-/// Returning an unused page splits the huge page around it, so up to this fraction of the heap is kept for reuse.
+/// Returning an unused page to the kernel splits the huge page around it, so up to `1 / UNUSED_DIVISOR` of the heap is
+/// kept for reuse.
 const UNUSED_DIVISOR: usize = 32;
 const CHECK_US: u64 = 100_000;
 /// A turn that takes this long while the heap grows and the kernel compacts memory has probably waited for a huge page.

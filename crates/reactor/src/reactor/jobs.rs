@@ -1,4 +1,4 @@
-//! Threads for the node's jobs, and waking the loop when they have results.
+//! Runs the node's background jobs on threads, and wakes the event loop when they have results.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,19 +10,20 @@ use crate::storage::alloc;
 
 use super::{affinity, sys};
 
-/// The longest sleep of a command that waits for a job; then it checks the job again.
+/// The longest time that a command sleeps while it waits for a job, before it checks the job again.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// The time slice of a prompt job on a contended processor, in microseconds. The shorter the slice, the sooner the job
-/// gets the processor.
+/// The scheduler time slice that an urgent job requests, in microseconds. With a shorter slice, the job gets a
+/// contended CPU sooner.
 const SLICE_US: u64 = 100;
 
-/// The `nice` value of a job of low urgency. It gets a quarter of a processor that one other thread wants too.
+/// The `nice` value of a low-urgency job. With it, the job gets a quarter of a CPU that it shares with one other busy
+/// thread.
 const NICENESS: i32 = 5;
 
-/// A yield that takes this long has given a whole time slice to a thread that does not yield in return.
+/// A yield that takes this long has lost a whole time slice to another thread that does not yield in return.
 const LONG_YIELD_US: u64 = 1000;
-/// Long yields may take a tenth of the time, averaged over this window.
+/// Long yields may take at most `1 / YIELD_DIVISOR` of the time, averaged over `YIELD_WINDOW_US`.
 const YIELD_DIVISOR: u64 = 10;
 const YIELD_WINDOW_US: u64 = 500_000;
 
@@ -39,21 +40,22 @@ pub(super) struct Jobs {
 /// Whether the loop's thread was woken.
 #[derive(Default)]
 struct Woken {
-    /// Set by the job that wakes the thread, cleared by the thread when it has waited.
+    /// Set by the job that wakes the event loop's thread, and cleared by that thread after it has waited.
     woken: bool,
     /// Is the thread waiting in `Jobs::wait` rather than in its poll?
     waiting: bool,
 }
 
-/// The processors on which the loop and the last job that called `breathe` were seen, plus one; zero if unknown.
+/// The CPUs on which the event loop, and the last job that called `breathe`, were last seen. Each value is the CPU
+/// number plus one, or zero if unknown.
 #[derive(Default)]
 struct LastCpus {
     node: AtomicUsize,
     job: AtomicUsize,
 }
 
-/// Bounds the time that the loop and its jobs lose by yielding. Beside a busy process, a thread that always yields
-/// would get only microseconds for each of that process's time slices.
+/// Bounds the time that the loop and its jobs lose by yielding. On a CPU shared with a busy process, a thread that
+/// always yields would get only microseconds for each of that process's time slices.
 struct YieldBudget {
     start: Instant,
     /// No thread yields before this time since `start`.
@@ -86,8 +88,8 @@ impl YieldBudget {
     }
 }
 
-/// Notes the processor of this thread, and tells whether the other thread was seen on the same one. Without yielding,
-/// two busy threads on one processor take turns of several milliseconds.
+/// Records this thread's CPU, and returns whether the other thread was last seen on the same CPU. Without yielding, two
+/// busy threads on one CPU alternate in slices of several milliseconds.
 fn meet(own: &AtomicUsize, other: &AtomicUsize) -> bool {
     let Some(cpu) = sys::current_cpu() else { return false };
     own.store(cpu + 1, Ordering::Relaxed);
@@ -132,8 +134,8 @@ impl Jobs {
         let (last_cpus, yields) = (self.last_cpus.clone(), self.yields.clone());
         Arc::new(move || {
             meet(&last_cpus.job, &last_cpus.node);
-            // Yield even if the loop is elsewhere: another process may be waiting for this processor, such as a
-            // client that sends its next request only then.
+            // Yield even if the event loop runs on another CPU: another process may be waiting for this CPU, such as a
+            // client that cannot send its next request until it is scheduled.
             yields.yield_now();
         })
     }

@@ -1,5 +1,5 @@
-//! The log: `PID:M 21 Nov 2026 05:15:00.123 * text` as Redis writes it, or in one of Valkey's other formats. It goes to
-//! a file, standard output or syslog.
+//! The log: `PID:M 21 Nov 2026 05:15:00.123 * text` as Redis writes it, or in one of Valkey's other formats. It is
+//! written to a file, standard output or syslog.
 
 use std::ffi::CStr;
 use std::fmt::{self, Display, Write as _};
@@ -63,7 +63,7 @@ fn facility(named: SyslogFacility) -> i32 {
     }
 }
 
-/// Checks whether the log file can be written. The error says why not.
+/// Checks whether the log file can be written. The error gives the reason.
 pub(super) fn probe(config: &Config) -> Result<(), String> {
     if config.logfile.is_empty() {
         return Ok(());
@@ -85,7 +85,7 @@ pub(super) fn start(config: &Config, role: Role) {
         pid: std::process::id(),
         role,
     });
-    // Writers take turns, so that lines never mix.
+    // A mutex serializes the writers, so that lines never interleave.
     let out = Mutex::new(());
     log::set_sink(Box::new(move |level, text| {
         if (level as u8) < MIN_LEVEL.load(Ordering::Relaxed) {
@@ -131,9 +131,9 @@ pub(super) fn emergency(message: fmt::Arguments<'_>) {
     }
 }
 
-/// Where lines go, and the process that writes them.
+/// The log's destination, and the process that writes to it.
 struct Destination {
-    /// None for standard output.
+    /// The path of the log file. None for standard output.
     path: Option<String>,
     has_syslog: bool,
     pid: u32,

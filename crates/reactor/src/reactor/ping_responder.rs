@@ -1,5 +1,5 @@
 //! The ping responder: a thread that answers the pings of other nodes while a command keeps the loop busy, so that the
-//! cluster does not take a busy node for a dead one.
+//! cluster does not mistake a busy node for a dead one.
 //!
 //! It only sends the pongs that the cluster state machine last prepared, and makes no decisions; the loop processes all
 //! messages afterwards. A stopped or dead process sends no pongs. A blocked loop is covered for at most
@@ -16,11 +16,11 @@ use crate::base::log;
 
 use super::net::SharedLine;
 
-/// The ping responder checks the loop this many times per node timeout, within these bounds.
+/// The ping responder checks the event loop this many times per node timeout. `LOOK_MS` bounds the interval.
 const LOOKS: u64 = 10;
 const LOOK_MS: std::ops::RangeInclusive<u64> = 10..=1000;
 
-/// What the ping responder and the loop share.
+/// The state shared by the ping responder and the event loop.
 #[derive(Default)]
 pub(super) struct PingResponder {
     /// Counts the beginnings and the ends of turns: odd while the loop is in a turn.
@@ -49,7 +49,7 @@ impl PingResponder {
         super::threads::spawn("ping-responder", move || self.run())
     }
 
-    /// Notes that a turn begins or ends.
+    /// Records that a turn begins or ends.
     pub(super) fn turn(&self, is_beginning: bool) {
         let before = self.turns.load(Ordering::Relaxed);
         let after = if is_beginning { before | 1 } else { (before | 1) + 1 };
@@ -114,7 +114,8 @@ impl PingResponder {
 
     fn answer(&self) {
         let lines: Vec<SharedLine> = self.orders().lines.values().cloned().collect();
-        // An operator wants this master replaced. It cannot agree while it is blocked, so the node timeout applies, as in Redis.
+        // An operator has requested a manual failover, to which this master cannot agree while it is blocked. Stop
+        // answering pings, so that the node timeout applies, as in Redis.
         if lines.iter().any(|line| line.lock().has_failover_request()) {
             return;
         }

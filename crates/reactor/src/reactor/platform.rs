@@ -25,13 +25,13 @@ mod linux {
     pub const CAN_SPLICE: bool = true;
     /// Does an accepted TCP socket inherit `TCP_NODELAY` and all keepalive options from its listener?
     pub const INHERITS_TCP_OPTIONS: bool = true;
-    /// The flag for a send that further bytes follow at once.
+    /// The send flag that announces that more data follows immediately.
     pub const SEND_MORE: i32 = libc::MSG_MORE;
     const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
 
     /// Can `lower_priority` and `shorten_slice` be called? A seccomp filter, such as systemd's
-    /// `SystemCallFilter=~@resources`, may kill the process for their system calls. A filter cannot be inspected, so
-    /// under one a child process tries the calls. Call this at start-up, while a fork is cheap.
+    /// `SystemCallFilter=~@resources`, may kill the process for their system calls. A filter cannot be inspected, so if
+    /// one is installed, a child process tries the calls. Call this at start-up, while a fork is cheap.
     pub fn allows_scheduling_hints() -> bool {
         // SAFETY: prctl with this constant takes plain integers.
         if unsafe { libc::prctl(libc::PR_GET_SECCOMP, 0, 0, 0, 0) } <= 0 {
@@ -40,11 +40,11 @@ mod linux {
         // SAFETY: the child makes only system calls, which take no lock of another thread, and then exits.
         let child = unsafe { libc::fork() };
         if child == 0 {
-            // SAFETY: plain integers. A child that is killed leaves no core dump.
+            // SAFETY: the arguments are plain integers. The call prevents a core dump if the child is killed.
             unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) };
             shorten_slice(1000);
             lower_priority(0);
-            // SAFETY: no arguments but the status; no destructor runs.
+            // SAFETY: `_exit` takes only the status, and runs no destructors.
             unsafe { libc::_exit(0) };
         }
         let mut status = -1;
@@ -59,42 +59,44 @@ mod linux {
         unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, length) };
     }
 
-    /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
-    /// interrupt the thread that is running.
+    /// Lowers this thread's share of a contended CPU. When the thread becomes runnable, it does not preempt the running
+    /// thread.
     pub fn lower_priority(niceness: i32) {
         // SAFETY: the arguments are plain integers; zero names the calling thread. Lowering the priority is always
         // allowed, and a failure is harmless.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
         // musl's `sched_setscheduler` always fails, and its `sched_param` has more fields than the kernel's one integer.
         let priority: libc::c_int = 0;
-        // SAFETY: the pointer is to live parameters; zero names the calling thread. As above.
+        // SAFETY: the pointer is to live parameters; zero names the calling thread. A failure is harmless.
         unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &priority) };
     }
 
-    /// Asks for short time slices of `us` microseconds. In return the thread gets a processor sooner when threads with
-    /// longer slices compete for it. Systems without such slices (Linux before 6.12 among them) ignore the request.
+    /// Asks for short time slices of `us` microseconds. In return the thread gets a CPU sooner when threads with longer
+    /// slices compete for it. Systems without such slices (Linux before 6.12 among them) ignore the request.
     /// <https://docs.kernel.org/scheduler/sched-eevdf.html>
     pub fn shorten_slice(us: u64) {
         // SAFETY: the attributes are plain data for which zeros are valid.
         let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
         let size = size_of::<libc::sched_attr>() as u32;
-        // SAFETY: the pointer is to live attributes of the size given; the first zero is this thread, the last no flags.
+        // SAFETY: the pointer is to live attributes of the given size. The first zero names this thread, and the last
+        // means no flags.
         let told = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &mut attributes, size, 0) } == 0;
-        // A kernel without such slices reports zero.
+        // A kernel without configurable time slices reports zero.
         if told && attributes.sched_runtime > 0 {
             attributes.sched_runtime = us * 1000;
-            // SAFETY: as above. If it is refused, nothing changes.
+            // SAFETY: the pointer is to live attributes, as for `sched_getattr` above. If the call is refused, nothing
+            // changes.
             unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &attributes, 0) };
         }
     }
 
-    /// The processor on which this thread is running; None if the system does not report it.
+    /// The CPU on which this thread is running; None if the system does not report it.
     pub fn current_cpu() -> Option<usize> {
-        // SAFETY: no arguments, no effects.
+        // SAFETY: the call takes no arguments and has no side effects.
         usize::try_from(unsafe { libc::sched_getcpu() }).ok()
     }
 
-    /// Lets the calling thread run on these processors only.
+    /// Restricts the calling thread to these CPUs.
     ///
     /// # Errors
     /// The error of `sched_setaffinity`, or `Unsupported` on systems without it.
@@ -114,7 +116,7 @@ mod linux {
 
     /// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
     pub fn start_sync(file: &fs::File) {
-        // SAFETY: the descriptor is open for as long as `file` is borrowed. Failure costs nothing but time later.
+        // SAFETY: the descriptor is open for as long as `file` is borrowed. A failure only makes a later fsync slower.
         unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
@@ -139,7 +141,7 @@ mod linux {
     /// Puts references to `bytes` into a pipe, and returns how many fitted. The reader sees any later change to them.
     pub fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
         let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
-        // SAFETY: the part describes live memory. The caller passes a pipe's write end, so the kernel only reads it.
+        // SAFETY: the iovec describes live memory. The caller passes a pipe's write end, so the kernel only reads it.
         byte_count(unsafe { libc::vmsplice(pipe.as_raw_fd(), &part, 1, libc::SPLICE_F_NONBLOCK) })
     }
 
@@ -173,7 +175,7 @@ mod linux {
         }
     }
 
-    /// Asks for huge pages in a mapping, whenever the process may have them.
+    /// Requests huge pages for a mapping. The advice takes effect whenever the process is allowed to use them.
     pub fn advise_huge_pages(address: usize, len: usize) {
         // SAFETY: this advice changes no content, whatever the range.
         unsafe { libc::madvise(std::ptr::without_provenance_mut(address), len, libc::MADV_HUGEPAGE) };
@@ -185,7 +187,7 @@ mod linux {
         text.lines().find_map(|line| line.strip_prefix("compact_stall ")?.parse().ok()).unwrap_or(0)
     }
 
-    /// Does the processor count cycles at one rate, whatever its frequency and idle states?
+    /// Whether the CPU's cycle counter runs at a constant rate, regardless of frequency scaling and idle states.
     pub fn has_steady_cycles() -> bool {
         cfg!(target_arch = "x86_64")
             && fs::read_to_string("/proc/cpuinfo")
@@ -194,7 +196,7 @@ mod linux {
 
     /// The kernel's id of this thread. That of the main thread equals the process id.
     pub fn thread_id() -> u32 {
-        // SAFETY: no arguments, no effects.
+        // SAFETY: the call takes no arguments and has no side effects.
         unsafe { libc::syscall(libc::SYS_gettid) as u32 }
     }
 
@@ -256,12 +258,13 @@ mod linux {
     pub fn argument_bounds() -> Option<[usize; 4]> {
         let stat = fs::read_to_string("/proc/self/stat").ok()?;
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        // Fields 48 to 51 of proc(5): arg_start, arg_end, env_start, env_end; the third field is the first here.
+        // Fields 48 to 51 of proc(5) are arg_start, arg_end, env_start and env_end. `fields` starts at field 3.
         let at = |number: usize| fields.get(number - 3)?.parse::<usize>().ok();
         Some([at(48)?, at(49)?, at(50)?, at(51)?])
     }
 
-    /// Reports a TCP socket as readable only once it holds `bytes`, or can take no more. False if that fails.
+    /// Makes a TCP socket report readability only once it holds `bytes` or its buffer is full. Returns false on
+    /// failure.
     pub fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
         let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
         let (value, len) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
@@ -311,7 +314,8 @@ mod linux {
     }
 }
 
-/// Performance hints do nothing, and features that an operator must request fail as unsupported.
+/// The portable fallbacks. Performance hints do nothing, and features that an operator must request fail as
+/// unsupported.
 #[cfg(any(not(target_os = "linux"), russet_portable, test))]
 mod portable {
     use std::os::fd::BorrowedFd;
@@ -329,7 +333,7 @@ mod portable {
     pub(crate) const INHERITS_TCP_OPTIONS: bool = false;
     pub(crate) const SEND_MORE: i32 = 0;
 
-    /// POSIX's `setpriority` would apply to the whole process.
+    /// Always false, because POSIX's `setpriority` would apply to the whole process.
     pub(crate) fn allows_scheduling_hints() -> bool {
         false
     }
@@ -419,7 +423,7 @@ mod portable {
         [0.0, sys::thread_cpu_us().unwrap_or(0) as f64 / 1e6]
     }
 
-    /// The allocator's estimate.
+    /// The allocator's estimate of the resident set size.
     pub(crate) fn resident_bytes() -> usize {
         alloc::allocator_stats().resident
     }

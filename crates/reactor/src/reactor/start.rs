@@ -1,4 +1,4 @@
-//! From the command line to a running loop.
+//! Server startup: from the command line to a running event loop.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -55,9 +55,9 @@ pub fn run(called: &str, arguments: &[OsString], role: Role, usage: &str) -> Exi
 
 /// Why the server did not start.
 pub enum StartError {
-    /// The text is still to be shown to the operator.
+    /// The error text has not been shown to the operator yet.
     Unsaid(String),
-    /// The text is in the log already.
+    /// The error text has already been logged.
     Logged,
 }
 
@@ -110,7 +110,8 @@ fn start(
     if line.reads_stdin {
         io::stdin().read_to_end(&mut stdin).map_err(|error| reason(&error))?;
     }
-    // Made absolute before `dir` changes the working directory, so that CONFIG REWRITE finds the file again.
+    // The path is made absolute before `dir` changes the working directory, so that CONFIG REWRITE still finds the
+    // file.
     let config_file = line.path.as_ref().map(|path| {
         let path = std::ffi::OsStr::from_bytes(path);
         std::path::absolute(path).unwrap_or_else(|_| path.into())
@@ -183,7 +184,7 @@ fn start(
     log::notice(&format!("monotonic clock: {}", clock.describe()));
     show_logo(&config, role, pid);
     write_pidfile(&config, pid);
-    // A failure is in the log already.
+    // A failure has already been logged.
     let _ = set_oom_score(&config, false);
     set_background_thread(&config);
     let config_file = config_file.map(|path| path.display().to_string()).unwrap_or_default();
@@ -231,7 +232,7 @@ fn start(
     let main_loop = MainLoop::new(poll, node, clock, changes, ping_responder, signals, shutting_down);
     let mut main_loop = main_loop.map_err(|error| reason(&error))?;
     log::notice("Server initialized");
-    // The other threads are running by now, with their own lists of processors.
+    // Bind the main thread only now, after the other threads have started with their own CPU lists.
     affinity::bind_thread("server-cpulist", &main_loop.config().server_cpulist.display());
     main_loop.start_io_threads(&waker).map_err(|error| format!("Cannot start the I/O threads: {}", reason(&error)))?;
     main_loop.load();
@@ -318,7 +319,8 @@ fn warn_of_open_bus(node: &Node) {
     }
 }
 
-/// Like Redis, the server still starts: it can serve reads, and the operator can correct the directory meanwhile.
+/// Warns if the data directory is not writable. Like Redis, the server still starts: it can serve reads, and the
+/// operator can fix the directory in the meantime.
 fn warn_of_unwritable_dir(config: &Config) {
     let dir = Path::new(std::ffi::OsStr::from_bytes(&config.dir));
     let aof_dir = dir.join(std::ffi::OsStr::from_bytes(&config.appenddirname));
@@ -332,7 +334,7 @@ fn warn_of_unwritable_dir(config: &Config) {
         (syncs_to_disk, dir, "A full sync from the master needs it"),
     ];
     for (_, dir, effect) in uses.into_iter().filter(|(is_used, ..)| *is_used) {
-        // Only an actual write detects all of file modes, read-only mounts and security modules.
+        // Only an actual write detects every cause: file modes, read-only mounts and security modules.
         let probe = dir.join(format!("temp-{}.probe", std::process::id()));
         if let Err(error) = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe)) {
             let (dir, why, user) = (dir.display(), reason(&error), sys::user_id());
@@ -436,12 +438,12 @@ fn open_sockets(
         for signal in [libc::SIGTERM, libc::SIGINT] {
             register_signal(signal, writer.try_clone()?, shutting_down.clone())?;
         }
-        // Closing the terminal (SIGHUP) must not end the server. SIGALRM and SIGUSR2 are sent by watchdogs to make a
-        // stuck Redis log its state, and must not end it either. The flags themselves are never read.
+        // Closing the terminal (SIGHUP) must not terminate the server. Neither must SIGALRM and SIGUSR2, which
+        // watchdogs send to make a stuck Redis log its state. The flags themselves are never read.
         for signal in [libc::SIGHUP, libc::SIGALRM, libc::SIGUSR2] {
             signal_hook::flag::register(signal, Arc::default())?;
         }
-        // A file that reaches `ulimit -f` (SIGXFSZ) does not end the process: the write fails, as on a full disk.
+        // A file that reaches `ulimit -f` (SIGXFSZ) does not terminate the process: the write fails, as on a full disk.
         signal_hook::flag::register(libc::SIGXFSZ, Arc::default())?;
         io::Result::Ok(UnixStream::from_std(reader))
     })();
@@ -449,8 +451,8 @@ fn open_sockets(
     Ok((listeners, signals))
 }
 
-/// Makes a signal write its number into the stream. A SIGINT during a shutdown that a signal requested ends the process
-/// at once, because the loop may be busy with the last save.
+/// Makes a signal write its number into the stream. A SIGINT during a shutdown that a signal requested terminates the
+/// process immediately, because the loop may be busy with the last save.
 fn register_signal(
     signal: i32,
     writer: std::os::unix::net::UnixStream,

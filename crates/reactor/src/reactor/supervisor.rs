@@ -1,5 +1,5 @@
-//! The supervisor that started this process and waits until it serves clients. systemd is told by a datagram, upstart
-//! by the process stopping itself. Deliberately absent: INFO's field, for which the caller passes `name` on.
+//! Notifies the supervisor that started this process when the server is ready. systemd is notified by a datagram, and
+//! upstart by the process stopping itself. The caller passes `name` on to INFO.
 
 use std::ffi::OsString;
 use std::io;
@@ -39,7 +39,7 @@ impl Supervisor {
         }
     }
 
-    /// Is there a supervisor? The server must then not move to the background: the supervisor watches this very
+    /// Whether the process has a supervisor. If so, the server must not daemonize, because the supervisor tracks this
     /// process.
     pub(super) fn is_there(&self) -> bool {
         self.name() != "no"
@@ -73,7 +73,7 @@ impl Supervisor {
         self.notify("READY=1\n");
     }
 
-    /// Announces that the process is about to end.
+    /// Announces that the process is about to exit.
     pub(super) fn stopping(&self) {
         self.notify("STOPPING=1\n");
     }

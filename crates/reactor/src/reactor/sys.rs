@@ -1,4 +1,4 @@
-//! System calls that std lacks. Those that not every Unix has are in `platform`, and re-exported here.
+//! System calls that std lacks. Those that are not available on every Unix are in `platform`, and are re-exported here.
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, CString};
@@ -27,7 +27,7 @@ pub fn free_bytes(dir: &std::path::Path) -> Option<u64> {
     u64::try_from(u128::from(stats.f_bavail) * u128::from(stats.f_frsize)).ok()
 }
 
-/// Raises the limit of open files to `wanted` if it is lower. Returns the limit in force.
+/// Raises the limit of open files to `wanted` if it is lower. Returns the resulting limit.
 #[allow(clippy::unnecessary_cast, reason = "rlim_t is signed on FreeBSD")]
 pub fn raise_open_files(wanted: u64) -> u64 {
     raise_nofile(wanted as libc::rlim_t) as u64
@@ -73,13 +73,13 @@ fn highest_accepted(
 
 /// The effective user of the process.
 pub(super) fn user_id() -> u32 {
-    // SAFETY: no arguments, no effects.
+    // SAFETY: the call takes no arguments and has no side effects.
     unsafe { libc::geteuid() }
 }
 
 /// Bytes of a page of memory.
 pub fn page_bytes() -> usize {
-    // SAFETY: sysconf takes a number and touches no memory of ours.
+    // SAFETY: sysconf takes a number and accesses no memory of the caller.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
@@ -91,7 +91,7 @@ pub fn thread_cpu_us() -> Option<u64> {
     told.then_some(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000)
 }
 
-/// CPU seconds of the process, this thread, and ended children: kernel and user mode of each.
+/// CPU seconds in kernel and user mode for the process, for this thread, and for terminated children.
 pub fn cpu_seconds() -> [f64; 6] {
     let (process, thread, children) =
         (rusage_seconds(libc::RUSAGE_SELF), thread_cpu_seconds(), rusage_seconds(libc::RUSAGE_CHILDREN));
@@ -128,13 +128,13 @@ pub(super) fn process_exists(id: u32) -> bool {
     is_found || std::io::Error::last_os_error().raw_os_error() != Some(libc::ESRCH)
 }
 
-/// Detaches from the terminal: forks, ends the parent, starts a session, points the standard streams to /dev/null.
+/// Detaches from the terminal: forks, exits the parent, starts a session, points the standard streams to /dev/null.
 /// Must be called before any thread is started.
 ///
 /// # Errors
 /// If `fork` fails.
 pub fn daemonize() -> std::io::Result<()> {
-    // SAFETY: no other thread exists, so the child is a whole copy; the parent leaves without running destructors.
+    // SAFETY: no other thread exists, so the child is a complete copy. The parent exits without running destructors.
     unsafe {
         match libc::fork() {
             -1 => return Err(std::io::Error::last_os_error()),
@@ -157,11 +157,11 @@ pub fn daemonize() -> std::io::Result<()> {
 
 /// Stops this process until another process continues it.
 pub fn stop_self() {
-    // SAFETY: raise takes a number and touches no memory of ours.
+    // SAFETY: raise takes a number and accesses no memory of the caller.
     unsafe { libc::raise(libc::SIGSTOP) };
 }
 
-/// The size of the buffer for a line of the group file: the line of a group with many members is long.
+/// The maximum buffer size for an entry of the group database. The entry of a group with many members is long.
 const GROUP_BYTES_MAX: usize = 16 << 20;
 
 /// The number of a group, if the system knows the name.
@@ -197,7 +197,7 @@ pub fn open_syslog(ident: &str, facility: i32) {
     }
 }
 
-/// The processor's cycle counter; zero where there is none.
+/// The CPU's cycle counter, or zero if the architecture has none.
 #[inline]
 pub fn cycles() -> u64 {
     #[cfg(target_arch = "x86_64")]
@@ -215,15 +215,16 @@ pub fn stdout_is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
-/// The memory where the process's arguments and environment lie, which `ps` shows.
+/// The memory that holds the process's arguments and environment, which `ps` shows.
 pub struct TitleArea {
     start: *mut u8,
     len: usize,
 }
 
 impl TitleArea {
-    /// Takes the area for the title: the arguments' bytes and, behind them, the environment's, whose strings move to the
-    /// heap. Must be called before any thread is started. None if the system does not report the area.
+    /// Claims the memory for the process title: the arguments and the environment that follows them. The environment's
+    /// strings are moved to the heap. Must be called before any thread is started. Returns None if the system does not
+    /// report the area.
     pub fn claim() -> Option<TitleArea> {
         let [start, arg_end, env_start, env_end] = argument_bounds()?;
         let adjoins = arg_end == env_start && env_end > env_start;
@@ -231,7 +232,8 @@ impl TitleArea {
             // Strings without a valid variable name, such as `=x=1`, are left out: `set_var` would panic.
             let is_name = |name: &std::ffi::OsString| !name.is_empty() && !name.as_encoded_bytes().contains(&b'=');
             for (name, value) in std::env::vars_os().filter(|(name, _)| is_name(name)) {
-                // SAFETY: no other thread exists. setenv(3) copies what it is given and lets go of the old string.
+                // SAFETY: no other thread exists. setenv(3) copies its arguments and no longer refers to the old
+                // string.
                 unsafe { std::env::set_var(name, value) };
             }
         }
@@ -239,7 +241,7 @@ impl TitleArea {
         (end > start).then(|| TitleArea { start: std::ptr::with_exposed_provenance_mut(start), len: end - start })
     }
 
-    /// Writes the title, cut to the size of the area.
+    /// Writes the title, truncated to the size of the area.
     pub fn set(&self, title: &str) {
         let bytes = &title.as_bytes()[..title.len().min(self.len - 1)];
         // SAFETY: the kernel placed arguments and environment there for the life of the process. `claim` moved the
@@ -251,20 +253,20 @@ impl TitleArea {
     }
 }
 
-/// Makes the process end quietly when the reader of its output closes the pipe, as command-line tools do.
+/// Makes the process exit quietly when the reader of its output closes the pipe, as command-line tools do.
 pub fn end_at_closed_pipe() {
-    // SAFETY: the default action is no handler that could run.
+    // SAFETY: restoring the default action installs no handler.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
 }
 
-/// Makes writes to closed pipes and sockets fail instead of ending the process, as a server needs it.
+/// Makes writes to closed pipes and sockets fail instead of terminating the process, as a server requires.
 pub(super) fn survive_closed_pipes() {
     // SAFETY: a signal that is ignored runs no handler.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
 }
 
-/// Ends the process without waiting for its other threads. The handlers of an orderly exit could need locks that those
-/// threads hold.
+/// Terminates the process without waiting for its other threads. The handlers of an orderly exit could need locks that
+/// those threads hold.
 pub(super) fn exit_at_once(code: i32) -> ! {
     // SAFETY: _exit has no precondition and does not return.
     unsafe { libc::_exit(code) }
@@ -311,7 +313,7 @@ pub(super) fn die_by_signal(signal: i32) -> ! {
         libc::signal(signal, libc::SIG_DFL);
         libc::raise(signal);
     }
-    // The init process of a container is immune to default actions.
+    // The init process of a container ignores signals with their default action, so exit explicitly.
     exit_at_once(128 + signal)
 }
 
@@ -382,7 +384,7 @@ pub(super) fn read_appending(
         libc::iovec { iov_base: bytes.spare_capacity_mut()[..count].as_mut_ptr().cast(), iov_len: count },
         libc::iovec { iov_base: rest.as_mut_ptr().cast(), iov_len: rest.len() },
     ];
-    // recvmsg skips the file layer that readv passes.
+    // recvmsg is used because it skips the kernel's file layer, which readv goes through.
     // SAFETY: msghdr is plain data for which zeros are valid.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     (message.msg_iov, message.msg_iovlen) = (parts.as_mut_ptr(), 2);

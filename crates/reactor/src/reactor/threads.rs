@@ -1,4 +1,5 @@
-//! Starts every thread of the server, so that none leaves an error in `used_memory` when it exits.
+//! Starts every thread of the server, so that each publishes its allocation counts when it exits and `used_memory`
+//! stays exact.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -6,8 +7,8 @@ use std::thread::{Builder, JoinHandle};
 
 use crate::storage::alloc;
 
-/// Threads that were running at the last `spawn`. A detached thread would free its own handle after it has published
-/// its balance for the last time.
+/// The handles of the threads that were running at the last `spawn`. They are kept because a detached thread would free
+/// its own handle after publishing its allocation counts for the last time.
 static HANDLES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 
 thread_local! {

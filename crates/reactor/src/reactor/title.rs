@@ -4,7 +4,7 @@ use crate::config::Config;
 
 use super::sys;
 
-/// The process title, and the values besides the configuration that its template may name.
+/// The process title, and the values other than directives that its template can refer to.
 pub(super) struct Title {
     area: sys::TitleArea,
     /// The name under which the program was called.
@@ -46,7 +46,8 @@ fn title(called: &str, config_file: &str, config: &Config) -> String {
         ("unixsocket", &unixsocket),
         ("config-file", config_file),
     ];
-    // The template is filled part by part, so that a value in braces is not taken for a name.
+    // The template is expanded piece by piece, so that braces within a substituted value are not mistaken for a
+    // variable.
     let template = config.proc_title_template.display();
     let mut title = String::new();
     for piece in template.split('{') {

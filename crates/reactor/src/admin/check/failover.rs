@@ -1,4 +1,4 @@
-//! The reasons for which the next failover would fail although every node is running and connected.
+//! Checks for conditions that would make the next failover fail even though every node is running and connected.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ impl Checker<'_> {
         }
     }
 
-    /// An election needs a majority of the masters.
+    /// Warns if one host runs so many masters that its loss would leave no majority for an election.
     fn quorum(&mut self) {
         let (mut hosts, total) = (BTreeMap::<&str, usize>::new(), self.survey.owners().count());
         for master in self.survey.owners().filter(|master| !master.address.is_loopback()) {
@@ -79,7 +79,8 @@ impl Checker<'_> {
         for kind in kinds {
             let (severity, state) =
                 match certificates.number(&format!("tls_{kind}_cert_expires_in_seconds")).div_ceil(DAY_SECONDS) {
-                    // INFO reports the earliest date among the CAs, and that CA may no longer be in use.
+                    // An expired CA is only a notice: INFO reports the earliest date among all CAs, and that CA may no
+                    // longer be in use.
                     0 => (if kind == "ca" { Notice } else { Warning }, "has expired"),
                     1..=CERTIFICATE_NOTICE_DAYS => (Notice, "expires within a week"),
                     _ => continue,

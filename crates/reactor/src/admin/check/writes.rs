@@ -1,4 +1,5 @@
-//! The reasons for which a node refuses writes, now or after its promotion. They follow the gates of `dispatch`.
+//! Checks for conditions that make a node refuse writes, now or after its promotion. They mirror the admission checks
+//! in `dispatch`.
 
 use super::Checker;
 use super::Severity::{Critical, Warning};
@@ -35,7 +36,7 @@ impl Checker<'_> {
             let message = format!("CLIENT PAUSE blocks writes on {address} for another {seconds} s");
             self.add(Warning, "paused", message, "Wait, or run CLIENT UNPAUSE on that node.");
         }
-        // A promoted replica receives its master's clients.
+        // Count the master's clients too, because a promoted replica inherits them.
         let inherited = self.survey.master_of(node).map_or(0, |master| master.info.number("connected_clients"));
         let count = info.number("connected_clients").max(inherited).saturating_add(info.number("cluster_connections"));
         if let Some(percent) = percent_if_nearly_full(count, info.number("maxclients")) {

@@ -1,4 +1,4 @@
-//! The files of `console/app`, embedded as they are.
+//! The files of `console/app`, embedded unchanged in the binary.
 
 use crate::http::message::{Response, TEXT, content};
 

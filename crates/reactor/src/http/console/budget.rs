@@ -12,10 +12,10 @@ use crate::server::memory::CONSOLE_BYTES;
 
 const USER_BYTES_MAX: usize = 48 << 20;
 const TOTAL_BYTES_MAX: usize = 96 << 20;
-/// A user's further batches wait.
+/// The maximum number of batches that one user can run at a time. Further batches wait.
 const RUNNING_BATCHES_MAX: usize = 8;
 
-/// Shared by all sessions of a user.
+/// The memory budget of one user, shared by all of that user's sessions.
 pub(super) struct Budget {
     bytes: AtomicUsize,
     pub(super) running_batches: Semaphore,

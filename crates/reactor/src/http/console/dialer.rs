@@ -22,7 +22,7 @@ use crate::http::{PendingClient, Shared, lock};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const REPLY_BYTES_MAX: usize = 8 << 20;
 
-/// The most connections to nodes, of all sessions together.
+/// The maximum number of connections to nodes, for all sessions together.
 pub(in crate::http) fn links_max(nodes: usize) -> usize {
     32 + 4 * nodes
 }
@@ -32,7 +32,7 @@ pub(super) struct Dialer {
     pub(super) shared: Arc<Shared>,
     pub(super) caller: Caller,
     pub(super) user: String,
-    /// Empty if the user has none.
+    /// The user's password. Empty if the user has none.
     pub(super) password: String,
 }
 
@@ -42,12 +42,14 @@ pub(super) enum Target {
 }
 
 impl Dialer {
-    /// Anyone can join an unauthenticated bus, and would then receive the password.
+    /// Whether this session may connect to other nodes. With a password it may not unless the cluster bus is
+    /// authenticated, because anyone could join the bus and would then receive the password.
     pub(super) fn may_contact_peers(&self, state: &State) -> bool {
         self.password.is_empty() || state.policy.is_bus_authenticated
     }
 
-    /// Looks up an address from the browser or from a reply. It is never dialed as given.
+    /// Resolves an address from the browser or from a reply to a known cluster member. The address is never dialed as
+    /// given.
     pub(super) fn resolve(&self, address: &Address) -> Result<Target> {
         let state = self.shared.state();
         let (kind, cause) = match state.find_member(address) {
@@ -57,7 +59,7 @@ impl Dialer {
             Some(_) if !self.may_contact_peers(&state) => {
                 (ErrorKind::Denied, "not contacted, because the cluster bus is not authenticated")
             }
-            // Another process may have taken the port of a dead node.
+            // Do not connect to a node without a bus link: it may be dead, and another process may have taken its port.
             Some(index) if !state.members[index].is_linked => (ErrorKind::Connection, "no response on the cluster bus"),
             Some(index) => return Ok(Target::Peer(state.members[index].internal_address.clone())),
         };
@@ -109,7 +111,8 @@ impl Connector for Dialer {
             let mut connection =
                 Connection::new(address.clone(), opened.map_err(|error| failure(&reason(&error)))?, TIMEOUT);
             (connection.reservation, connection.reply_bytes_max) = (Some(reservation), REPLY_BYTES_MAX);
-            // Also without a password: this node's certificate may have logged the connection in as another user.
+            // Authenticate even without a password, because this node's certificate may have logged the connection in
+            // as another user.
             connection.call(&["HELLO", "2", "AUTH", &self.user, &self.password, "SETNAME", "russet-console"]).await?;
             Ok(connection)
         })

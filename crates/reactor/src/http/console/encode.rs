@@ -10,12 +10,12 @@ use super::budget::Charge;
 use crate::admin::Result;
 use crate::admin::connection::Frame;
 
-/// A control byte takes six bytes.
+/// The maximum size of an encoded reply. In JSON, a control byte expands to six bytes.
 const ENCODED_BYTES_MAX: usize = 12 << 20;
-/// JavaScript rounds larger integers.
+/// The largest integer that JavaScript represents exactly.
 const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
 
-/// The result holds the charge until it has been sent or dropped.
+/// Encodes a reply as JSON. The result holds the memory charge until it has been sent or dropped.
 pub(super) fn encode(reply: &Frame, charge: Charge) -> Result<Bytes> {
     let mut body = Body { bytes: Vec::new(), charge };
     serde_json::to_writer(&mut body, &Reply(reply)).map_err(|error| format!("{error}. The command was executed."))?;
@@ -41,7 +41,7 @@ impl io::Write for Body {
         }
         if length > self.bytes.capacity() {
             let capacity = length.next_power_of_two().min(ENCODED_BYTES_MAX);
-            // The old buffer exists until it has been copied, so its charge is kept.
+            // The old buffer stays allocated until it has been copied, so its charge is kept.
             self.charge.add(capacity).map_err(|error| io::Error::other(error.message))?;
             self.bytes.reserve_exact(capacity - self.bytes.len());
         }

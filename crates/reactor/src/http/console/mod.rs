@@ -42,7 +42,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Console {
     sessions: Mutex<Sessions>,
-    /// Each connection to a node holds a clone, so the reference count is their number plus one.
+    /// Counts the connections to nodes: each holds a clone, so the reference count is their number plus one.
     links: Arc<()>,
 }
 
@@ -63,7 +63,8 @@ pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) 
         "POST /api/session" => return log_in(shared, caller, read_json(request, LOGIN_BYTES_MAX).await?).await,
         _ => {}
     }
-    // The page leaves the Authorization header to a proxy that has a login of its own.
+    // The page sends its token in a custom header, so that a reverse proxy can use the Authorization header for its own
+    // login.
     let headers = request.headers();
     let token = header(headers, "x-russet-token").or_else(|| authorization(headers, "Bearer")).unwrap_or_default();
     let (session, user) = lock(&shared.console.sessions)
@@ -100,8 +101,8 @@ async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: 
     let denied = || Refusal::new(StatusCode::UNAUTHORIZED, "Wrong user name or password, or the user is disabled");
     lock(&shared.login_throttle).charge(caller.addr.ip(), Instant::now())?;
     let mut dialer = Dialer { shared: shared.clone(), caller, user, password };
-    // A real AUTH records a failure in ACL LOG, and makes the event loop publish the current users.
-    // If the node is blocked or has reached maxclients, the users that it has published decide alone.
+    // Also send a real AUTH, which records a failure in ACL LOG and makes the event loop publish the current users. If
+    // the node is blocked or has reached `maxclients`, the login is decided by the last published users alone.
     if let Err(Error { kind: ErrorKind::Denied, .. }) = dialer.connect(&shared.state().members[0].address).await {
         return Err(denied());
     }
@@ -112,7 +113,8 @@ async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: 
         if state.policy.requires_password {
             return forbid("This server has no TCP client port: the console requires a user with a password");
         }
-        // An unverified password would be tried on other nodes, without a limit.
+        // Discard the password, which was not verified. Otherwise it would be tried on other nodes without any rate
+        // limit.
         dialer.password.clear();
     }
     log::verbose(&format!("Console login as {} from {}", quoted(&user.name), caller.addr));
@@ -123,7 +125,7 @@ async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: 
 fn describe(state: &State, session: &Session, user: &User) -> Result<Response> {
     let sees_topology =
         state.permits(user, if state.mode == "cluster" { Permission::ClusterNodes } else { Permission::Info });
-    // Redirects reveal the owners of slots to any user.
+    // Slot owners are always listed, because redirections reveal them to any user anyway.
     let members =
         state.members.iter().enumerate().filter(|(index, member)| sees_topology || member.owns_keys || *index == 0);
     json(&json!({

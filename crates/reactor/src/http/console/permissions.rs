@@ -8,7 +8,8 @@ use crate::spec::Categories;
 #[derive(Deserialize)]
 pub(super) struct Scope {
     db: Option<i64>,
-    /// One character per byte. Without a key, a write is permitted if the user may write any key.
+    /// The key to check, with one character per byte. Without a key, a write is permitted if the user may write at
+    /// least one key.
     key: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Removes the names of keys that a user may not read. ACL rules check only a command's arguments, so SCAN, INFO and the
-//! logs would name any key.
+//! Removes the names of keys that a user may not read. ACL rules check only a command's arguments, so SCAN, INFO and
+//! the logs would otherwise reveal the name of any key.
 
 use super::relay::Words;
 use crate::acl::{Access, User};
@@ -39,7 +39,8 @@ fn may_read(user: &User, db: i64, key: &[u8]) -> bool {
     user.all_selectors().any(|selector| selector.allows_db(db) && selector.allows_key(key, READ))
 }
 
-/// A log entry is truncated and lacks its database, so its keys cannot be checked.
+/// Hides the arguments of a log entry. The entry is truncated and lacks its database, so access to its keys cannot be
+/// checked.
 fn hide_arguments(entry: &mut Frame) {
     if let Frame::Array(fields) = entry
         && let Some(Frame::Array(words)) = fields.get_mut(3)

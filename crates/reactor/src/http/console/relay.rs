@@ -23,8 +23,8 @@ use crate::resp::client::write_request;
 const COMMANDS_MAX: usize = 1000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Commands that change the user, or that need a connection of their own. An abandoned blocking pop would lose
-/// its element.
+/// Commands that the console refuses, because they change the connection's user or need a dedicated connection. For
+/// example, an abandoned blocking pop would lose its element.
 const UNSUPPORTED: &[&str] = &[
     "auth",
     "hello",
@@ -96,7 +96,7 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
         return Err(invalid("Too many commands"));
     }
     let charge = Arc::new(Charge::new(&session.budget));
-    // Each word exists as text, as bytes and in the encoded request.
+    // Each argument is held three times: as text, as bytes, and in the encoded request.
     charge.add(batch.commands.iter().flatten().map(|word| 3 * (word.len() + size_of::<String>())).sum())?;
     let commands: Option<Vec<Words>> = batch.commands.iter().map(|words| Words::parse(words)).collect();
     let commands = commands.ok_or_else(|| invalid("A command is empty, or has characters above U+00FF"))?;
@@ -121,7 +121,7 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
         session.client.keep(connection);
     }
     let (user, response_charge) = (user.clone(), Charge::new(&session.budget));
-    // On this thread, a large reply would delay the probes.
+    // Encode on a blocking thread, because on the HTTP thread a large reply would delay the health probes.
     let encoded = tokio::task::spawn_blocking(move || {
         commands.iter().zip(&mut replies).for_each(|(words, reply)| redact(&user, batch.db, words, reply));
         let body = encode(&Frame::Array(replies), response_charge);
@@ -132,7 +132,7 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     Ok(content(JSON, body))
 }
 
-/// The size limit applies to all replies together.
+/// Sends the commands and reads their replies. The size limit applies to all replies together.
 async fn exchange(connection: &mut Connection, commands: &[Words], charge: Arc<Charge>) -> Result<Vec<Frame>> {
     let (mut requests, mut replies) = (Vec::new(), Vec::new());
     for Words(words) in commands {

@@ -1,4 +1,5 @@
-//! Logged-in browsers. A session is named by a bearer token: a cookie would also be sent to every other port of the host.
+//! The sessions of logged-in browsers. A session is identified by a bearer token rather than a cookie, because a cookie
+//! would also be sent to every other port of the host.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +19,8 @@ use crate::http::access::Caller;
 use crate::http::message::{Refusal, Result};
 use crate::http::state::State;
 
-/// At the limit, the user with the most sessions loses its least recently used one.
+/// The maximum number of sessions. At the limit, the least recently used session of the user with the most sessions is
+/// closed.
 const SESSIONS_MAX: usize = 64;
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 const AGE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
@@ -32,12 +34,13 @@ pub(super) struct Session {
     opened: Instant,
 }
 
-/// Sessions and their last use, by the token's hash: the duration of a lookup reveals nothing about valid tokens.
+/// The sessions and their times of last use. They are keyed by the token's hash, so that lookup timing reveals nothing
+/// about valid tokens.
 #[derive(Default)]
 pub(super) struct Sessions(BTreeMap<[u8; 32], (Arc<Session>, Instant)>);
 
 impl Sessions {
-    /// Returns the token.
+    /// Opens a session, and returns its token.
     pub(super) fn open(&mut self, dialer: Dialer) -> Result<String> {
         let mut random = [0; 32];
         let filled = SystemRandom::new().fill(&mut random);
@@ -57,7 +60,7 @@ impl Sessions {
         Ok(token)
     }
 
-    /// Ends the session if its password is no longer valid.
+    /// Looks up the session of a token. Closes the session if its password is no longer valid.
     pub(super) fn resume<'a>(
         &mut self,
         token: &str,
@@ -65,7 +68,8 @@ impl Sessions {
         state: &'a State,
     ) -> Option<(Arc<Session>, &'a User)> {
         let (session, used) = self.0.get_mut(&key_of(token))?;
-        // The connections of a local session have privileges such as `enable-debug-command local`.
+        // A session cannot switch between local and remote callers, because a local session has privileges such as
+        // `enable-debug-command local`.
         if session.dialer.caller.is_local() != caller.is_local() {
             return None;
         }

@@ -37,9 +37,10 @@ const SECTIONS: [&str; 16] = [
     "keyspace",
     "proxy",
 ];
-/// Histograms have a bucket for each power of two from 1 us to about 1 s. Equal buckets can be summed across series.
+/// Histograms have a bucket for each power of two from 1 us to about 1 s. All series have the same buckets, so they can
+/// be summed.
 const BUCKETS: u32 = 21;
-/// So many databases are reported even when empty.
+/// Databases with an index below this are reported even when they are empty.
 const DATABASES_LISTED: usize = 16;
 
 pub(super) struct Snapshot {
@@ -231,7 +232,8 @@ fn number(text: &str) -> Option<f64> {
 struct Exposition {
     text: String,
     name: &'static str,
-    /// Written before the family's first sample, so that a family without samples is omitted.
+    /// The family's type and help text. They are written before its first sample, so that a family without samples is
+    /// omitted.
     header: Option<(Kind, &'static str)>,
     /// How often each series of the family has occurred, by its name and labels.
     series: BTreeMap<String, usize>,
@@ -261,7 +263,8 @@ impl Exposition {
             }
             text.push('"');
         }
-        // Prometheus drops a repeated series, such as that of a second replica behind one address.
+        // Repeats are counted because Prometheus drops a duplicate series, such as that of a second replica at the same
+        // address.
         let repeats = *series.entry(text[start..].to_owned()).and_modify(|count| *count += 1).or_default();
         if repeats > 0 {
             let _ = write!(text, ",duplicate=\"{repeats}\"");

@@ -26,7 +26,7 @@ pub(super) struct Metric {
     pub(super) kind: Kind,
     pub(super) name: &'static str,
     pub(super) field: &'static str,
-    /// Converts the field's unit to the metric's.
+    /// The field's value is divided by this to convert it to the metric's unit.
     divisor: f64,
     pub(super) help: &'static str,
 }
@@ -303,7 +303,7 @@ pub(super) const SCALARS: &[Metric] = metrics! {
     Gauge "redis_sentinel_scripts_queue_length" = "sentinel_scripts_queue_length", "Queued scripts.";
 };
 
-/// Labelled with the master's address.
+/// The metrics of a replica, labelled with its master's address.
 pub(super) const OF_REPLICAS: &[Metric] = metrics! {
     Gauge "redis_master_link_up" = "master_link_status", "1 if the link to the master is up.";
     Gauge "redis_master_sync_in_progress" = "master_sync_in_progress", "1 during a full sync.";

@@ -18,7 +18,7 @@ const WARNING_US: u64 = 10_000_000;
 
 /// The event loop's state of bus authentication.
 pub(super) struct BusAuth {
-    /// The policy that open links comply with.
+    /// The authentication policy that all open links comply with.
     policy: Policy,
     next_count_us: u64,
     next_warning_us: u64,
@@ -31,7 +31,7 @@ impl BusAuth {
 }
 
 impl MainLoop {
-    /// The layer for a new link.
+    /// Creates the authentication layer for a new link.
     pub(super) fn auth_layer(
         &mut self,
         owner: LinkOwner,
@@ -112,8 +112,8 @@ impl AuthLayer {
         }
     }
 
-    /// Accepts at most one record, and only once the socket has taken the previous one: the rest stays in the link's queue, where
-    /// `cluster-link-sendbuf-limit` counts it.
+    /// Accepts at most one record, and only once the previous one is fully written to the socket: the rest stays in the
+    /// link's queue, where `cluster-link-sendbuf-limit` counts it.
     pub(super) fn write_vectored(&mut self, socket: &mut Socket, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(session) = &mut self.0 else { return socket.write_vectored(slices) };
         let mut record = Vec::new();

@@ -16,22 +16,25 @@ use crate::service::replication::{ReplicationContext, in_sync, master};
 use crate::storage::alloc;
 use crate::time_share;
 
-/// How many output buffers are kept for the next turn, the largest capacity of a kept buffer, and the capacity of a new
-/// one.
+/// The maximum number of output buffers kept in the pool for the next turn. The next constants are the largest capacity
+/// of a pooled buffer and the capacity of a new one.
 const POOL_MAX: usize = 256;
 const POOL_BUFFER_MAX: usize = 64 * 1024;
 const POOL_BUFFER_FIRST: usize = 1024;
-/// A buffer is kept only if a pool of such buffers would stay below this size.
+/// A buffer is pooled only if a pool of buffers of its size would stay below this many bytes.
 const POOL_BYTES: usize = 1 << 20;
-/// One client per turn may get this much in one write if that is all its output: a value of 1 MiB and its header.
+/// In each turn, one client may be sent this much in a single write if that completes its output. It fits a value of 1
+/// MiB and its header.
 const WHOLE_OUTPUT_MAX: usize = 1024 * 1024 + REMAINDER_MAX;
-/// So few bytes beyond a turn's limit are not worth a write of their own.
+/// A remainder of at most this many bytes beyond the per-turn limit is written too, because it is not worth a separate
+/// write.
 pub(super) const REMAINDER_MAX: usize = 4096;
-/// Enough slices for a shared value, its header and its line end.
+/// Enough I/O slices for a shared value, its header and its trailing CRLF.
 const FEW_SLICES: usize = 4;
-/// With this many clients to write to, replies go before published messages.
+/// If at least this many clients have pending output, replies are written before published messages.
 const FAN_OUT_MIN: usize = 32;
-/// The unsent bytes in a paused client's socket. By default the kernel copies 4 MB, and charges them to the container.
+/// The limit on unsent bytes in a paused client's socket. By default the kernel buffers up to 4 MB, and charges them to
+/// the container.
 const PAUSED_UNSENT_MAX: i32 = 128 * 1024;
 /// After a failed write, a client with one of these flags is closed without reading the rest of its requests.
 pub(super) const NOT_DRAINED: ClientFlags = ClientFlags::PEER.or(ClientFlags::CLOSING).or(ClientFlags::EOF);
@@ -42,7 +45,8 @@ impl MainLoop {
         if ended && let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
             connection.ended = true;
         }
-        // The output may hold replies to this turn's writes, which the AOF and the replicas must get first.
+        // Only schedule the write: the output may hold replies to this turn's writes, which must reach the AOF and the
+        // replicas first.
         if event.is_writable() {
             self.node.server.schedule_write(index);
         }
@@ -51,7 +55,8 @@ impl MainLoop {
             || event.is_readable()
                 && !self.connections.get(index.as_usize()).and_then(Option::as_ref).is_some_and(was_read)
         {
-            // Closing connections takes time that `seems_turn_spent` does not see, so the clock is read then.
+            // Closing a connection takes time that `seems_turn_spent` does not account for, so in that case the clock
+            // is read.
             let is_spent = if ended { self.node.is_turn_spent() } else { self.node.seems_turn_spent() };
             if is_spent || self.last_spent_turn == self.turns {
                 self.read_later(index);
@@ -92,7 +97,7 @@ impl MainLoop {
         }
     }
 
-    /// Reads the connections again that `Node::pause_reading` has paused.
+    /// Resumes reading the connections that `Node::pause_reading` has paused.
     pub(super) fn resume_reading(&mut self) {
         while let Some((index, id)) = self.node.poll_readable() {
             if self.connection(index, id).is_some() {
@@ -119,8 +124,8 @@ impl MainLoop {
         }
     }
 
-    /// True if the connection must be read again without a new event. Short reads are gathered before they are executed,
-    /// so that their keys are prefetched together.
+    /// Reads a connection once. Returns true if it must be read again without a new event. Short reads are batched
+    /// before they are executed, so that their keys are prefetched together.
     fn read_once(&mut self, index: ClientIndex) -> bool {
         let Some(client) = self.node.server.clients.at(index) else { return false };
         let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) else { return false };
@@ -176,7 +181,7 @@ impl MainLoop {
         end == ReadEnd::More
     }
 
-    /// Executes the gathered reads, at least one, as far as the turn's time allows. True if none is left.
+    /// Executes the batched reads: at least one, and more while the turn has time left. Returns true if none remain.
     #[inline]
     pub(super) fn execute_gathered(&mut self) -> bool {
         self.gathered.take_if(|batch| !batch.is_done()).is_none_or(|batch| self.execute_and_put_back(batch))
@@ -208,14 +213,15 @@ impl MainLoop {
         }
         self.node.receive_parsed(batch, read);
         self.reclaim(read.index);
-        // The lent buffer may have been counted for a client that has no reply, and so gets no write to correct that.
+        // The pooled buffer may have been counted as this client's memory. If the client has no reply, no write follows
+        // to correct that, so recount now.
         let clients = &mut self.node.server.clients;
         if clients.at(read.index).is_some_and(|client| client.usage.has_output() && client.out.is_empty()) {
             clients.recount_output(read.index);
         }
     }
 
-    /// If the TLS session has bytes of its own to send, makes the poll report when the socket can take more.
+    /// If the TLS session has its own bytes to send, registers interest in the socket's writability.
     pub(super) fn watch_own_bytes(&mut self, index: ClientIndex) {
         if let Some(Some(connection)) = self.connections.get_mut(index.as_usize())
             && connection.socket.wants_write()
@@ -226,7 +232,7 @@ impl MainLoop {
         }
     }
 
-    /// Takes back the output buffer of a client that has nothing to send.
+    /// Returns the output buffer of a client that has nothing to send to the pool.
     #[inline]
     pub(super) fn reclaim(&mut self, index: ClientIndex) {
         let Some(client) = self.node.server.clients.at(index) else { return };
@@ -237,14 +243,14 @@ impl MainLoop {
 
     /// Puts an output buffer into the pool, if it fits there.
     pub(super) fn keep_buffer(&mut self, mut buffer: Vec<u8>) {
-        // The pool is working memory, so it keeps few of the large buffers that backlogs leave.
+        // The pool counts as working memory, so it keeps only a few of the large buffers left over from backlogs.
         if buffer.capacity() <= POOL_BUFFER_MAX
             && self.pool.len() < POOL_MAX
             && self.pool.len() * buffer.capacity() < POOL_BYTES
         {
             buffer.clear();
             if !buffer.capacity().is_power_of_two() {
-                // The rest of the size class is allocated anyway, and must be counted.
+                // Grow the capacity to its allocator size class: those bytes are allocated anyway, and must be counted.
                 buffer.reserve_exact(alloc::good_size(buffer.capacity()));
             }
             self.node.server.pooled_bytes += buffer.capacity();
@@ -252,9 +258,10 @@ impl MainLoop {
         }
     }
 
-    /// Writes to the cluster replicas among `pending` ahead of all clients, and keeps their proof of being in sync true.
+    /// Writes to the cluster replicas in `pending` before any client, which maintains the guarantee that they have
+    /// every acknowledged write (`in_sync`).
     fn write_tracked_replicas(&mut self, pending: &mut Vec<ClientIndex>) {
-        // Backwards, since a failed write removes the replica from the list.
+        // Iterate backwards, because a failed write removes the replica from the list.
         for index in (0..self.node.server.replication.replicas.tracked.len()).rev() {
             let Some(id) = in_sync::tracked(&self.node.server, index) else { continue };
             let Some(client_index) = self.node.server.clients.index_of(id) else { continue };
@@ -275,7 +282,8 @@ impl MainLoop {
         let mut pending = std::mem::take(&mut self.node.server.pending_writes);
         self.write_tracked_replicas(&mut pending);
         if pending.len() >= FAN_OUT_MIN && !self.node.server.pubsub.is_empty() {
-            // Publishers then send their next messages during the fan-out, and one write carries several of them.
+            // Write to subscribers last. Publishers can then send their next messages during the fan-out, so that one
+            // write to a subscriber carries several messages.
             pending.sort_by_cached_key(|&index| {
                 self.node.server.clients.at(index).is_some_and(|client| client.is_subscriber())
             });
@@ -303,13 +311,13 @@ impl MainLoop {
         }
     }
 
-    /// Writes a client's output until the socket takes no more or the turn's limit is reached. True if the socket would
-    /// take more.
+    /// Writes a client's output until the socket is full or the per-turn limit is reached. Returns true if the socket
+    /// would accept more.
     pub(super) fn write(&mut self, index: ClientIndex) -> bool {
         let takes_more = self.write_output(index);
         let server = &mut self.node.server;
         if server.clients.at(index).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
-            // This write may end the pause, so test it first.
+            // Check for the pause before `note_output_sent`, which may lift it.
             if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
             {
                 crate::reactor::sys::limit_unsent(client.fd as i32, PAUSED_UNSENT_MAX);
@@ -379,7 +387,7 @@ impl MainLoop {
             // A client that is reading a long reply is not idle.
             client.last_interaction = self.node.server.now.mono;
         }
-        // Output that is held back waits for the disk, so the poll need not watch the socket for it.
+        // Held output is waiting for the disk, not for the socket, so it needs no writability event.
         let (mut waits, is_empty) = (client.sendable() > 0, client.out.is_empty());
         connection.has_backlog = waits;
         if is_replica {
@@ -392,8 +400,8 @@ impl MainLoop {
             );
         }
         let Some(client) = self.node.server.clients.at(index) else { return false };
-        // The next slice of a long reply, and output above the turn's limit, are written in the next turn without an
-        // event of the socket.
+        // The next slice of a long reply, and output beyond the per-turn limit, are written in the next turn without
+        // waiting for a socket event.
         let continues = !failed && (client.out.awaits_writing() || (waits && !is_blocked));
         if continues && !client.pending_write {
             client.pending_write = true;
@@ -435,7 +443,8 @@ impl MainLoop {
     }
 }
 
-/// Writes until the socket blocks, and returns the bytes that it took. A TLS session takes only some at a time.
+/// Writes until the socket would block, and returns the number of bytes written. A TLS session accepts only part of the
+/// data in each call.
 fn write_stream(socket: &mut Socket, mut slices: &mut [io::IoSlice<'_>]) -> io::Result<usize> {
     let mut total = 0;
     while !slices.is_empty() {
@@ -455,7 +464,8 @@ fn write_stream(socket: &mut Socket, mut slices: &mut [io::IoSlice<'_>]) -> io::
     Ok(total)
 }
 
-/// Offers up to `N` pieces and `bytes_max` bytes to a socket. Returns their length and the result, unless there are none.
+/// Writes up to `N` output pieces and `bytes_max` bytes to a socket. Returns the number of bytes offered and the
+/// write's result, or None if there is nothing to write.
 fn write_slices<const N: usize>(
     socket: &mut Socket,
     out: &Output,

@@ -27,7 +27,7 @@ pub enum Socket {
     Unix(UnixStream),
 }
 
-/// The other end of a finished TLS handshake.
+/// The peer of a completed TLS handshake.
 pub struct Peer {
     pub(crate) is_local: bool,
     pub(crate) certificate: Option<Vec<u8>>,
@@ -36,7 +36,7 @@ pub struct Peer {
 /// The state of a socket after a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadEnd {
-    /// It must be read again without a new event.
+    /// The socket must be read again without waiting for a new event.
     More,
     Drained,
     Eof,
@@ -57,7 +57,7 @@ impl Socket {
     pub fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (self, slices) {
             (Socket::Tcp(stream), [one]) => stream.write(one),
-            // sendmsg skips the file layer that writev passes.
+            // sendmsg is used because it skips the kernel's file layer, which writev goes through.
             (Socket::Tcp(stream), _) => socket2::SockRef::from(&*stream).send_vectored(slices),
             (Socket::Tls(stream), _) => stream.write_vectored(slices),
             (Socket::Unix(stream), _) => stream.write_vectored(slices),
@@ -86,15 +86,15 @@ impl Socket {
         }
     }
 
-    /// Can the socket have more to read right after a read that did not fill its buffer? Not a plain stream socket:
-    /// such a read has emptied it, and new bytes make a new event (epoll(7)). TLS bytes come in records, whose sizes do
-    /// not follow the buffer.
+    /// Whether the socket may have more input right after a read that did not fill its buffer. A plain stream socket
+    /// does not: such a read has drained it, and new bytes trigger a new event (epoll(7)). A TLS socket may, because it
+    /// delivers whole records, whose sizes are unrelated to the buffer's.
     #[inline]
     pub fn may_hold_more(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.may_hold_more())
     }
 
-    /// After a write that took less than offered: did the socket refuse to take more?
+    /// After a partial write, whether the socket itself was full.
     #[inline]
     pub fn is_blocked(&self) -> bool {
         match self {
@@ -103,7 +103,7 @@ impl Socket {
         }
     }
 
-    /// Is a TLS handshake still to be completed before requests can come?
+    /// Whether the TLS handshake is incomplete, so that no requests can arrive yet.
     #[inline]
     pub fn is_handshaking(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.is_handshaking())
@@ -145,8 +145,8 @@ impl Socket {
         }
     }
 
-    /// After a read of zero bytes: was that an EOF? Reads also return zero once another call has consumed the error of a reset, but
-    /// a socket that was reset has no peer.
+    /// After a read of zero bytes, whether the peer closed the connection cleanly. Reads also return zero after a reset
+    /// whose error another call has consumed; that case is recognized because a reset socket has no peer address.
     pub fn is_clean_eof(&mut self) -> bool {
         self.tcp().is_some_and(|stream| stream.peer_addr().is_ok())
     }
@@ -159,30 +159,31 @@ impl Socket {
     }
 }
 
-/// A connection of the loop, at the same index as its client in the node.
+/// A client connection in the event loop. It has the same index as its client in the node.
 pub struct Connection {
     pub(crate) socket: Socket,
     pub(crate) client: ClientId,
-    /// Does the poll report when the socket can take more?
+    /// Whether the socket is registered for writability events.
     pub(crate) wants_write: bool,
     /// Close once everything is written.
     pub(crate) closing: bool,
     /// Is the connection in the list of connections that must be read without a new event?
     pub(crate) more_to_read: bool,
-    /// The poll reported that the peer has closed its end. It reports that only once, so the connection is read until
-    /// the end shows.
+    /// Whether the poll has reported that the peer closed its side. That is reported only once, so the connection is
+    /// read until EOF.
     pub(crate) ended: bool,
-    /// A write has failed. The requests that the socket still holds are read, and then reading fails too.
+    /// Whether a write has failed. The requests that the socket still holds are read, and after that reading fails too.
     pub(crate) is_broken: bool,
-    /// The last turn in which the connection was read from that list. An event of the same turn needs no second read.
+    /// The last turn in which the connection was read from the `unread` list. An event in the same turn needs no second
+    /// read.
     pub(crate) read_on_in: u64,
     /// Does closing the socket send a reset, also when the process is killed?
     pub(crate) resets_on_close: bool,
     /// Did the last request have an argument that exceeds one read?
     pub(crate) sent_long_argument: bool,
-    /// Did the last write leave output behind?
+    /// Whether output remained unsent after the last write.
     pub(crate) has_backlog: bool,
-    /// Does it come from `priority-subnets`?
+    /// Whether the client's address is in `priority-subnets`.
     pub(crate) has_priority: bool,
     pub(crate) watermark: Watermark,
 }
@@ -215,7 +216,7 @@ impl Connection {
     }
 
     /// Reads into the batch's buffer, and returns the number of bytes. A known EOF is reported with the last bytes, so
-    /// that the requests of a client that has left are recognized as such.
+    /// that the requests of a disconnected client are recognized as such.
     #[inline]
     pub fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
         if self.sent_long_argument {
@@ -239,7 +240,7 @@ impl Connection {
             return (count, end);
         }
         let result = self.socket.read(&mut batch.buffer()[count..]);
-        // The next read finds an EOF or an error again.
+        // An EOF or error is not lost here: the next read reports it again.
         let (more, end) = self.classify(result, READ_BYTES_MAX - count);
         (count + more, if end == ReadEnd::Drained { end } else { ReadEnd::More })
     }
@@ -279,7 +280,7 @@ impl Connection {
         }
     }
 
-    /// Notes a failed write. Returns whether it is the first.
+    /// Records a failed write. Returns whether it is the first failure.
     pub(super) fn note_broken(&mut self) -> bool {
         self.ended = true;
         !std::mem::replace(&mut self.is_broken, true)
@@ -294,14 +295,14 @@ impl Connection {
         }
     }
 
-    /// Closes the TLS session, unless the peer must not see a clean end.
+    /// Closes the TLS session, unless the peer must not see a clean shutdown.
     pub fn send_close_notify(&mut self) {
         if !self.resets_on_close {
             self.socket.send_close_notify();
         }
     }
 
-    /// Makes the poll report, or stop reporting, when the socket can take more.
+    /// Registers or deregisters interest in the socket's writability.
     pub fn watch_write(&mut self, registry: &Registry, token: Token, on: bool) -> io::Result<()> {
         if self.wants_write == on {
             return Ok(());

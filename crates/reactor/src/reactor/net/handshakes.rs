@@ -1,5 +1,5 @@
-//! The TLS handshakes of clients. A step with a signature can take a millisecond, so steps run after a turn's replies
-//! have been sent, and get only a share of the time.
+//! The TLS handshakes of clients. A handshake step that computes a signature can take a millisecond, so steps run after
+//! a turn's replies have been sent, and get only a share of the time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,22 +10,24 @@ use crate::base::log;
 use crate::reactor::{descriptors, tls};
 use crate::server::{ClientId, ClientIndex, permission};
 
-/// Microseconds after which an unfinished handshake is aborted, if connections are scarce.
+/// The handshake timeout in microseconds. It is enforced only if connections are scarce.
 const HANDSHAKE_US: u64 = 10_000_000;
-/// After its first step, a turn runs further ones for this fraction of the time that it has taken.
+/// After the first handshake step of a turn, further steps run for `1 / TURN_DIVISOR` of the time that the turn has
+/// taken.
 const TURN_DIVISOR: u64 = 4;
-/// Under overload, handshakes then pause for this multiple of their time.
+/// Under overload, handshakes pause for this multiple of the time that they have just used.
 const OVERLOAD_PAUSE_FACTOR: u64 = 6;
 
 #[derive(Default)]
 pub(super) struct Handshakes {
-    /// In order of time. A handshake may have finished since.
+    /// The handshake deadlines, earliest first. An entry may refer to a handshake that has already finished.
     deadlines: VecDeque<(u64, ClientIndex, ClientId)>,
     pub(super) ready: ReadyHandshakes<(ClientIndex, ClientId)>,
     paused_until_us: u64,
 }
 
-/// The connections whose handshake can continue. Those that have cost a signature already go first.
+/// The connections whose handshake can continue. Those for which a signature has already been computed are served
+/// first.
 pub(super) struct ReadyHandshakes<T> {
     preferred: VecDeque<T>,
     new: VecDeque<T>,
@@ -115,8 +117,8 @@ impl MainLoop {
         self.close(index, id);
     }
 
-    /// Closes connections whose handshake takes too long, if they could keep other clients out. Otherwise a slow
-    /// handshake is harmless, and its cause may be a long command on this server.
+    /// Closes connections whose handshake takes too long, if they could prevent other clients from connecting.
+    /// Otherwise a slow handshake is harmless, and its cause may be a long command on this server.
     pub(super) fn end_late_handshakes(&mut self, now: u64) {
         while let Some(&(deadline, index, id)) = self.handshakes.deadlines.front() {
             let is_unfinished = self.connection(index, id).is_some_and(|connection| connection.socket.is_handshaking())

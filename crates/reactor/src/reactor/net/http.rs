@@ -46,7 +46,7 @@ impl MainLoop {
         let Some(endpoint) = &mut changes.borrow_mut().http else { return };
         let clients: Vec<PendingClient> = std::iter::from_fn(|| endpoint.poll_client()).collect();
         let server = &mut self.node.server;
-        // A login must find a user that was created just before it.
+        // Also publish when a console client connects, so that a login finds a user that was created just before it.
         if server.config.http_port != 0 && (endpoint.is_publish_due(server.now.mono) || !clients.is_empty()) {
             endpoint.publish(server, Tls { server: self.tls_http.clone(), client: self.tls_client.clone() });
         }
@@ -62,7 +62,8 @@ impl MainLoop {
             ..NewConnection::default()
         });
         if let Ok((id, index)) = accepted {
-            // Redirects and CLUSTER NODES must name the ports by which the console knows the other nodes.
+            // Mark the client as TLS, so that redirections and CLUSTER NODES report the ports under which the console
+            // knows the other nodes.
             if self.config().tls_cluster
                 && let Some(client) = self.node.server.clients.at(index)
             {

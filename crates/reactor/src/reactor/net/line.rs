@@ -10,9 +10,9 @@ use crate::cluster::wire;
 use super::bus_auth::AuthLayer;
 use super::connection::Socket;
 
-/// Slices of one vectored write.
+/// The maximum number of slices in one vectored write.
 const SLICES: usize = 64;
-/// Bytes that the ping responder reads at once, and the most that it keeps for the loop.
+/// The bytes that the ping responder reads at a time. The next constant is the most that it buffers for the event loop.
 const AHEAD_STEP: usize = 16 * 1024;
 const AHEAD_MAX: usize = 1 << 20;
 
@@ -25,9 +25,9 @@ pub(in crate::reactor) struct Line {
     out: VecDeque<Vec<u8>>,
     sent: usize,
     pub(super) queued: usize,
-    /// What the ping responder has read, for the loop.
+    /// Input that the ping responder has read ahead, to be processed by the event loop.
     ahead: VecDeque<u8>,
-    /// What the ping responder has sent since the loop last wrote.
+    /// The number of bytes that the ping responder has sent since the event loop last wrote.
     sent_beside: usize,
     /// The framing state of another node's message stream. None on all other links.
     messages: Option<Messages>,
@@ -40,7 +40,8 @@ pub(in crate::reactor) struct Line {
 pub(in crate::reactor) struct SharedLine(Arc<Mutex<Line>>);
 
 impl SharedLine {
-    /// `is_heard`: does this link carry another node's pings, which the ping responder may answer?
+    /// Creates a line. `is_heard` is true if the link carries another node's pings, which the ping responder may
+    /// answer.
     pub(super) fn new(socket: Socket, auth: AuthLayer, is_heard: bool) -> SharedLine {
         SharedLine(Arc::new(Mutex::new(Line {
             socket,
@@ -80,7 +81,7 @@ impl Line {
         self.out.push_back(bytes);
     }
 
-    /// Is there anything left that the socket has not taken?
+    /// Whether any output has not been written to the socket yet.
     pub(super) fn owes(&self) -> bool {
         !self.out.is_empty() || self.auth.wants_write() || self.socket.wants_write()
     }
@@ -139,8 +140,8 @@ impl Line {
         self.messages.as_ref().is_some_and(|messages| messages.has_mfstart) && !self.ahead.is_empty()
     }
 
-    /// For the ping responder: reads ahead, and answers the pings among the messages. An EOF or error is left to the loop,
-    /// whose next read sees it again.
+    /// Called by the ping responder. Reads ahead, and answers the pings among the messages. An EOF or error is left to
+    /// the loop, whose next read sees it again.
     pub(in crate::reactor) fn answer_pings(&mut self) {
         let (Some(answer), Some(messages)) = (self.answer.clone(), &mut self.messages) else { return };
         if self.socket.is_handshaking() {
@@ -169,9 +170,9 @@ impl Line {
 /// Tracks message boundaries in a stream that may be split at any point.
 #[derive(Default)]
 struct Messages {
-    /// The beginning of the next message, which tells its length and kind.
+    /// The start of the next message, which contains its length and type.
     head: Vec<u8>,
-    /// Bytes of the present message that are still to come.
+    /// The bytes of the current message that have not arrived yet.
     left: usize,
     /// The stream is malformed: the loop will close the link.
     is_broken: bool,

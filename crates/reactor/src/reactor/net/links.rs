@@ -24,7 +24,7 @@ use crate::reactor::bus_auth::Session;
 use crate::reactor::tls::stream::TlsStream;
 use crate::reactor::{descriptors, threads};
 
-/// Tokens of links begin here; those of clients are their indexes, far below.
+/// The first poll token for links. Clients use their indexes as tokens, which are far lower.
 pub(super) const FIRST_LINK: usize = 1 << 40;
 /// The maximum number of reads from one link per turn.
 const READS_PER_TURN: usize = 4;
@@ -120,14 +120,14 @@ impl MainLoop {
         if let Ok(address) = host.parse::<IpAddr>() {
             return self.connect_to(id, SocketAddr::new(address, port), host, is_tls);
         }
-        // Looking up a name may take seconds.
+        // Resolve on a separate thread, because a DNS lookup may take seconds.
         let (sender, wake, host) = (self.links.resolver.clone(), self.node.server.host.wake(), host.to_owned());
         let look_up = move || {
             let found = (host.as_str(), port).to_socket_addrs();
             let address = found.and_then(|mut all| {
                 all.next().map(|first| first.ip()).ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
             });
-            // The loop may have ended meanwhile.
+            // The event loop may have exited in the meantime.
             let _ = sender.send(Resolved { id, port, is_tls, host, address });
             wake();
         };
@@ -214,7 +214,8 @@ impl MainLoop {
             return log::verbose(&format!("Rejecting a cluster bus connection from {address}: too many open files"));
         }
         let _ = stream.set_nodelay(true);
-        // Only replies are sent on an inbound link, so without probes a vanished peer would never be noticed.
+        // Enable TCP keepalive: only replies are sent on an inbound link, so a vanished peer would otherwise never be
+        // noticed.
         let idle = Duration::from_secs((self.node.server.config.cluster_node_timeout / 500).clamp(10, 3600) as u64);
         let probes = socket2::TcpKeepalive::new().with_time(idle).with_interval(idle / 3).with_retries(3);
         let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&probes);
@@ -303,7 +304,8 @@ impl MainLoop {
         }
     }
 
-    /// Passes the cluster's current pongs to the ping responder, and picks up the I/O that the ping responder has left.
+    /// Passes the cluster's current pongs to the ping responder, and processes the I/O that the ping responder has left
+    /// for the event loop.
     pub(super) fn sync_ping_responder(&mut self) {
         let Some(cluster) = self.node.server.cluster.as_deref_mut() else { return };
         let answers = cluster.take_answers();
@@ -333,13 +335,13 @@ impl MainLoop {
         }
     }
 
-    /// Is there a link with bytes that the node would take?
+    /// Whether any link has input that the node would accept now.
     pub(super) fn has_links_to_read(&self) -> bool {
         let is_ready = |link: &Link| link.may_hold_more && self.node.takes_from(link.id);
         self.links.places.iter().flatten().any(is_ready)
     }
 
-    /// Reads from links that may hold more, each for a share of the turn.
+    /// Reads the links that may have more input, each for a share of the turn.
     pub(super) fn read_links(&mut self) {
         for place in 0..self.links.places.len() {
             for _ in 0..READS_PER_TURN * time_share::stretch(&self.node.server) as usize {
@@ -403,7 +405,7 @@ impl MainLoop {
         }
     }
 
-    /// Sends bytes on a link; what the socket does not take waits.
+    /// Sends bytes on a link. Bytes that the socket does not accept are queued.
     pub(super) fn send_on_link(&mut self, id: LinkId, bytes: Vec<u8>) {
         let Some(&place) = self.links.by_id.get(&id) else { return };
         let limit = match id.owner {
@@ -485,7 +487,7 @@ impl MainLoop {
         }
     }
 
-    /// Closes a link that broke, and tells the node.
+    /// Closes a broken link, and notifies the node.
     pub(super) fn end_link(&mut self, place: usize, end: LinkEnd) {
         let Some((id, closing)) = self.links.at(place).map(|link| (link.id, link.closing)) else { return };
         self.drop_link(place);
@@ -499,7 +501,7 @@ fn end_of(error: &io::Error) -> LinkEnd {
     if error.kind() == io::ErrorKind::ConnectionRefused { LinkEnd::Refused } else { LinkEnd::Lost }
 }
 
-/// A socket that is being connected, from `source` where that is an address of this machine.
+/// Starts connecting a socket. It is bound to `source` if that is an address of this machine.
 fn open_socket(address: SocketAddr, source: &str) -> io::Result<TcpStream> {
     let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;

@@ -45,7 +45,7 @@ pub enum Stream {
 }
 
 impl Kind {
-    /// The ordinary port and the proxy port of `Tcp` or `Tls`.
+    /// The regular port and the proxy port for `Tcp` or `Tls`.
     pub fn ports(self, config: &Config) -> [u16; 2] {
         if self == Kind::Tls { [config.tls_port, config.tls_proxy_port] } else { [config.port, config.proxy_port] }
     }
@@ -190,8 +190,8 @@ pub fn set_client_options(socket: &Socket, config: &Config) {
         if time.is_zero() { socket.set_keepalive(false) } else { socket.set_tcp_keepalive(&probes.with_retries(3)) };
 }
 
-/// Marks a socket for packet filters; accepted connections inherit the mark. If the server lacks the right to do so, it
-/// runs without.
+/// Marks a socket for packet filters; accepted connections inherit the mark. If the server lacks the privilege, it
+/// continues without the mark.
 fn mark(socket: &Socket, id: u32) {
     if id == 0 {
         return;

@@ -1,7 +1,9 @@
-//! Lets the rest of a long argument accumulate in its socket (`SO_RCVLOWAT`), so that it takes one wake-up and few reads.
+//! Lets the rest of a long argument accumulate in its socket (`SO_RCVLOWAT`), so that receiving it needs one wake-up
+//! and few reads.
 //!
-//! The watermark never exceeds the bytes that the client has announced, and an EOF or error is reported regardless of it. It
-//! expires, because bytes that wait in the kernel do not keep a slow client from looking idle.
+//! The low watermark never exceeds the bytes that the client has announced, and an EOF or error is reported regardless
+//! of it. The watermark expires after a while, because a slow client whose bytes wait in the kernel would otherwise
+//! appear idle.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -20,7 +22,7 @@ const LIFETIME_US: u64 = 100_000;
 #[derive(Default)]
 pub struct Watermark {
     is_set: bool,
-    /// The rest of the current argument is read as it arrives.
+    /// Whether the watermark has expired. The rest of the current argument is then read as it arrives.
     has_expired: bool,
     /// Distinguishes this watermark from the connection's earlier ones.
     serial: u16,
@@ -38,7 +40,8 @@ struct Expiry {
 }
 
 impl Watermarks {
-    /// Adjusts a connection's watermark after a read that has left `missing` bytes of a long argument.
+    /// Adjusts a connection's watermark after a read. `missing` is the number of bytes of a long argument that are
+    /// still to arrive.
     pub(super) fn adjust(
         &mut self,
         now_us: u64,
@@ -86,7 +89,8 @@ fn clear(connection: &mut Connection) {
     }
 }
 
-/// False if the socket has no watermark. A TLS stream reads whole records, and Linux ignores the option on Unix sockets.
+/// Sets a socket's low watermark. Returns false if the socket does not support one: a TLS stream reads whole records,
+/// and Linux ignores the option on Unix sockets.
 fn set(socket: &Socket, bytes: usize) -> bool {
     matches!(socket, Socket::Tcp(stream) if sys::set_low_watermark(stream.as_fd(), bytes))
 }

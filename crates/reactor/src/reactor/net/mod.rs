@@ -48,16 +48,19 @@ use links::{FIRST_LINK, Links};
 use listener::Listener;
 use low_watermark::Watermarks;
 
-/// Reads are gathered until they exceed this many bytes. Longer ones are executed while they are still in the CPU cache.
+/// Reads are batched until they exceed this many bytes. A larger batch is executed immediately, while it is still in
+/// the CPU cache.
 const GATHERED_BYTES: usize = 8 * 1024;
 /// The most slices in one vectored write.
 const SLICES: usize = 64;
-/// The most bytes written to a client in one turn: a socket on the same machine would take megabytes at a time.
+/// The maximum number of bytes written to a client in one turn. Without a limit, a socket to a local client would
+/// accept megabytes at a time.
 const WRITTEN_PER_TURN: usize = 256 * 1024;
-/// How often up to `WRITTEN_PER_TURN` bytes are written to a client when the server shuts down. Sockets stop taking
-/// bytes earlier.
+/// The maximum number of writes of `WRITTEN_PER_TURN` bytes to a client at shutdown. In practice, sockets fill up
+/// before this limit.
 const WRITES_AT_END: u32 = 64;
-/// Microseconds until accepting is tried again after a failure. The next run of cron comes at the latest then.
+/// The delay before accepting is retried after a failure, in microseconds. Cron wakes the event loop by then at the
+/// latest.
 const ACCEPT_AGAIN_US: u64 = 50_000;
 /// Turns that take longer than this many microseconds are recorded with their cause.
 const STALL_US: u64 = 1000;
@@ -69,7 +72,7 @@ const SIGNALS: Token = Token(usize::MAX);
 pub(super) const JOBS: Token = Token(usize::MAX - 1);
 const FIRST_LISTENER: usize = usize::MAX - 1000;
 
-/// Everything the loop owns.
+/// The event loop and all the state that it owns.
 pub(super) struct MainLoop {
     node: Node,
     poll: Poll,
@@ -80,7 +83,7 @@ pub(super) struct MainLoop {
     tls: Option<Arc<ServerConfig>>,
     /// The TLS configuration for connections to other servers, if TLS is in use.
     tls_client: Option<Arc<ClientConfig>>,
-    /// For incoming links of the cluster bus.
+    /// The TLS configuration for incoming cluster bus links.
     tls_bus: Option<Arc<ServerConfig>>,
     tls_http: Option<Arc<ServerConfig>>,
     bus_auth: bus_auth::BusAuth,
@@ -96,20 +99,22 @@ pub(super) struct MainLoop {
     /// Reads of clients that have not been executed yet. None only during their execution.
     gathered: Option<Box<ReadBatch>>,
     io: IoThreads,
-    /// Connections that have more to read than fitted the buffer, or than could be executed in one turn, and since when.
+    /// Connections with more input than fit into the buffer or could be executed in one turn, each with the time since
+    /// when it has waited.
     unread: VecDeque<(ClientIndex, ClientId, MonoTime)>,
-    /// The last turn whose time was used up by `unread`. Its new events must not overtake that queue.
+    /// The last turn whose time budget was used up by the `unread` queue. New events in that turn must not overtake the
+    /// queue.
     last_spent_turn: u64,
     turns: u64,
     /// The last turn in which a client got more than `WRITTEN_PER_TURN`.
     last_long_write_turn: u64,
-    /// Are there listeners with waiting connections that exceeded the limit of accepted connections per turn?
+    /// Whether a listener has pending connections left because the per-turn limit on accepts was reached.
     unaccepted: bool,
     syn_filter: syn_filter::SynFilter,
     /// When accepting a waiting connection last failed, for example because no descriptors were left.
     accept_failed: Option<u64>,
     pool: Vec<Vec<u8>>,
-    /// Is a shutdown running that a signal requested? Another SIGINT then ends the process at once.
+    /// Whether a shutdown requested by a signal is in progress. Another SIGINT then terminates the process immediately.
     shutting_down: Arc<AtomicBool>,
     exit_code: Option<u8>,
 }
@@ -170,12 +175,12 @@ impl MainLoop {
         self.apply_actions();
     }
 
-    /// The configuration in force.
+    /// The current configuration.
     pub(super) fn config(&self) -> &Config {
         &self.node.server.config
     }
 
-    /// Runs turns until the server shuts down, and returns the exit code of the process. Tells the supervisor when
+    /// Runs turns until the server shuts down, and returns the exit code of the process. Notifies the supervisor when
     /// clients can be served.
     pub(super) fn run(&mut self, supervisor: &Supervisor, mut huge_pages: super::huge_pages::HugePages) -> u8 {
         let mut events = Events::with_capacity(1024);
@@ -201,7 +206,8 @@ impl MainLoop {
                 || !self.handshakes.ready.is_empty()
                 || self.has_links_to_read();
             let wait = if must_continue { 0 } else { self.node.sleep_us(now.mono) };
-            // epoll counts in milliseconds: mio rounds up, so a wait is never cut short to a busy loop.
+            // epoll has millisecond resolution. mio rounds the timeout up, so a short wait never turns into a busy
+            // loop.
             if let Err(error) = self.poll.poll(&mut events, Some(Duration::from_micros(wait)))
                 && error.kind() != io::ErrorKind::Interrupted
             {
@@ -223,12 +229,12 @@ impl MainLoop {
         let start = self.clock.now();
         self.turns += 1;
         self.node.begin_turn(start);
-        // Reading the thread's processor time is a system call, so it is done only while a snapshot or rewrite runs.
+        // Reading the thread's CPU time is a system call, so it is done only while a snapshot or rewrite runs.
         let worked = self.node.server.persistence.running.as_ref().and_then(|_| sys::thread_cpu_us());
         let mut phases = Phases { clock: self.clock.clone(), last: start.mono.0, worst: ("", 0), worked };
         let mut accepts = std::mem::take(&mut self.unaccepted);
         accepts |= self.accept_failed.is_some_and(|at| start.mono.0 >= at + ACCEPT_AGAIN_US);
-        // Connections that wait since the last turn are read first.
+        // Connections that have been waiting since the last turn are read first.
         self.read_on();
         for event in events {
             match event.token() {
@@ -272,7 +278,7 @@ impl MainLoop {
             }
         }
         self.resume_reading();
-        // Established clients come before new ones.
+        // Accept new connections only after established clients have been served.
         if accepts {
             self.accept(start.mono.0);
             phases.end("accept");
@@ -355,7 +361,7 @@ impl MainLoop {
         }
     }
 
-    /// Takes over the listeners and the TLS configuration that CONFIG SET made.
+    /// Installs the listeners and the TLS configuration that CONFIG SET has created.
     fn take_over_changes(&mut self) {
         let mut changes = self.changes.borrow_mut();
         if let Some(made) = changes.tls.take() {
@@ -422,10 +428,10 @@ impl MainLoop {
         let config = &self.node.server.config;
         if !config.pidfile.is_empty() {
             log::notice("Removing the pid file.");
-            // The file may be gone already.
+            // The file may already have been removed.
             let _ = std::fs::remove_file(config.pidfile.display().as_ref());
         }
-        // Listeners are closed first: a client whose connection closes may connect again at once, and must not get in.
+        // Listeners are closed first: a client whose connection closes may reconnect immediately, and must be refused.
         // Closing a listener deregisters it.
         let listeners = std::mem::take(&mut self.changes.borrow_mut().listeners);
         for listener in listeners {
@@ -435,7 +441,7 @@ impl MainLoop {
             }
         }
         self.write_pending();
-        // Replies that are already written are sent, as far as the sockets take them.
+        // Send the buffered replies, as far as the sockets accept them.
         for id in self.node.server.clients.ids() {
             let Some(index) = self.node.server.clients.index_of(id) else { continue };
             let mut left = WRITES_AT_END;
@@ -458,12 +464,12 @@ struct Reload {
     times: Vec<Option<SystemTime>>,
 }
 
-/// Measures the parts of a turn, to name the part that took longest.
+/// Measures the phases of a turn, to report the phase that took longest.
 struct Phases {
     clock: Clock,
     last: u64,
     worst: (&'static str, u64),
-    /// The thread's processor time at the beginning of the turn, if it is measured.
+    /// The thread's CPU time at the beginning of the turn, if it is measured.
     worked: Option<u64>,
 }
 

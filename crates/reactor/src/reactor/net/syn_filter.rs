@@ -1,6 +1,7 @@
 //! Reserves a flooded listen queue for `priority-subnets`. Accepting and closing a connection costs more than most
-//! requests, so the event loop cannot search a flood for the operator. The kernel drops the other connection attempts
-//! instead, as it would once the queue overflows, until the queue has drained.
+//! requests, so the event loop cannot work through a flood to find the operator's connection. Instead, a socket filter
+//! makes the kernel drop all other connection attempts until the queue has drained, as it would anyway once the queue
+//! overflows.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -25,12 +26,13 @@ const AND: u16 = 0x54;
 const JUMP_IF_EQUAL: u16 = 0x15;
 const PASS: Instruction = (0x06, 0, 0, u32::MAX);
 const DROP: Instruction = (0x06, 0, 0, 0);
-/// Offsets count from the TCP header, and from this value on from the IP header (`SKF_NET_OFF`).
+/// Packet offsets are relative to the TCP header. Offsets starting at this value are relative to the IP header
+/// (`SKF_NET_OFF`).
 const IP_HEADER: u32 = -0x10_0000_i32 as u32;
 const TCP_FLAGS: u32 = 13;
 const SYN: u32 = 0x02;
 
-/// The listeners that are behind, by descriptor.
+/// The listeners whose accept queue is not drained, by file descriptor.
 #[derive(Default)]
 pub(super) struct SynFilter(BTreeMap<RawFd, State>);
 
@@ -40,7 +42,7 @@ enum State {
 }
 
 impl SynFilter {
-    /// `is_behind` says whether this turn has left connections in the listener's queue because of overload.
+    /// Updates a listener's filter. `is_behind` is true if this turn left connections in its queue because of overload.
     pub(super) fn update(&mut self, now_us: u64, listener: &Listener, is_behind: bool, subnets: &Subnets) {
         let Some(socket) = client_socket(listener) else { return };
         if !is_behind || subnets.networks.is_empty() {
@@ -66,7 +68,7 @@ fn client_socket(listener: &Listener) -> Option<SockRef<'_>> {
     }
 }
 
-/// Accepted sockets inherit the filter, so it passes every segment other than a SYN.
+/// Builds the BPF program. Accepted sockets inherit the filter, so it must pass every segment other than a SYN.
 fn program(networks: &[(IpAddr, u32)]) -> Vec<Instruction> {
     let mut program = pass_if_all(&[(LOAD_BYTE, TCP_FLAGS, SYN, 0)]);
     for &(address, prefix) in networks {
@@ -86,7 +88,8 @@ fn program(networks: &[(IpAddr, u32)]) -> Vec<Instruction> {
     program
 }
 
-/// Each test is a load operation, an offset, a mask and the expected value. A failure continues after these instructions.
+/// Builds instructions that accept the packet if all tests match. Each test is a load operation, an offset, a mask and
+/// the expected value. If a test fails, execution continues after these instructions.
 fn pass_if_all(tests: &[(u16, u32, u32, u32)]) -> Vec<Instruction> {
     let compile = |(index, &(load, offset, mask, expected))| {
         let remaining = 3 * (tests.len() - index - 1) + 1;

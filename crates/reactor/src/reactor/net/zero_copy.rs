@@ -17,15 +17,15 @@ use crate::reactor::sys;
 use crate::storage::Shared;
 use crate::storage::frozen::{self, FROZEN_BYTES_MIN, Pager};
 
-/// Fewer bytes are not worth the three additional system calls.
+/// The minimum length for a zero-copy send. Fewer bytes are not worth the three additional system calls.
 pub(super) const SPLICED_BYTES_MIN: usize = FROZEN_BYTES_MIN * 3 / 4;
-/// Enough for what a client gets in one turn, at any alignment.
+/// The pipe's capacity: enough for one turn's output to a client, at any page alignment.
 const PIPE_BYTES: usize = 512 * 1024;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
-    /// This thread's pipe, which is always empty: bytes left in it would reach another client.
+    /// This thread's pipe. It is always empty between calls, because bytes left in it would be sent to another client.
     static PIPE: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
 }
 
@@ -69,7 +69,7 @@ pub(super) fn write<'a>(
         let has_more = pages.end < slice.len() || index + 1 < slices.len();
         let sent = splice(stream, &slice[pages.clone()], has_more);
         total += sent;
-        // The ordinary write of the rest also reports why a splice was short.
+        // The rest is sent by an ordinary write, which also reports the error if the splice was short.
         copied.clear();
         copied.push(IoSlice::new(&slice[pages.start + sent..]));
         if sent < pages.len() {
@@ -94,12 +94,13 @@ fn frozen_part(slice: &[u8], string: &Shared<Vec<u8>>) -> Option<Range<usize>> {
     (part.len() >= SPLICED_BYTES_MIN).then_some(part)
 }
 
-/// Adds the result of a write to earlier ones. After progress an error is left for the poll and the next write.
+/// Adds a write's result to the total of earlier writes. If some bytes were already written, an error is dropped; the
+/// poll or the next write reports it again.
 fn add(total: usize, result: io::Result<usize>) -> io::Result<usize> {
     if total == 0 { result } else { Ok(total + result.unwrap_or(0)) }
 }
 
-/// Passes frozen pages to the socket, and returns the number of bytes that it took.
+/// Passes frozen pages to the socket, and returns the number of bytes that it accepted.
 fn splice(stream: &TcpStream, pages: &[u8], has_more: bool) -> usize {
     let Some((reader, writer)) = PIPE.take().or_else(open_pipe) else { return 0 };
     let mut total = 0;
@@ -130,7 +131,7 @@ fn open_pipe() -> Option<(PipeReader, PipeWriter)> {
     Some((reader, writer))
 }
 
-/// Stops trying after an error that a sandbox or a limit on pipes would repeat.
+/// Disables zero-copy sends after an error that would recur, such as one from a sandbox or a limit on pipes.
 fn disable_if_refused(error: &io::Error) {
     let is_refused =
         matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported | ErrorKind::InvalidInput);

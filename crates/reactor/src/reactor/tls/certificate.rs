@@ -1,5 +1,5 @@
-//! The fields of a certificate (X.509) that rustls does not return: names, serial number, validity, the right to sign.
-//! The `x509-cert` and `der` crates decode them. A malformed field grants nothing.
+//! Reads the fields of an X.509 certificate that rustls does not expose: names, serial number, validity, and whether it
+//! is a CA. The `x509-cert` and `der` crates decode them. A malformed field never grants any permission.
 
 use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UintRef, UtcTime};
 use der::oid::db::rfc4519::COMMON_NAME;
@@ -40,8 +40,8 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<GeneralName>> {
     Some(parse(certificate)?.extension::<SubjectAltName>().ok()?.unwrap_or_default().0)
 }
 
-/// Does the certificate say that its owner may sign other certificates? A certificate of version 1 has no field for
-/// that; it counts as an authority if it is issued by its own subject.
+/// Whether the certificate is a CA certificate, which may sign other certificates. A version 1 certificate has no field
+/// for that, and counts as a CA if it is self-issued.
 pub(crate) fn is_authority(certificate: &[u8]) -> bool {
     let Some(fields) = parse(certificate) else { return false };
     if !fields.extension::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|usage| usage.key_cert_sign())) {
@@ -93,7 +93,7 @@ fn seconds(time: AnyRef<'_>) -> Option<i64> {
     since_1970.as_secs().try_into().ok()
 }
 
-/// The content of the outermost element of some DER.
+/// The content of the outermost element of DER-encoded data.
 pub(crate) fn content(der: &[u8]) -> Option<&[u8]> {
     AnyRef::from_der(der).ok().map(AnyRef::value)
 }

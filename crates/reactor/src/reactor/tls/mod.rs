@@ -1,9 +1,8 @@
-//! TLS: makes the configurations of rustls from the directives, for connections from clients and to other servers.
-//! Deliberately absent: sockets (`stream`), the formats of keys (`private_key`), and logging users in
-//! (`server/permission.rs`).
+//! TLS: builds the rustls configurations from the directives, for connections from clients and to other servers.
+//! Sockets are in `stream`, key formats in `private_key`, and certificate logins in `server/permission.rs`.
 //!
-//! All files are read again whenever a `tls-*` directive is set, even to its present value: that is how a certificate
-//! is renewed. Existing connections keep the configuration that they began with.
+//! All files are read again whenever a `tls-*` directive is set, even to its current value; that is how a certificate
+//! is renewed. Existing connections keep the configuration that they started with.
 
 pub(super) mod certificate;
 pub(super) mod private_key;
@@ -38,7 +37,7 @@ use trust::{ClientVerifier, Trusted, verify_peer_name};
 
 /// The number of remembered sessions if the directive sets no limit.
 const SESSIONS_MAX: usize = 1 << 20;
-/// The largest file of certificates or of a key that is accepted: no client is served while a file is read.
+/// The maximum size of a certificate or key file. It is limited because no client is served while a file is read.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Cipher suites of TLS 1.2 by the names that OpenSSL gives them, the strongest first.
@@ -58,7 +57,7 @@ const TLS13_SUITES: [(&str, SupportedCipherSuite); 3] = [
     ("TLS_AES_128_GCM_SHA256", ring::cipher_suite::TLS13_AES_128_GCM_SHA256),
 ];
 
-/// What the configurations for both directions share, read from the files that the directives name.
+/// The settings that inbound and outbound TLS configurations share, read from the files that the directives name.
 pub struct TlsSettings<'a> {
     config: &'a Config,
     provider: Arc<CryptoProvider>,
@@ -70,7 +69,7 @@ impl<'a> TlsSettings<'a> {
     /// Reads the settings that all connections share.
     ///
     /// # Errors
-    /// What is wrong, for the log.
+    /// A description of the problem, for the log.
     pub fn read(config: &'a Config) -> Result<TlsSettings<'a>, String> {
         let versions = parse_protocols(&config.tls_protocols.display())?;
         let mut provider = ring::default_provider();
@@ -83,7 +82,7 @@ impl<'a> TlsSettings<'a> {
     /// The configuration for connections from clients and other servers.
     ///
     /// # Errors
-    /// What is wrong, for the log.
+    /// A description of the problem, for the log.
     pub fn server(&self) -> Result<Arc<ServerConfig>, String> {
         self.server_with(self.server_identity()?, self.config.tls_auth_clients)
     }
@@ -92,7 +91,7 @@ impl<'a> TlsSettings<'a> {
     /// watches. One of the trusted authorities must have signed the other server's certificate.
     ///
     /// # Errors
-    /// What is wrong, for the log.
+    /// A description of the problem, for the log.
     pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
         self.client_with(self.client_identity()?)
     }
@@ -108,7 +107,8 @@ impl<'a> TlsSettings<'a> {
             ca: self.trusted.authorities().filter_map(|trusted| facts(trusted)).min_by_key(|facts| facts.not_after),
         };
         let bus = self.bus_with(server.clone())?;
-        // Probes have no certificate. The console checks for one where clients need it.
+        // A client certificate is optional for HTTPS, because health probes have none. The console itself checks for
+        // one if clients need it.
         let http_auth = match self.config.tls_auth_clients {
             TlsAuthClients::Yes => TlsAuthClients::Optional,
             _ => TlsAuthClients::No,
@@ -228,7 +228,7 @@ impl<'a> TlsSettings<'a> {
     }
 }
 
-/// Does any directive ask for TLS?
+/// Whether any directive enables TLS.
 pub(super) fn is_wanted(config: &Config) -> bool {
     config.tls_port != 0
         || config.tls_proxy_port != 0
@@ -247,7 +247,7 @@ pub(super) struct Configured {
     pub(super) times: Vec<Option<SystemTime>>,
 }
 
-/// Makes the configurations for both directions; None if TLS is not wanted. Errors are logged.
+/// Builds the inbound and outbound TLS configurations. Returns None if TLS is not enabled. Errors are logged.
 pub(super) fn configure(config: &Config) -> Result<Option<Configured>, ()> {
     if !is_wanted(config) {
         return Ok(None);
@@ -307,7 +307,7 @@ impl ServerCertVerifier for PeerVerifier {
     }
 }
 
-/// Names and addresses, separated by spaces.
+/// Parses a space-separated list of names and addresses.
 fn expected_names(list: &str) -> Result<Vec<ServerName<'static>>, String> {
     let names = list.split(' ').filter(|name| !name.is_empty());
     let parse = |name: &str| {
@@ -317,7 +317,7 @@ fn expected_names(list: &str) -> Result<Vec<ServerName<'static>>, String> {
     names.map(parse).collect()
 }
 
-/// The facts of a certificate that INFO shows.
+/// The fields of a certificate that INFO shows.
 fn facts(of: &CertificateDer<'_>) -> Option<Certificate> {
     Some(Certificate { serial: certificate::serial(of)?, not_after: certificate::not_after(of)? })
 }
@@ -404,7 +404,7 @@ fn is_of_group(name: &str, word: &str) -> bool {
     let part = match word {
         "DEFAULT" | "ALL" | "HIGH" | "COMPLEMENTOFDEFAULT" | "TLSv1.2" | "AEAD" => return true,
         "kECDHE" | "kEECDH" | "EECDH" | "ECDH" => "ECDHE",
-        // Key exchange by RSA, and suites with a separate digest: this server has no such suites.
+        // This server has no suites with RSA key exchange or with a separate digest.
         "RSA" | "kRSA" | "SHA" | "SHA1" | "SHA256" | "SHA384" => return false,
         "aRSA" => "RSA",
         "aECDSA" => "ECDSA",
@@ -483,7 +483,7 @@ struct SessionCache {
 #[derive(Debug, Default)]
 struct Sessions {
     by_id: BTreeMap<Vec<u8>, (Instant, Vec<u8>)>,
-    /// The ids in the order in which the sessions were added. Some sessions may have been taken since.
+    /// The session IDs in insertion order. Some of the sessions may have been removed since.
     order: VecDeque<Vec<u8>>,
 }
 

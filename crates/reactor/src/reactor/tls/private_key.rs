@@ -66,8 +66,8 @@ fn open<C: KeyIvInit + BlockModeDecrypt>(key: &[u8], iv: &[u8], content: &[u8]) 
     C::new_from_slices(key, iv).ok()?.decrypt_padded_vec::<Pkcs7>(content).ok()
 }
 
-/// Derives the key from a pass phrase: the digest of phrase and salt, then the digest of the first digest, phrase and
-/// salt.
+/// Derives the key from a pass phrase. The first half is the digest of the phrase and the salt; the second half is the
+/// digest of the first half, the phrase and the salt.
 fn stretch(pass: &[u8], salt: &[u8; 8]) -> [u8; 32] {
     let digest = |before: &[u8]| -> [u8; 16] {
         Md5::new().chain_update(before).chain_update(pass).chain_update(salt).finalize().into()

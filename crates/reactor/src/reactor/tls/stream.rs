@@ -1,5 +1,5 @@
-//! An encrypted connection: encrypted bytes on the side of the socket, requests and replies on the other. No call
-//! blocks: bytes that the socket does not take stay in the session, up to a limit.
+//! A TLS connection: ciphertext on the socket's side, requests and replies on the other. No call blocks; bytes that the
+//! socket does not accept stay in the session, up to a limit.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use mio::net::TcpStream;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection};
 
-/// The most encrypted bytes that wait to be sent. The rest of the output stays with the client, where its output limits
-/// count it.
+/// The maximum number of encrypted bytes that wait to be sent. The rest of the output stays in the client's buffer,
+/// where it counts toward the output limits.
 const UNSENT_MAX: usize = 64 * 1024;
 
-/// The most encrypted bytes that one read takes from the socket, up to one record more. A client that sends without
-/// pause, even empty records, must not occupy the loop.
+/// The maximum number of encrypted bytes that one read consumes from the socket; it may be exceeded by one record. A
+/// client that sends continuously, even empty records, must not monopolize the event loop.
 const TAKEN_MAX: usize = 128 * 1024;
 
 /// A socket and the TLS session on it.
 pub struct TlsStream {
     stream: TcpStream,
     session: Connection,
-    /// Did the last read empty the socket, and did the last write fill it?
+    /// Whether the last read drained the socket. The next field is whether the last write filled it.
     is_drained: bool,
     is_blocked: bool,
-    /// The peer does not speak TLS, and would take the bytes that end a TLS session for a reply.
+    /// Whether the peer does not use TLS, and would misread a TLS close notification as a reply.
     is_foreign: bool,
 }
 
@@ -70,12 +70,12 @@ impl TlsStream {
         self.session.peer_certificates().and_then(|chain| chain.first()).map(|first| first.as_ref())
     }
 
-    /// Can another read return more at once, although the last read did not fill its buffer?
+    /// Whether another read may return more data immediately, although the last read did not fill its buffer.
     pub fn may_hold_more(&self) -> bool {
         !self.is_drained
     }
 
-    /// Did the socket refuse to take more?
+    /// Whether the last write found the socket full.
     pub fn is_blocked(&self) -> bool {
         self.is_blocked
     }
@@ -102,7 +102,7 @@ impl TlsStream {
     /// Reads decrypted bytes until the buffer is full, the socket is empty, or `TAKEN_MAX` is reached.
     ///
     /// # Errors
-    /// The connection is broken, no bytes have come (`WouldBlock`), or only records without content so far
+    /// The connection is broken, no bytes have arrived (`WouldBlock`), or only records without content so far
     /// (`Interrupted`).
     pub fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.is_drained = false;
@@ -130,7 +130,7 @@ impl TlsStream {
                 Ok((0, _)) => break,
                 Ok((count, offered)) => (taken, was_short) = (taken + count, count < offered),
                 Err(error) if filled == 0 => return Err(error),
-                // An error that ends the connection occurs again at the next read.
+                // A fatal error is reported again by the next read.
                 Err(_) => break,
             }
         }
@@ -155,17 +155,17 @@ impl TlsStream {
             self.is_foreign = true;
             return Err(io::Error::new(ErrorKind::InvalidData, "the peer is not using TLS"));
         }
-        // Sends the session's answers; after an error, the alert that tells the peer the reason.
-        // A failure recurs at the next write, and must not discard the requests that have arrived.
+        // Send the session's responses or, after an error, the alert that reports the reason to the peer. A failure
+        // here is ignored: it recurs at the next write, and must not discard the requests that have arrived.
         let _ = self.flush();
         result.map(|_| counts).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 
-    /// Encrypts bytes and sends as many as the socket takes. Returns the number of bytes that the session has accepted
-    /// and will send.
+    /// Encrypts bytes and sends as many as the socket accepts. Returns the number of bytes that the session has
+    /// accepted and will send.
     ///
     /// # Errors
-    /// The connection is broken, or the socket takes nothing more for now (`WouldBlock`).
+    /// If the connection is broken, or the socket is full (`WouldBlock`).
     pub fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush()?;
         let count = self.session.writer().write_vectored(slices)?;
@@ -192,7 +192,7 @@ impl TlsStream {
         Ok(())
     }
 
-    /// Tells the peer that the session ends. Failures are ignored, because the connection closes anyway.
+    /// Sends a TLS close notification to the peer. Failures are ignored, because the connection closes anyway.
     pub fn say_goodbye(&mut self) {
         if self.is_foreign || !self.has_answered_hello() {
             return;

@@ -1,9 +1,9 @@
-//! The certificates that may sign those of clients and servers: the valid authorities in `tls-ca-cert-file` and
+//! The trust anchors for client and server certificates: the valid CA certificates in `tls-ca-cert-file` and
 //! `tls-ca-cert-dir`.
 //!
-//! rustls accepts any certificate as a trust anchor and does not check its dates. If an ordinary client's certificate
-//! lay in these files, the client's key could sign certificates for any name. So a self-signed certificate that is no
-//! authority is trusted for its owner only, as with OpenSSL.
+//! rustls accepts any certificate as a trust anchor and does not check its dates. If an ordinary client certificate
+//! were in these files, that client's key could sign certificates for any name. A self-signed certificate that is not a
+//! CA is therefore trusted only for its owner, as in OpenSSL.
 
 use std::fs;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ const FOLDER_BYTES_MAX: u64 = 8 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Trusted {
     authorities: Vec<Authority>,
-    /// Self-signed certificates that are no authorities: each is trusted for its owner only.
+    /// Self-signed certificates that are not CAs. Each is trusted only for its owner.
     alone: Vec<(CertificateDer<'static>, TrustAnchor<'static>)>,
 }
 
@@ -53,7 +53,7 @@ impl Trusted {
     /// Reads the file, and every file of the directory that could be a certificate.
     ///
     /// # Errors
-    /// What is wrong, for the log.
+    /// A description of the problem, for the log.
     pub(crate) fn read(config: &Config) -> Result<Trusted, String> {
         let failed = |why: String| format!("Failed to configure CA certificate(s) file/directory: {why}");
         let mut trusted = Trusted::default();
@@ -79,7 +79,7 @@ impl Trusted {
                 if bytes > FOLDER_BYTES_MAX {
                     return Err(failed(format!("{path}: the certificate directory is too large")));
                 }
-                // Such directories also contain keys and lists of revoked certificates, which are skipped.
+                // Such directories also contain keys and certificate revocation lists, which are skipped.
                 let name = file.display().to_string();
                 for certificate in certificates(&name).unwrap_or_default() {
                     let _ = trusted.add(&name, certificate);
@@ -154,7 +154,7 @@ pub(crate) struct ClientVerifier {
     is_mandatory: bool,
     /// The names of the trusted authorities, sent to clients so that they can choose a fitting certificate.
     names: Vec<DistinguishedName>,
-    /// `tls-expected-peer-name` on the bus; empty on the port for clients.
+    /// The names from `tls-expected-peer-name` for the cluster bus. Empty for the client port.
     expected_names: Vec<ServerName<'static>>,
 }
 

@@ -1,5 +1,5 @@
-//! Detects that many connections of an I/O thread are active at once. Only then is it worth waiting for a batch to grow: a
-//! few clients that wait for their replies would send nothing meanwhile.
+//! Detects when many connections of an I/O thread are active at once. Only then is it worth waiting for a batch to
+//! grow: with only a few clients, all would be waiting for their replies and none would send more.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ impl Activity {
         }
     }
 
-    /// Counts a read of the connection that owns `last_window`.
+    /// Counts a read. `last_window` is the connection's record of the last window in which it was counted.
     pub(super) fn note_read(&mut self, last_window: &mut u64) {
         self.connections += u32::from(std::mem::replace(last_window, self.window) != self.window);
     }

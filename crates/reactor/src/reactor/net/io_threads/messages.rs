@@ -1,5 +1,5 @@
-//! What the main thread and an I/O thread exchange. Each side owns a fixed number of batches, which the other side returns
-//! after use. That bounds the queues, and lets the thread that allocated a buffer reuse or free it.
+//! The messages between the main thread and an I/O thread. Each side owns a fixed number of batches, which the other
+//! side returns after use. That bounds the queues, and lets the thread that allocated a buffer reuse or free it.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -11,9 +11,9 @@ use crate::resp::output::Detached;
 use crate::server::{ClientId, ClientIndex};
 use crate::storage::Incoming;
 
-/// Batches of each I/O thread: it fills one while the main thread executes the other.
+/// The number of inbound batches per I/O thread. The thread fills one while the main thread executes the other.
 pub(super) const INBOUND_BATCHES: usize = 2;
-/// Batches of the main thread that one I/O thread may hold.
+/// The number of outbound batches that one I/O thread may hold at a time.
 pub(super) const OUTBOUND_BATCHES: usize = 4;
 
 pub(super) enum Message {
@@ -21,7 +21,8 @@ pub(super) enum Message {
     Outbound(Box<Outbound>),
 }
 
-/// Names a connection. Its index is reused at once, so a message in flight may name a client that no longer exists.
+/// Identifies a connection. Indexes are reused immediately, so a message in flight may refer to a client that no longer
+/// exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::reactor::net) struct Address {
     pub(in crate::reactor::net) index: ClientIndex,
@@ -31,23 +32,24 @@ pub(in crate::reactor::net) struct Address {
 /// Input for the main thread. A connection is not read again before the batch with its last read has returned.
 pub(super) struct Inbound {
     pub(super) batch: ReadBatch,
-    /// Since when the first read of `batch` had been ready.
+    /// When the first read of `batch` became ready.
     pub(super) ready_since: Option<Instant>,
-    /// Handled after the reads.
+    /// Connection events, which are handled after the reads.
     pub(super) reports: Vec<(Address, Report)>,
     pub(super) progress: Progress,
     /// Set by the main thread: connections of `batch` that wait for `Order::Resume`.
     pub(super) paused: Vec<Address>,
 }
 
-/// An event of a connection. The I/O thread then does not read it before `Order::Resume`.
+/// An event on a connection. After reporting it, the I/O thread does not read the connection until it receives
+/// `Order::Resume`.
 pub(super) enum Report {
     /// The TLS handshake has finished, or failed for this reason.
     Handshake(Result<Peer, String>),
-    /// The argument of `Order::Resume`, with more bytes.
+    /// The long argument that `Order::Resume` passed to the thread, with more bytes read into it.
     Argument(Box<Incoming>),
     Eof,
-    /// A write has failed. Unlike after other reports, reading continues, until `Failed`.
+    /// A write has failed. Unlike after other reports, reading continues until `Failed` is reported.
     Broken,
     Failed,
     /// The response to `Order::Return`.
@@ -59,7 +61,8 @@ pub(super) enum Report {
 pub(super) struct Outbound {
     pub(super) orders: Vec<(Address, Order)>,
     pub(super) output: Detached,
-    /// The long arguments of closed clients, which the I/O thread holds until it has executed `Order::Close`.
+    /// The memory charges for long arguments of closed clients. The I/O thread holds those arguments until it has
+    /// executed `Order::Close`.
     pub(super) charges: Vec<Charge>,
     /// Does the main thread need this batch back to send the next one?
     pub(super) is_awaited: bool,
@@ -67,7 +70,7 @@ pub(super) struct Outbound {
     pub(super) is_last: bool,
     /// This batch's part of `Server::pooled_bytes`.
     pub(super) pooled_bytes: usize,
-    /// Set by the I/O thread.
+    /// The I/O thread's progress report, which it fills in before returning the batch.
     pub(super) progress: Progress,
 }
 
@@ -79,17 +82,17 @@ pub(super) enum Order {
     Flush,
     /// Continue reading, into this long argument if there is one.
     Resume(Option<Box<Incoming>>),
-    /// Hand the connection back. All its output has been written.
+    /// Return the connection to the main thread. All its output has been written.
     Return,
     Close,
     /// Close, and discard the bytes that the socket has not sent.
     Reset,
 }
 
-/// What an I/O thread has done since its last message.
+/// An I/O thread's progress since its last message.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Bytes that each connection's socket has taken.
+    /// The number of bytes written to each connection's socket.
     pub(super) written: Vec<(Address, usize)>,
     pub(super) busy_us: u64,
 }

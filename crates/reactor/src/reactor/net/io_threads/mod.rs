@@ -34,7 +34,7 @@ use readable::Backlog;
 use remote::Remote;
 use worker::Worker;
 
-/// A queue can hold every batch, so a send never blocks.
+/// The capacity of each queue. It can hold every batch, so a send never blocks.
 const QUEUE_MAX: usize = INBOUND_BATCHES + OUTBOUND_BATCHES;
 /// The capacity that an outbound batch keeps for its next use.
 const COPIED_BYTES_KEPT: usize = 256 * 1024;
@@ -46,7 +46,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct IoThreads {
     threads: Vec<Thread>,
-    /// By client index.
+    /// The connections that I/O threads serve, by client index.
     remotes: Vec<Option<Remote>>,
     /// Batches to execute, oldest first, each with the index of its thread.
     received: VecDeque<(usize, Box<Inbound>)>,
@@ -57,7 +57,8 @@ struct Thread {
     from_thread: Receiver<Message>,
     waker: Waker,
     backlog: Arc<Backlog>,
-    /// The batch that collects orders. It keeps growing while `spare` is empty, by at most a window for each client.
+    /// The batch that collects new orders. While `spare` is empty it cannot be sent and keeps growing, by at most one
+    /// output window per client.
     next: Box<Outbound>,
     spare: VecDeque<Box<Outbound>>,
     /// Has a message been sent since the last wake-up?
@@ -74,7 +75,7 @@ impl IoThreads {
         !self.received.is_empty()
     }
 
-    /// Since when the oldest input has been ready that the node has not received yet.
+    /// When the oldest input that the node has not received yet became ready.
     pub(super) fn unread_since(&self, clock: &Clock) -> Option<MonoTime> {
         let in_batches = self.received.iter().filter_map(|(_, inbound)| inbound.ready_since);
         let since = in_batches.chain(self.threads.iter().filter_map(|thread| thread.backlog.since())).min()?;
@@ -94,7 +95,8 @@ impl Thread {
         let mut worker = Worker::new(poll, from_main, to_main, main, hasher);
         let backlog = worker.backlog();
         threads::spawn(&format!("io_thd_{number}"), move || {
-            // The panic hook has reported a panic already. Without this thread its clients would hang.
+            // A panic has already been reported by the panic hook. In either case the process must exit, because this
+            // thread's clients would otherwise hang.
             if let Ok(error) = catch_unwind(AssertUnwindSafe(|| worker.run())) {
                 emergency(format_args!("I/O thread {number} cannot poll its sockets: {error}"));
             }
@@ -130,7 +132,7 @@ impl Thread {
 }
 
 impl Outbound {
-    /// Like the pool of reply buffers, the buffers of a batch are working memory.
+    /// Counts the buffers of a batch as working memory, like the pool of reply buffers.
     fn count_as_pooled(&mut self, pooled_bytes: &mut usize) {
         let lists =
             self.output.chunks.capacity() * size_of::<Chunk>() + self.orders.capacity() * size_of::<(Address, Order)>();
@@ -160,7 +162,7 @@ impl MainLoop {
         Ok(())
     }
 
-    /// Takes what the threads have sent, and executes their input as far as the turn's time allows.
+    /// Receives the I/O threads' messages, and executes their input while the turn has time left.
     pub(super) fn receive_from_io_threads(&mut self) {
         for thread in 0..self.io.threads.len() {
             while let Ok(message) = self.io.threads[thread].from_thread.try_recv() {
@@ -212,7 +214,8 @@ impl MainLoop {
         self.io.threads.iter_mut().for_each(|thread| thread.submit(&mut self.node.server.pooled_bytes));
     }
 
-    /// Before the exit: waits until the threads have written the replies that the sockets take.
+    /// Called before the process exits. Waits until the threads have written as much of the replies as the sockets
+    /// accept.
     pub(super) fn finish_io_threads(&mut self) {
         let deadline = Instant::now() + FINISH_TIMEOUT;
         for thread in &mut self.io.threads {
@@ -230,6 +233,6 @@ impl MainLoop {
 }
 
 fn wake(waker: &Waker) {
-    // This fails only while the process exits, when the other side's poll is gone.
+    // This fails only while the process exits, when the other thread's poll has been dropped.
     let _ = waker.wake();
 }

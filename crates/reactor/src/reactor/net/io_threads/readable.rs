@@ -1,4 +1,5 @@
-//! The connections that an I/O thread can read without a new event. Their age is a part of the queueing delay.
+//! The connections that an I/O thread can read without waiting for a new event. The time that they wait here counts as
+//! queueing delay.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ pub(super) struct Readable {
     pub(super) backlog: Arc<Backlog>,
 }
 
-/// The time of the queue's first entry, for the main thread.
+/// The time at which the queue's oldest entry was added, shared with the main thread.
 pub(super) struct Backlog {
     origin: Instant,
     since_us: AtomicU64,

@@ -11,7 +11,7 @@ use crate::server::client::UNREPORTED_BYTES_MAX;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::time_share;
 
-/// No further output is passed to a thread while it holds this much of a client's.
+/// No further output of a client is passed to its I/O thread while the thread holds this many of its bytes.
 const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
 /// Short pieces, including shared messages, are copied into the batch. Beyond this many copied bytes, each client adds
 /// only one slice.
@@ -51,7 +51,7 @@ impl IoThreads {
 }
 
 impl MainLoop {
-    /// Gives a new connection to the thread with the fewest clients.
+    /// Assigns a new connection to the thread with the fewest clients.
     pub(in crate::reactor::net) fn add_remote(&mut self, index: ClientIndex, connection: Connection) {
         let server = &mut self.node.server;
         let least_used = server.stats.io_threads.iter_mut().enumerate().min_by_key(|(_, stats)| stats.clients);
@@ -111,7 +111,7 @@ impl MainLoop {
             }
             Report::Handshake(Err(why)) => self.abort_handshake(index, id, &why),
             Report::Argument(argument) => self.node.return_argument(address.index, *argument),
-            // The main thread will find the EOF again.
+            // Ignored: the main thread will see the EOF itself once it has the connection back.
             Report::Eof if remote.phase == Phase::Returning => {}
             Report::Eof => {
                 remote.phase = Phase::Eof;
@@ -164,7 +164,8 @@ impl MainLoop {
                 continue;
             };
             client.bytes_in_flight -= bytes;
-            // A smaller count may be from an old write, reported only now because the client has closed.
+            // Only a large write counts as client activity. A smaller count may stem from an old write that is reported
+            // only now because the client has closed.
             if bytes > UNREPORTED_BYTES_MAX {
                 client.last_interaction = server.now.mono;
             }
@@ -174,7 +175,8 @@ impl MainLoop {
         }
     }
 
-    /// Passes a client's sendable output to its thread, as far as the window allows. True if more can follow at once.
+    /// Passes a client's sendable output to its thread, as far as the window allows. Returns true if more can be passed
+    /// immediately.
     pub(in crate::reactor::net) fn write_remote(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.node.server;
         let window =
@@ -192,7 +194,8 @@ impl MainLoop {
         }
         let outbound = &mut *self.io.threads[usize::from(remote.thread)].next;
         if client.flags.has(ClientFlags::PEER) || remote.phase == Phase::Returning {
-            // A replica must get each write before any client gets the reply, which only the main thread can ensure.
+            // The connection must move to the main thread: a replica must receive each write before any client gets the
+            // reply, which only the main thread can ensure.
             if client.bytes_in_flight > 0 {
                 remote.await_progress(address, &mut outbound.orders);
             } else if std::mem::replace(&mut remote.phase, Phase::Returning) != Phase::Returning {
@@ -256,7 +259,7 @@ impl MainLoop {
         }
     }
 
-    /// Returns the thread that served the connection.
+    /// Removes the record of a connection, and returns the I/O thread that served it.
     fn forget_remote(&mut self, address: Address) -> Option<usize> {
         let thread = usize::from(self.io.remote(address)?.thread);
         self.io.remotes[address.index.as_usize()] = None;

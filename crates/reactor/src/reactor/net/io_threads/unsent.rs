@@ -1,5 +1,5 @@
-//! An I/O thread's side of one client's output: the bytes that the socket has not taken, and the progress that the main
-//! thread does not know yet.
+//! An I/O thread's state for one client's output: the bytes not yet written to the socket, and the progress not yet
+//! reported to the main thread.
 
 use std::io::{ErrorKind, IoSlice};
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::server::client::UNREPORTED_BYTES_MAX;
 
 #[derive(Default)]
 pub(super) struct Unsent {
-    /// Bounded by the main thread's window.
+    /// The unwritten chunks. Their size is bounded by the main thread's output window.
     queue: Vec<Chunk>,
     unreported_bytes: usize,
     is_report_requested: bool,
@@ -31,7 +31,7 @@ pub(super) enum Written {
 }
 
 impl Unsent {
-    /// Writes chunks of a batch and queues the rest. None if they have to wait for earlier output.
+    /// Writes chunks of a batch and queues the rest. Returns None if all must wait behind earlier output.
     pub(super) fn write_new(
         &mut self,
         socket: &mut Socket,

@@ -25,13 +25,13 @@ use crate::storage::{Incoming, alloc};
 pub(super) const WAKE: Token = Token(usize::MAX);
 /// The memory of a thread's read buffers.
 pub(super) const BUFFER_BYTES: usize = INBOUND_BATCHES * (BATCH_BYTES + READ_BYTES_MAX);
-/// A batch is full with this many bytes, reads or reports. An EOF counts as a read.
+/// A batch is full when it reaches this many bytes, or the limit on reads or reports below. An EOF counts as a read.
 const BATCH_BYTES: usize = 192 * 1024;
 const BATCH_READS_MAX: usize = 128;
 const BATCH_REPORTS_MAX: usize = 8;
 /// How long a batch keeps growing while further sockets are ready. Each batch costs the main thread a wake-up.
 const GATHER: Duration = Duration::from_micros(300);
-/// A busy thread also waits that long for a batch with fewer requests than this.
+/// A busy thread also waits up to `GATHER` for a batch that has fewer requests than this.
 const BUSY_BATCH_REQUESTS: usize = 32;
 
 pub(super) struct Worker {
@@ -40,7 +40,7 @@ pub(super) struct Worker {
     to_main: SyncSender<Message>,
     main: Arc<Waker>,
     hasher: KeyHasher,
-    /// By client index.
+    /// The connections that this thread serves, by client index.
     sockets: Vec<Option<Box<Owned>>>,
     /// Connections that can be read, and connections that can be written, without a new event.
     readable: Readable,
@@ -61,11 +61,11 @@ struct Owned {
     connection: Connection,
     /// Might the socket have unread input?
     is_readable: bool,
-    /// Has the main thread yet to ask for more input?
+    /// Whether reading is paused until the main thread asks for more input.
     is_paused: bool,
     has_failed: bool,
     is_in_writable: bool,
-    /// For `Activity`.
+    /// The last `Activity` window in which this connection was counted.
     last_window: u64,
     argument: Option<Box<Incoming>>,
     unsent: Unsent,
@@ -122,7 +122,7 @@ impl Worker {
         }
     }
 
-    /// Lets the current batch grow, if there is one. True if the next poll must not block.
+    /// Waits for the current batch to grow, if there is one. Returns true if the next poll must not block.
     fn gather(&self) -> bool {
         let (Some(since), Some(inbound)) = (self.gathering_since, self.free.front()) else { return false };
         if self.is_too_small(&inbound.batch) {
@@ -156,7 +156,7 @@ impl Worker {
                 owned.queue_write(address, &mut self.writable);
             }
         }
-        // Bounded, so that a main thread that keeps sending does not starve the reads.
+        // The loop is bounded, so that a main thread that keeps sending cannot starve the reads.
         for _ in 0..super::QUEUE_MAX {
             match self.from_main.try_recv() {
                 Ok(Message::Inbound(inbound)) => self.recycle(inbound),
@@ -167,7 +167,7 @@ impl Worker {
         self.write_unsent();
         self.read_batch();
         self.readable.publish();
-        // One step at a time, and not while requests wait in an unsent batch.
+        // Run one handshake step at a time, and none while requests are waiting in an unsent batch.
         if self.gathering_since.is_none()
             && let Some(address) = self.handshakes.pop()
         {
@@ -222,7 +222,8 @@ impl Worker {
         }
     }
 
-    /// Writes what the sockets still take. They stay open until the process exits, as those of the main thread do.
+    /// Writes as much as the sockets still accept. They stay open until the process exits, like those of the main
+    /// thread.
     fn finish(&mut self, outbound: Box<Outbound>) -> ! {
         (0..WRITES_AT_END).for_each(|_| self.write_unsent());
         self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.send_close_notify());
@@ -387,7 +388,8 @@ impl Worker {
         match end {
             ReadEnd::More | ReadEnd::Drained => {}
             ReadEnd::Eof => {
-                // The main thread closes the connection at once if it knows that nothing is left to write.
+                // Report the progress too: the main thread closes the connection immediately if it knows that nothing
+                // is left to write.
                 self.progress.written.push((address, owned.unsent.take_unreported(&owned.connection.socket)));
                 report = Some(Report::Eof);
             }
@@ -404,7 +406,7 @@ impl Worker {
 
     fn send(&self, message: Message) {
         alloc::publish_thread();
-        // The queue has space for every batch. The receiver is gone only while the process exits.
+        // The queue has space for every batch. The receiver is dropped only while the process exits.
         let _ = self.to_main.send(message);
     }
 }
