@@ -1,4 +1,4 @@
-//! Facades that re-export a module and add the paths under which earlier releases had its submodules.
+//! Facades that re-export a module and also keep the submodule paths of earlier releases valid.
 
 /// See [`russet_server::dispatch`].
 pub mod dispatch {

@@ -19,7 +19,7 @@ pub(super) fn load(path: Option<&Path>, options: &[u8], role: Role) -> Result<Lo
     Ok(load_with_dirs(path, options, role)?.0)
 }
 
-/// Also returns the directory of each `dir` line. A server enters all of them in turn.
+/// Like `load`, but also returns the directory of each `dir` line. A server changes into each of them in order.
 pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) -> Result<(Loaded, Vec<PathBuf>)> {
     let mut files = Files { dir: std::env::current_dir().at(Path::new("."))?, entered: Vec::new() };
     let sources = Sources { path: path.map(|path| path.as_os_str().as_bytes()), stdin: None, options };
@@ -42,7 +42,8 @@ pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) ->
     Ok((loaded, files.entered))
 }
 
-/// Moves the directive to the end of the file, where it overrides included files. The owner and mode are kept.
+/// Sets a secret directive in a configuration file. The directive is moved to the end of the file, where it overrides
+/// included files. The file's owner and mode are kept.
 pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()> {
     let is_other = |line: &&[u8]| {
         let word = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();

@@ -74,7 +74,7 @@ pub(super) struct ConnectionOptions {
 }
 
 impl ConnectionOptions {
-    /// The file of `--config`, or the defaults.
+    /// The configuration from the `--config` file, or the defaults.
     pub(super) fn server_config(&self) -> Result<Config> {
         let load = |role| config_file::load(self.config.as_deref(), b"", role);
         let mut config = load(Role::Server).or_else(|error| load(Role::Sentinel).map_err(|_| error))?.config;
@@ -120,7 +120,7 @@ impl ConnectionOptions {
         Ok(())
     }
 
-    /// The order of precedence is URLs, options, `config` and `REDISCLI_AUTH`.
+    /// Builds the dialer. In order of precedence, settings come from URLs, options, `config` and `REDISCLI_AUTH`.
     pub(super) fn dialer(&self, config: &Config, endpoints: &[&Endpoint]) -> Result<Dialer> {
         let mut urls =
             endpoints.iter().map(|url| (url.user.clone(), url.password.clone())).filter(|url| *url != (None, None));
@@ -132,7 +132,8 @@ impl ConnectionOptions {
         let default_user = || b"default".to_vec();
         let user = named_user.clone().unwrap_or_else(default_user);
         let masteruser = if config.masteruser.is_empty() { default_user() } else { config.masteruser.to_vec() };
-        // ACL rules may have disabled the default user, or replaced the password of `requirepass`.
+        // Fall back to `masterauth`, because ACL rules may have disabled the default user or replaced the password of
+        // `requirepass`.
         let has_fallback = password.is_none() && named_user.is_none() && !config.masterauth.is_empty();
         let fallback = has_fallback.then(|| (masteruser.clone(), config.masterauth.to_vec()));
         let credentials = match password {
@@ -173,7 +174,7 @@ pub(super) type Credentials = Option<(Vec<u8>, Vec<u8>)>;
 #[derive(Clone)]
 pub(super) struct Dialer {
     pub(super) credentials: Credentials,
-    /// Further users and passwords, for a node that denies the login.
+    /// Further users and passwords to try if a node denies the login.
     pub(super) fallbacks: Vec<(Vec<u8>, Vec<u8>)>,
     tls: Option<TlsClient>,
     /// If set, every connection uses this Unix socket, whatever its address.
@@ -233,11 +234,13 @@ impl Connector for Dialer {
     }
 }
 
-/// Redis 5 and many proxies accept AUTH only without a user. A superfluous password is not an error.
+/// Authenticates a connection. For the default user, AUTH is first sent without a user name, the only form that Redis 5
+/// and many proxies accept. A superfluous password is not an error.
 async fn log_in(connection: &mut Connection, user: &[u8], password: &[u8]) -> Result<()> {
     if user == b"default" {
         match connection.call_bytes(&[b"AUTH", password]).await {
-            // A certificate may have logged the connection in as another user.
+            // Continue and authenticate by name, because a certificate may have logged the connection in as another
+            // user.
             Err(error) if error.message.contains("without any password configured") => {}
             Err(error) if error.message.contains("no password is set") => return Ok(()),
             Err(error) if error.message.ends_with("ERR invalid password") => {

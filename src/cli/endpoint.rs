@@ -28,7 +28,8 @@ impl Endpoint {
         }
     }
 
-    /// Other parameters configure an application's client library, and are ignored. None of them weakens TLS.
+    /// Applies the URL's query parameters. Unknown parameters are meant for an application's client library and are
+    /// ignored; none of them can weaken TLS.
     fn with_query(mut self, query: &str) -> Result<Endpoint, &'static str> {
         let parameters = query.split('&').filter_map(|parameter| parameter.split_once('='));
         for (name, value) in parameters.filter(|(_, value)| !value.is_empty()) {
@@ -66,7 +67,7 @@ impl FromStr for Endpoint {
             _ => return Err(INVALID),
         };
         let (rest, query) = split_query(rest);
-        // Splitting at the last @ keeps every part of an unescaped password out of the host, which messages name.
+        // Split at the last @, so that no part of an unescaped password ends up in the host, which appears in messages.
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
         let [user, password] =
@@ -83,7 +84,7 @@ impl FromStr for Endpoint {
     }
 }
 
-/// An unescaped password may contain a `?` before the host, or an `@` in the query.
+/// Splits off a URL's query. An unescaped password may contain a `?` before the host, or an `@` in the query.
 fn split_query(url: &str) -> (&str, &str) {
     let credentials = ["?password=", "&password=", "?username=", "&username="];
     let end = credentials.iter().filter_map(|name| url.find(name)).min().unwrap_or(url.len());
@@ -91,7 +92,8 @@ fn split_query(url: &str) -> (&str, &str) {
     url[host..].find('?').map_or((url, ""), |mark| (&url[..host + mark], &url[host + mark + 1..]))
 }
 
-/// Also accepts an IPv6 address without a port. `::1:7000` has a port, as in the replies of a cluster.
+/// Parses an address, including an IPv6 address without a port. `::1:7000` is read as having a port, as in cluster
+/// replies.
 fn parse_address(text: &str) -> Result<Address, &'static str> {
     let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     let is_bare = is_ipv6(text) && !text.parse().is_ok_and(|address: Address| is_ipv6(&address.host));

@@ -1,10 +1,11 @@
-//! Walks the keys of one node, and queries each page of them in a pipeline. Called by `estimate` and `client`.
+//! Scans the keys of one node, and queries each page of keys in a pipeline. Called by `estimate` and `client`.
 
 use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::{ErrorKind, Result};
 use crate::resp::client::write_request;
 
-/// Enables reads on a cluster's replica, and preserves the eviction order, as far as the server supports either.
+/// Prepares a connection for scanning, where the server supports it: enables reads on a cluster replica, and keeps the
+/// scan from affecting the eviction order.
 pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Result<()> {
     if is_cluster {
         connection.call(&["READONLY"]).await?;
@@ -20,7 +21,7 @@ pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Re
 pub(super) struct Cursor(Option<Frame>);
 
 impl Cursor {
-    /// Sends the cursor between `command` and `options`. None after the last page.
+    /// Fetches the next page. The cursor is sent between `command` and `options`. Returns None after the last page.
     pub(super) async fn next_page(
         &mut self,
         connection: &mut Connection,

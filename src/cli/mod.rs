@@ -121,7 +121,7 @@ pub fn main() -> ExitCode {
         }
         _ => {}
     }
-    // The server would quote the URL as a bad directive or file name.
+    // Catch a URL here: the server would quote it in an error about a bad directive or file name.
     if words.iter().take(2).any(|word| word.starts_with("redis://") || word.starts_with("rediss://")) {
         let tip = subcommands::suggestion(&words[0]).unwrap_or_default();
         output::note(&format!("error: a URL needs a subcommand, as in `russet cli URL`{}", tip.trim_end()));
@@ -145,8 +145,8 @@ fn role_of(name: &str, arguments: &[OsString]) -> (Role, Vec<OsString>) {
     (if is_sentinel { Role::Sentinel } else { Role::Server }, others)
 }
 
-/// The text for `--version`. Programs that start a server parse it, and expect the format that belongs to the name they
-/// called.
+/// The text for `--version`. Programs that start a server parse it, and expect the format of the program name that they
+/// invoked.
 fn version(name: &str) -> String {
     let (product, version) = match name.strip_suffix("-server") {
         Some("redis") => ("Redis", REDIS_VERSION),

@@ -13,7 +13,7 @@ use crate::base::disk::reason;
 const COLUMNS: usize = 80;
 pub(super) const BYTES: &str = "{bytes} of {total_bytes}";
 
-/// The result of a subcommand, in both formats.
+/// The result of a subcommand, as text and as JSON.
 pub(super) struct Outcome {
     pub(super) text: String,
     pub(super) json: Value,
@@ -130,7 +130,7 @@ pub(super) fn bar(what: &'static str, total: u64, amount: &str) -> ProgressBar {
 }
 
 pub(super) trait PathContext<T> {
-    /// Names the file in the error.
+    /// Adds the file's path to the error.
     fn at(self, path: &Path) -> Result<T>;
 }
 

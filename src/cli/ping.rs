@@ -63,7 +63,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
     }
 }
 
-/// How to reach the given server, or else the one of `--config`.
+/// Determines how to reach the given server, or else the server that `--config` describes.
 pub(super) fn locate(
     options: &ConnectionOptions,
     config: &Config,

@@ -7,7 +7,7 @@ use crate::admin::Result;
 use crate::admin::connection::Connection;
 use crate::resp::client::write_request;
 
-/// Scripts can nest replies almost 8,000 deep.
+/// The maximum nesting depth. Scripts can nest replies almost 8,000 levels deep.
 const DEPTH_MAX: usize = 10_000;
 
 pub(super) struct Reply(pub(super) Vec<Token>);
@@ -22,7 +22,7 @@ pub(super) enum Token {
     BigNumber(Bytes),
     Boolean(bool),
     Null,
-    /// With the number of elements, of which a map has two per entry.
+    /// The start of an aggregate, with its number of elements. A map has two elements per entry.
     Open(Aggregate, usize),
     Close,
 }
@@ -43,9 +43,10 @@ pub(super) async fn send(connection: &mut Connection, words: &[&[u8]]) -> Result
 }
 
 impl Reply {
-    /// Attributes are discarded.
+    /// Reads one reply. RESP3 attributes are discarded.
     pub(super) async fn read(connection: &mut Connection) -> Result<Reply> {
-        // Each open aggregate has the index of its token, and the number of elements that it still lacks.
+        // `open` holds, for each unfinished aggregate, the index of its token and the number of elements still to be
+        // read.
         let (mut tokens, mut open) = (Vec::new(), Vec::<(usize, usize)>::new());
         while tokens.is_empty() || !open.is_empty() {
             let token = Token::read(connection).await?;

@@ -1,4 +1,4 @@
-//! What all cluster commands share: options, the client, confirmation of plans, and bounded waits.
+//! The state shared by all cluster commands: options, the client, confirmation of plans, and bounded waits.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ use crate::config::Config;
 const DEFAULT_WAIT_SECONDS: u32 = 60;
 /// The minimum timeout of transfers, which may wait for a large key or a slow disk.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time for a large node to save or free its data, as in the systemd unit and the chart.
+/// The time allowed for a large node to save or free its data. The systemd unit and the Helm chart use the same value.
 pub(super) const SAVE_SECONDS: u32 = 600;
-/// A shorter argument is a port rather than the prefix of a node ID.
+/// The minimum length of a node ID prefix. A shorter argument is treated as a port.
 const ID_PREFIX_MIN: usize = 6;
 const ID_LENGTH: usize = 40;
 
@@ -64,7 +64,7 @@ impl Options {
             bail!("standard input is not a terminal; pass --yes to apply this plan");
         }
         let mut answer = String::new();
-        // An unreadable answer is a refusal.
+        // An answer that cannot be read counts as a refusal.
         let _ = write!(io::stderr(), "Apply this plan? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             bail!("cancelled; nothing was changed");
@@ -76,12 +76,12 @@ impl Options {
         Deadline::after(self.wait.unwrap_or(DEFAULT_WAIT_SECONDS))
     }
 
-    /// For nodes that save their data before they exit.
+    /// The deadline for nodes that save their data before they exit.
     pub(super) fn shutdown_deadline(&self) -> Deadline {
         Deadline::after(self.wait.unwrap_or(SAVE_SECONDS))
     }
 
-    /// Expires at once unless `--wait` is given.
+    /// A deadline that expires immediately unless `--wait` is given.
     pub(super) fn explicit_deadline(&self) -> Deadline {
         Deadline::after(self.wait.unwrap_or(0))
     }
@@ -183,7 +183,8 @@ pub(super) struct Deadline {
     started: Instant,
     extended: Instant,
     limit: Duration,
-    /// The least remaining work that `approach` has seen since the last other progress.
+    /// The smallest amount of remaining work that `approach` has seen since the time limit was last restarted for
+    /// another reason.
     remaining: u64,
 }
 
@@ -247,8 +248,8 @@ impl Deadline {
         self.pause(&error.message).await
     }
 
-    /// Repeats an idempotent command while the node rejects it. The node may be loading or deleting its data, and the
-    /// command may free them.
+    /// Repeats an idempotent command while the node rejects it, for example because the node is loading or deleting its
+    /// data. The command itself may take long to free that data.
     pub(super) async fn call(&mut self, session: &Session<'_>, address: &Address, words: &[&str]) -> Result<()> {
         loop {
             match session.transfer_connection(address).await?.call(words).await {
@@ -264,7 +265,7 @@ impl Deadline {
     }
 }
 
-/// How far the slowest replica in a master's INFO is from this offset.
+/// How many bytes the slowest replica in a master's INFO is behind this offset.
 pub(super) fn unacknowledged_bytes(info: &Fields, goal: u64) -> u64 {
     replica_fields(info, "offset=").map(|offset| goal.saturating_sub(offset.parse().unwrap_or(0))).max().unwrap_or(0)
 }

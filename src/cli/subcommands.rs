@@ -102,7 +102,7 @@ pub(super) fn print_help(tool: &str) -> ExitCode {
     }
 }
 
-/// Names the subcommand that is most similar to a word that is neither an option nor a file.
+/// Suggests the most similar subcommand for a word that is neither an option nor a file.
 pub(super) fn suggestion(word: &str) -> Option<String> {
     if word.starts_with('-') || Path::new(word).exists() {
         return None;
@@ -140,7 +140,8 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
             (Ok(Outcome::message(String::from_utf8_lossy(&script).into_owned())), false)
         }
         Tool::Man { dir } => {
-            // A positional argument before the subcommands would break their completion.
+            // The positional argument is added only here, because before the subcommands it would break their shell
+            // completion.
             let root = documented().arg(arg!([CONFIG] "The configuration file, followed by any --DIRECTIVE VALUE"));
             let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(root, dir));
             (written.at(dir).map(|()| Outcome::message(format!("Wrote the man pages to {}.", dir.display()))), false)
@@ -149,7 +150,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
     output::finish(result.map_err(with_missing_option), json, failure_code)
 }
 
-/// Prints the help or a usage error, and then fails with the exit code.
+/// Parses the arguments. For a help request or a usage error, prints the text and returns the exit code as the error.
 fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
     let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     // Options may precede the name of a cluster command.
@@ -200,7 +201,7 @@ fn block_on(work: LocalBoxFuture<'_, Result<Outcome>>) -> Result<Outcome> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let result = runtime.block_on(work);
-    // A DNS lookup that timed out may still be running.
+    // Do not wait for the runtime, because a DNS lookup that timed out may still be running.
     runtime.shutdown_background();
     result
 }

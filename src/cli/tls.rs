@@ -28,9 +28,10 @@ const SYSTEM_BUNDLES: [&str; 4] = [
 #[derive(Clone)]
 pub(super) struct TlsClient {
     connector: TlsConnector,
-    /// From `--sni`.
+    /// The server name from `--sni`.
     name: Option<ServerName<'static>>,
-    /// The hostname on the command line. It also names the nodes that a cluster lists by IP address.
+    /// The hostname on the command line. It is also used as the server name for nodes that a cluster lists by IP
+    /// address.
     seed_name: Option<ServerName<'static>>,
 }
 
@@ -66,7 +67,7 @@ impl TlsClient {
     }
 }
 
-/// None for an IP address.
+/// The host as a TLS server name. None for an IP address.
 fn hostname(host: &str) -> Option<ServerName<'static>> {
     host.to_owned().try_into().ok().map(ServerName::DnsName)
 }

@@ -1,4 +1,4 @@
-//! The modes that need no terminal.
+//! The non-interactive modes of the client.
 
 use std::io::{self, BufRead, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -17,11 +17,11 @@ use crate::cli::reply::{self, Reply, Token};
 use crate::reactor::start::random_seed;
 use crate::resp::parser::split_args;
 
-/// How long `--pipe` waits for a reply after its input has ended, perhaps in the middle of a command.
+/// How long `--pipe` waits for a reply after its input has ended. The input may have ended in the middle of a command.
 const PIPE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Commands that inspect or administer one node. In a script they run on the node that the operator named. All others
-/// continue where the last redirect led, as WAIT, MULTI and EVALSHA require.
+/// Commands that inspect or administer one node. In a script, they run on the node that the operator specified. All
+/// other commands run on the node of the last redirection, as WAIT, MULTI and EVALSHA require.
 const NODE_COMMANDS: &[&str] = &[
     "ACL",
     "BACKUP",
@@ -146,7 +146,8 @@ pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arg
     }
 }
 
-/// The input is not parsed. A final ECHO of a random marker shows when all replies have arrived.
+/// Runs `--pipe`. The input is sent without being parsed, and a final ECHO of a random marker shows when all replies
+/// have arrived.
 pub(super) async fn pipe(mut link: Link) -> Result<Outcome> {
     let (mut reader, mut writer) = link.take_connection().await?.split();
     let (mark, replies) = (hex(&random_seed()), std::cell::Cell::new(0u64));

@@ -10,7 +10,7 @@ use crate::base::disk::reason;
 use crate::cli::output::printable;
 use crate::cli::reply::{Aggregate, Reply, Token};
 
-/// Commands whose reply is text for people, which is printed without quotes.
+/// Commands whose reply is human-readable text, which is printed without quotes.
 const REPORTS: [&str; 10] = [
     "info",
     "lolwut",
@@ -44,7 +44,7 @@ struct Level {
     kind: Aggregate,
     /// The index of the current element.
     index: usize,
-    /// On a terminal, the column and the width of the elements' numbers.
+    /// On a terminal, the column at which the elements' numbers start. The next field is their width.
     indent: usize,
     digits: usize,
 }

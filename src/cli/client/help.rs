@@ -57,7 +57,8 @@ impl Help {
         text
     }
 
-    /// The commands, subcommands or keywords that start with `word` and may follow `before`, in the case of `word`.
+    /// The commands, subcommands or keywords that start with `word` and may follow `before`. They use the same letter
+    /// case as `word`.
     pub(super) fn completions(&self, before: &str, word: &str) -> Vec<String> {
         let before: String = before.split_whitespace().map(|word| word.to_uppercase() + " ").collect();
         let before = before.strip_prefix("HELP ").unwrap_or(&before);
@@ -68,7 +69,7 @@ impl Help {
         matches.map(|candidate| if word == upper { candidate.to_owned() } else { candidate.to_lowercase() }).collect()
     }
 
-    /// The arguments that may follow. There is no hint once their position is ambiguous.
+    /// A hint with the arguments that may follow. There is no hint once their position is ambiguous.
     pub(super) fn hint(&self, line: &str) -> Option<String> {
         let (entry, typed_count) = self.find(line)?;
         let (typed, rest) = entry.arguments.split_at_checked(typed_count)?;
@@ -76,7 +77,7 @@ impl Help {
         typed.iter().all(|argument| !argument.contains([' ', '['])).then(|| format!("{space}{}", rest.join(" ")))
     }
 
-    /// The command of a line, and the number of its arguments there.
+    /// Finds the command in an input line, and returns it with the number of arguments typed so far.
     fn find(&self, line: &str) -> Option<(&Entry, usize)> {
         let words = crate::resp::parser::split_args(line.as_bytes())?;
         [2, 1].into_iter().find_map(|length| {

@@ -63,7 +63,7 @@ impl Link {
         Ok(connection)
     }
 
-    /// The next command reconnects.
+    /// Closes the connection. The next command reconnects.
     pub(super) fn disconnect(&mut self) {
         (self.connection, self.is_in_multi, self.is_watching) = (None, false, false);
     }
@@ -116,7 +116,7 @@ impl Link {
         Ok(())
     }
 
-    /// Returns the first reply that is not a redirect to follow.
+    /// Sends a request and follows redirections. Returns the first reply that is not a redirection to follow.
     async fn request(&mut self, printer: &Printer<'_>, name: &str, words: &[&[u8]]) -> Result<Reply> {
         for _ in 0..REDIRECTS_MAX {
             let connection = self.connection().await?;
@@ -128,7 +128,8 @@ impl Link {
                 }
                 reply = Reply::read(connection).await?;
             }
-            // On another connection, the command would run outside its transaction.
+            // Redirections are not followed in a transaction, because on another connection the command would run
+            // outside it.
             let may_follow = self.follows_redirects && !self.is_in_transaction();
             let error = reply.error().filter(|_| may_follow).unwrap_or_default();
             let [kind @ ("MOVED" | "ASK"), slot, target] = error.split(' ').collect::<Vec<_>>()[..] else {
@@ -139,7 +140,7 @@ impl Link {
             if printer.format == Format::Terminal {
                 note(&format!("-> Redirected to slot [{slot}] located at {address}"));
             }
-            // If the other node is down, this link stays usable.
+            // Connect with a new `Link` first, so that this one stays usable if the other node is down.
             let mut next = Link { db: self.db, is_resp3: self.is_resp3, ..Link::new(self.dialer.clone(), address) };
             next.dialer.unix_socket = None;
             let connection = next.connection().await?;

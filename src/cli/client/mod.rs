@@ -132,7 +132,7 @@ pub(super) struct Arguments {
     connection: ConnectionOptions,
 }
 
-/// Puts `-u` before an address that follows `russet cli`, where clap would take it for the command.
+/// Inserts `-u` before an address that directly follows `russet cli`, because clap would parse it as the command.
 pub(super) fn mark_address(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let first = arguments.get(2).and_then(|word| word.to_str()).unwrap_or_default();
     if !first.starts_with('-') && (first.contains(':') || first.parse::<u16>().is_ok()) {
@@ -146,7 +146,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
         let (redis, own) = (crate::server::REDIS_VERSION, env!("CARGO_PKG_VERSION"));
         return Ok(Outcome::message(format!("redis-cli {redis} (Russet {own})")));
     }
-    // The server would echo the URL, with any password, in its unknown-command error.
+    // Reject a URL given as the command: the server would echo it, with any password, in its unknown-command error.
     if arguments.eval.is_none() && arguments.command.first().is_some_and(|word| word.to_string_lossy().contains("://"))
     {
         bail!("a URL must be the first argument, or follow -u");

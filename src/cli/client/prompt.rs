@@ -76,7 +76,8 @@ pub(super) async fn run(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
     }
 }
 
-/// Ctrl-C closes the connection, which cancels a subscription or a blocked command.
+/// Runs a command that Ctrl-C can interrupt. Ctrl-C closes the connection, which cancels a subscription or a blocked
+/// command.
 async fn run_interruptibly(
     link: &mut Link,
     printer: &Printer<'_>,
@@ -97,7 +98,7 @@ async fn run_interruptibly(
     Err(format!("interrupted{remark}").into())
 }
 
-/// Uses its own connection, because the link may use RESP3.
+/// Fetches the command documentation over a separate connection, because the main link may use RESP3.
 async fn fetch_help(link: &Link) -> Help {
     let mut help = Help::default();
     if let Ok(mut connection) = link.dialer.connect(&link.address).await
@@ -111,7 +112,7 @@ async fn fetch_help(link: &Link) -> Help {
 fn history_path() -> Option<PathBuf> {
     let path =
         env::var_os("RUSSET_HISTORY").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".russet_history")));
-    // The editor changes the file's permissions, which must not happen to /dev/null.
+    // Accept only a regular file: the line editor changes the file's permissions, which must not happen to /dev/null.
     path.filter(|path| path.is_file() || !path.exists())
 }
 
@@ -132,7 +133,7 @@ impl Completer for Help {
     }
 }
 
-/// A hint that the right arrow does not insert.
+/// A syntax hint, which is only displayed: the right arrow key does not insert it.
 pub(super) struct Syntax(String);
 
 impl Hint for Syntax {

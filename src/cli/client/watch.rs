@@ -16,7 +16,7 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = Duration::from_millis(10);
 const LINES_PER_HEADER: u64 = 20;
 
-/// Continues through a restart of the server.
+/// Runs `--stat`. It keeps running if the server restarts.
 pub(super) async fn stat(link: &mut Link, arguments: &Arguments) -> Result<()> {
     let line = |[keys, memory, clients, blocked, requests, connections]: [&str; 6]| {
         write(format!("{keys:11} {memory:11} {clients:8} {blocked:8} {requests:24} {connections}\n").as_bytes())
@@ -51,7 +51,7 @@ pub(super) async fn stat(link: &mut Link, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Updates one line on a terminal. Otherwise prints one result after the interval.
+/// Runs `--latency`. On a terminal it keeps updating one line; otherwise it prints one result after the interval.
 pub(super) async fn latency(connection: &mut Connection, arguments: &Arguments) -> Result<()> {
     let (started, format) = (Instant::now(), arguments.format());
     let (mut min, mut max, mut sum, mut count) = (f64::INFINITY, 0.0, 0.0, 0u64);

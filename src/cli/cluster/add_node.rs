@@ -94,7 +94,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(dry_run);
     }
     if let Some(source) = survey.owners().find(|node| node.info.number("number_of_libraries") > 0) {
-        // Slot migration transfers only keys.
+        // Copy the functions separately, because slot migration transfers only keys.
         let functions = session.client.call(&source.address, &["FUNCTION", "DUMP"]).await?;
         for master in masters.iter().filter(|node| node.member.slots.is_empty()) {
             let mut connection = session.client.connect(&master.address).await?;
@@ -107,8 +107,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     Ok(Outcome::message(text).with("moved_slots", moved))
 }
 
-/// The master with the fewest working replicas, counting `planned` ones and ignoring `leaving` nodes. Among equals, one on
-/// another host is preferred.
+/// The master with the fewest working replicas, counting `planned` replicas and ignoring `leaving` nodes. In a tie, a
+/// master on a different host is preferred.
 pub(super) fn neediest_master<'a>(
     survey: &'a Survey,
     replica: &Node,

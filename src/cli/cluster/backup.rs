@@ -182,7 +182,8 @@ fn assign<'a>(survey: &'a Survey, missing: &SlotSet) -> Vec<(&'a Node, SlotSet)>
     tasks
 }
 
-/// The original seed may be the node that failed, or may have left the cluster.
+/// Surveys the cluster again through any node that was reachable, because the original seed may have failed or left the
+/// cluster.
 async fn survey_again(session: &Session<'_>, previous: &Survey) -> Result<Survey> {
     for node in previous.reachable() {
         if let Ok(survey) = survey(session, &node.address).await
@@ -195,7 +196,7 @@ async fn survey_again(session: &Session<'_>, previous: &Survey) -> Result<Survey
     bail!("no node is reachable any more")
 }
 
-/// Downloads a snapshot, and returns those of the wanted slots for which it is valid.
+/// Downloads a snapshot, and returns the subset of the wanted slots for which it is valid.
 async fn fetch(
     session: &Session<'_>,
     before: &Node,
@@ -204,8 +205,8 @@ async fn fetch(
     progress: &ProgressBar,
 ) -> Result<SlotSet> {
     let mut connection = session.transfer_connection(&before.address).await?;
-    // Unless the replica accepts the master's own RDB dialect, the master aborts running slot imports or omits newer
-    // types.
+    // Announce support for the master's own RDB dialect. Otherwise the master aborts running slot imports or omits
+    // newer types.
     connection.call(&["REPLCONF", "capa", "eof", "capa", "russet", "rdb-only", "1"]).await?;
     if let (("Valkey", version), Some(_)) = (before.product(), before.dialect()) {
         connection.call(&["REPLCONF", "version", version]).await?;
@@ -231,7 +232,8 @@ async fn fetch(
     Ok(slots)
 }
 
-/// The header announces either the snapshot's length, or a random mark that follows the snapshot.
+/// Downloads a snapshot to `path`. The header announces either the snapshot's length, or a random marker that follows
+/// the snapshot.
 async fn download(connection: &mut Connection, header: &str, path: &Path, progress: &ProgressBar) -> Result<()> {
     let (mark, mut remaining) = match (header.strip_prefix("$EOF:"), header.strip_prefix('$').map(str::parse)) {
         (Some(mark), _) if mark.len() == EOF_MARK_BYTES => (mark.as_bytes(), usize::MAX),
@@ -252,7 +254,7 @@ async fn download(connection: &mut Connection, header: &str, path: &Path, progre
     }
 }
 
-/// Makes a file durable, and proves that `restore` can decode it. Returns its entry and the slots that it holds.
+/// Makes a file durable, and verifies that `restore` can decode it. Returns its entry and the slots that it holds.
 fn verify(path: &Path, name: String, slots: &SlotSet, source: &Address) -> Result<(Entry, SlotSet)> {
     sync(path)?;
     let bytes = fs::metadata(path).at(path)?.len();

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use crate::base::slot::Slot;
 use crate::cluster::slots::SlotSet;
 
-/// Absorbs rounding errors, so that a move which gains nothing is not made.
+/// A tolerance for rounding errors, so that no slot is moved without a real gain.
 const EPSILON: f64 = 1e-6;
 
-/// Which masters give up slots.
+/// Which masters may lose slots.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
     /// All masters, unless each is within this fraction of its target share.
@@ -17,8 +17,8 @@ pub(super) enum Scope {
     Drain,
 }
 
-/// Takes each master's slots and weight, and each slot's positive load. Returns the slots to move, by the indexes of source
-/// and target.
+/// Plans a rebalance from each master's slots and weight, and each slot's load, which must be positive. Returns the
+/// slots to move, keyed by the indexes of source and target.
 pub(super) fn balance(masters: &[(&SlotSet, f64)], loads: &[f64], scope: Scope) -> BTreeMap<(usize, usize), SlotSet> {
     let load_of = |slots: &SlotSet| slots.iter().map(|slot| loads[slot.index()]).sum::<f64>();
     let unit = masters.iter().map(|(slots, _)| load_of(slots)).sum::<f64>()
@@ -36,7 +36,8 @@ pub(super) fn balance(masters: &[(&SlotSet, f64)], loads: &[f64], scope: Scope) 
     let mut current = None;
     for source in sources {
         let (slots, is_drained): (Vec<Slot>, _) = (masters[source].0.iter().collect(), masters[source].1 == 0.0);
-        // A master that loses its last slot becomes a replica.
+        // Keep one slot unless the master is being drained, because a master that loses its last slot becomes a
+        // replica.
         for slot in slots.into_iter().skip(usize::from(!is_drained)).rev() {
             let load = loads[slot.index()];
             let emptiest = || targets.iter().copied().min_by(|one, other| excess[*one].total_cmp(&excess[*other]));

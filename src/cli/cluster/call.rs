@@ -17,7 +17,7 @@ use crate::cli::reply::{self, Reply, Token};
 use crate::cli::secrets::is_secret_command;
 use crate::cli::session::{SAVE_SECONDS, Session};
 
-/// Serializers and parsers of JSON are recursive, so deeper arrays are flattened.
+/// Arrays nested deeper than this are flattened, because JSON serializers and parsers are recursive.
 const JSON_DEPTH_MAX: usize = 100;
 
 /// Commands without the `write` flag that need confirmation too.
@@ -48,8 +48,8 @@ pub(in crate::cli) struct Arguments {
     replicas: bool,
 }
 
-/// Would clap take an argument of the command for short options? It reads the ACL rule `-append` as `-a ppend`, and
-/// `-hset` as a request for help.
+/// Whether clap would parse an argument of the Redis command as short options. For example, it reads the ACL rule
+/// `-append` as `-a ppend`, and `-hset` as a request for help.
 pub(in crate::cli) fn has_ambiguous_argument(arguments: &[OsString]) -> bool {
     let pairs = arguments
         .windows(2)
@@ -69,7 +69,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let mut flags = info.elements().iter().filter_map(|command| command.elements().get(2)).flat_map(Frame::elements);
     let is_write = flags.any(|flag| flag.bytes() == b"write");
     let is_selected = |node: &&Node| match node.member.is_master() {
-        // A crashed master is still listed as a master after its replica has taken over.
+        // Skip a crashed master without slots: it is still listed as a master after its replica has taken over.
         true if (arguments.masters || is_write) && node.error.is_some() && node.member.slots.is_empty() => false,
         true => !arguments.replicas,
         false => arguments.replicas || !(arguments.masters || is_write),

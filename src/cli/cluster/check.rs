@@ -33,8 +33,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
 }
 
-/// Also returns whether there is a problem to wait for. An unauthenticated bus does not count: only the operator can
-/// fix it.
+/// Runs the check once. Also returns whether there is a problem that waiting may resolve. An unauthenticated bus does
+/// not count, because only the operator can fix it.
 async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<(Outcome, bool)> {
     let survey = session.survey(arguments.seed.address()).await?;
     let mut findings = check(&session.client, &survey).await;

@@ -1,4 +1,4 @@
-//! `russet cluster create`. The plan depends only on the list of nodes, so a second run completes the first.
+//! `russet cluster create`. The plan depends only on the list of nodes, so a second run completes an interrupted one.
 
 use clap::Args;
 
@@ -51,7 +51,7 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// None if the nodes already form a cluster.
+    /// Plans the cluster. Returns None if the nodes already form a cluster.
     async fn new(session: &Session<'_>, nodes: &'a [Node], replicas: u16) -> Result<Option<Plan<'a>>> {
         let master_of = join::form_shards(nodes, replicas)?;
         let count = nodes.len() / (usize::from(replicas) + 1);
@@ -77,7 +77,7 @@ impl<'a> Plan<'a> {
         Ok(Some(plan))
     }
 
-    /// Every node must be empty, or in a state that an interrupted run of this plan leaves.
+    /// Checks that every node is either empty or in a state left by an interrupted run of this plan.
     fn check_unused(&self) -> Result<()> {
         for node in &self.nodes {
             let Node { address, member, .. } = node;

@@ -15,7 +15,7 @@ pub(super) async fn warnings(client: &Client, nodes: &[&Node], changes: &[[&str;
     let changes = Fields(changes.iter().map(|[name, value]| (canonical(name), value.to_lowercase())).collect());
     let mut warnings = Vec::new();
     for node in nodes.iter().filter(|node| node.info.key_count() > 0) {
-        // The defaults apply if the user lacks CONFIG GET.
+        // The defaults are assumed if the user may not run CONFIG GET.
         let command = ["CONFIG", "GET", EXEMPT_DATABASES, "replica-ignore-maxmemory"];
         let mut config = client.fields(&node.address, &command).await.unwrap_or_default();
         let (_, share_before) = predict(node, &config);
@@ -35,11 +35,12 @@ pub(super) async fn warnings(client: &Client, nodes: &[&Node], changes: &[[&str;
     warnings
 }
 
-/// The limit of the data, and the share of keys that it evicts. INFO supplies the directives that `config` lacks.
+/// Returns the dataset's memory limit, and the share of keys that this limit would evict. Directives that `config`
+/// lacks are read from INFO.
 fn predict(node: &Node, config: &Fields) -> (u64, f64) {
     let info = &node.info;
     let value = |name: &str| config.0.get(name).map_or(info.text(&name.replace('-', "_")), String::as_str);
-    // Zero is no limit, and the node rejects an invalid value.
+    // Zero means no limit. An invalid value is treated the same way, because the node will reject it.
     let bytes = |text: &str| parse_memory(text.as_bytes()).ok().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
     let process_limit = bytes(value("process-memory-limit"));
     let maxmemory = match value("maxmemory").strip_suffix('%') {

@@ -10,7 +10,8 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::output::Outcome;
 use crate::cli::session::{Deadline, Session};
 
-/// Nodes abandon a manual failover after 5 s by default. Each attempt pauses the master's writes.
+/// The time allowed for one attempt. Nodes abort a manual failover after 5 s by default, and each attempt pauses the
+/// master's writes.
 const ATTEMPT_SECONDS: u32 = 7;
 const ATTEMPTS_MAX: u32 = 3;
 

@@ -40,7 +40,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let mut owners: Vec<&Node> = survey.owners().collect();
     owners.sort_by_key(|node| node.member.slots.len());
     let Some(&smallest) = owners.first() else { bail!("{seed} has not joined a cluster") };
-    // Consecutive empty slots go to one master until it has its share.
+    // Consecutive uncovered slots are assigned to one master until it has its share.
     let share = SLOTS.div_ceil(owners.len());
     let mut recipients =
         owners.iter().flat_map(|node| std::iter::repeat_n(*node, share.saturating_sub(node.member.slots.len())));
@@ -112,7 +112,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     Ok(Outcome::message(format!("Fixed {}.", counted(affected.len(), "slot"))).with("fixed_slots", affected.len()))
 }
 
-/// Returns the cluster without the nodes to forget, and those nodes.
+/// Returns a survey of the cluster without the nodes to forget, and the list of those nodes.
 async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey, Vec<Node>)> {
     let (seed, may_forget) = (arguments.seed.address(), arguments.forget_lost_shards);
     let obstacle = |survey: &Survey| {
@@ -138,7 +138,8 @@ async fn assign(session: &Session<'_>, node: &Node, slots: &SlotSet) -> Result<(
     for range in slots.ranges() {
         let [first, last] = [range.start(), range.end()].map(ToString::to_string);
         match client.call(address, &["CLUSTER", "ADDSLOTSRANGE", &first, &last]).await {
-            // Only SETSLOT works while the node still attributes a slot to a former owner.
+            // Fall back to SETSLOT, the only command that works while the node still attributes a slot to a former
+            // owner.
             Err(error) if error.kind == ErrorKind::Reply => {
                 for slot in range {
                     client.call(address, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", node.id()]).await?;
@@ -150,9 +151,10 @@ async fn assign(session: &Session<'_>, node: &Node, slots: &SlotSet) -> Result<(
     client.call(address, &["CLUSTER", "BUMPEPOCH"]).await.map(drop)
 }
 
-/// All masters except those that are down, own no slots and are the target of no migration, such as one that has been replaced.
+/// The masters that a repair involves. A master is left out if it is down, owns no slots and is not the target of a
+/// migration, as is the case after it has been replaced.
 fn involved_masters(survey: &Survey) -> impl Iterator<Item = &Node> {
-    // Any master may hold the keys of an uncovered slot.
+    // All masters are needed if a slot is uncovered, because any of them may hold its keys.
     let needs_all = !survey.uncovered_slots().is_empty();
     let is_target =
         |node: &Node| survey.masters().flat_map(|other| &other.member.migrating).any(|(_, id)| id == node.id());
@@ -170,7 +172,7 @@ fn imports_elsewhere(survey: &Survey, node: &Node, slot: Slot, owner: &Node) -> 
 }
 
 impl<'a> Repair<'a> {
-    /// `holders` are the masters that have keys of the slot.
+    /// Plans the repair of one slot. `holders` are the masters that have keys in the slot.
     fn plan(survey: &'a Survey, slot: Slot, owner: &'a Node, holders: &[&'a Node]) -> Result<Repair<'a>> {
         let is_other = |node: &&Node| node.id() != owner.id();
         let marked = owner.member.migrating.iter().find(|(open, _)| *open == slot).and_then(|(_, id)| survey.node(id));
@@ -222,7 +224,7 @@ impl<'a> Repair<'a> {
                 if keys.elements().is_empty() {
                     break;
                 }
-                // If both nodes have a key, clients have been using the owner's copy.
+                // Use REPLACE: if both nodes have a key, clients have been using the owner's copy.
                 let mut command: Vec<&[u8]> =
                     vec![b"MIGRATE", host, port.as_bytes(), b"", db.as_bytes(), MIGRATE_TIMEOUT_MS, b"REPLACE"];
                 if let Some((user, password)) = &session.dialer.credentials {
@@ -235,7 +237,7 @@ impl<'a> Repair<'a> {
         }
         client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await?;
         match client.call(&owner.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await {
-            // An owner that lost its last slot has become a replica.
+            // This error is expected from an owner that lost its last slot and has become a replica.
             Err(error) if !error.message.contains("only with") => Err(error),
             _ => Ok(()),
         }

@@ -13,7 +13,8 @@ use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 
-/// A new node meets this many nodes directly, and learns of the rest by gossip, which is slower.
+/// A new node is introduced to this many nodes directly (CLUSTER MEET). It learns of the rest by gossip, which is
+/// slower.
 const MEETINGS_MAX: usize = 16;
 
 /// Queries new nodes. In the result, `member.address` has the IP address at which other nodes can meet the node.
@@ -39,7 +40,7 @@ pub(in crate::cli) async fn inspect(session: &Session<'_>, addresses: &[Address]
     Ok(nodes)
 }
 
-/// A node that has no peers yet does not know its own IP address.
+/// Determines a node's IP address. A node that has no peers yet does not know its own address.
 async fn ip_of(node: &Node) -> Result<String> {
     if !node.member.address.host.is_empty() {
         return Ok(node.member.address.host.clone());
@@ -136,7 +137,8 @@ pub(super) async fn require_access(session: &Session<'_>, from: &Node, to: &Node
     Ok(())
 }
 
-/// Introduces the nodes from index `first_new` on to the earlier ones, and attaches each replica to its master.
+/// Introduces the new nodes, which start at index `first_new`, to the earlier nodes, and attaches each replica to its
+/// master.
 pub(in crate::cli) async fn introduce(
     session: &Session<'_>,
     nodes: &[&Node],
@@ -182,7 +184,8 @@ pub(super) async fn join(
                     Some(format!("replica {address} has not synced"))
                 }
                 Some(node) if !node.is_cluster_up() => Some(format!("{address} does not serve yet")),
-                // New nodes learn nothing reliable about unreachable ones.
+                // Disagreements count only if all nodes are reachable, because new nodes learn nothing reliable about
+                // unreachable nodes.
                 Some(node) => survey.disagreement(node).filter(|_| survey.reachable().count() == survey.nodes.len()),
             }
         }))

@@ -9,7 +9,7 @@ use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 
-/// Fails with the remedy if a master is unreachable.
+/// Fails if a master is unreachable, with an error that explains the remedy.
 pub(super) fn require_master(survey: &Survey, master: &Node, seed: &Address) -> Result<()> {
     master.require_reachable().map_err(|error| match is_lost(survey, master) {
         true => error.with_hint(&format!(
@@ -20,7 +20,7 @@ pub(super) fn require_master(survey: &Survey, master: &Node, seed: &Address) -> 
     })
 }
 
-/// Are this node and all others of its shard gone? A node that replies with an error is still running.
+/// Whether this node and all other nodes of its shard are down. A node that replies with an error is still running.
 pub(super) fn is_lost(survey: &Survey, node: &Node) -> bool {
     let is_gone = |node: &Node| {
         node.error.as_ref().is_some_and(|error| !matches!(error.kind, ErrorKind::Denied | ErrorKind::Reply))
@@ -29,7 +29,8 @@ pub(super) fn is_lost(survey: &Survey, node: &Node) -> bool {
     is_gone(master) && survey.replicas_of(master).all(is_gone)
 }
 
-/// Names a lost node that a master still considers healthy: perhaps only this tool cannot reach it.
+/// Describes a seemingly lost node that some master still considers healthy. It may be that only this tool cannot reach
+/// it.
 pub(super) fn unconfirmed(survey: &Survey) -> Result<Option<String>> {
     if survey.owners().count() > 0 && survey.owners().all(|node| node.error.is_some()) {
         bail!("no master with slots is left; create a new cluster");
@@ -42,18 +43,19 @@ pub(super) fn unconfirmed(survey: &Survey) -> Result<Option<String>> {
     }))
 }
 
-/// Removes the lost nodes from a survey, whose slots then are uncovered.
+/// Removes the lost nodes from a survey, which leaves their slots uncovered.
 pub(super) fn extract(survey: &mut Survey) -> Vec<Node> {
     let ids: Vec<String> =
         survey.nodes.iter().filter(|node| is_lost(survey, node)).map(|node| node.id().to_owned()).collect();
     survey.nodes.extract_if(.., |node| ids.contains(&node.member.id)).collect()
 }
 
-/// A blocked or suspended process looks failed to its peers, but its port still accepts connections. On resuming, it
-/// would find its slots taken and delete its keys.
+/// Fails if a lost node's process may still be running. A blocked or suspended process looks failed to its peers, but
+/// its port still accepts connections. On resuming, it would find its slots reassigned and delete its keys.
 pub(super) async fn require_stopped(session: &Session<'_>, lost: &[Node]) -> Result<()> {
     for Node { address, error, .. } in lost {
-        // After any other error, the port may belong to a proxy or to another server.
+        // Only a timeout suggests a suspended process. After any other error, the port may belong to a proxy or to
+        // another server.
         let is_silent = error
             .as_ref()
             .is_some_and(|error| ["no reply within", "timed out"].iter().any(|cause| error.message.contains(cause)));
@@ -82,7 +84,8 @@ pub(super) fn describe(lost: &[Node]) -> Vec<String> {
     lost.iter().map(step).chain(lost.first().map(|_| warning.to_owned())).collect()
 }
 
-/// The seed node gets CLUSTER FORGET last, because a repeated command starts from its view of the cluster.
+/// Sends CLUSTER FORGET to all nodes. The seed node is last, because a repeated run of the tool starts from the seed's
+/// view of the cluster.
 pub(super) async fn forget(session: &Session<'_>, mut nodes: Vec<&Node>, ids: &[&str], seed: &Address) -> Result<()> {
     nodes.sort_by_key(|node| node.address == *seed);
     for node in nodes {
@@ -91,7 +94,7 @@ pub(super) async fn forget(session: &Session<'_>, mut nodes: Vec<&Node>, ids: &[
             while let Err(error) = session.client.call(&node.address, &["CLUSTER", "FORGET", id]).await
                 && !error.message.contains("Unknown node")
             {
-                // A replica of a removed master may be loading the data of its new one.
+                // A replica of a removed master may be loading the data of its new master, so LOADING is tolerated.
                 if !error.message.contains(": LOADING ") {
                     return Err(error);
                 }

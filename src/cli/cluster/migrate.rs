@@ -1,5 +1,5 @@
 //! Plans and runs atomic slot migrations. The nodes complete or roll back each batch on their own, so killing the tool
-//! never leaves a slot open.
+//! never leaves a slot in the migrating or importing state.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,7 +54,8 @@ pub(super) struct Move<'a> {
 }
 
 impl Move<'_> {
-    /// Redis pulls slots with an internal secret instead of `masterauth`.
+    /// Checks that the source can authenticate to the target. Redis nodes are skipped, because they use an internal
+    /// secret instead of `masterauth`.
     pub(super) async fn require_access(&self, session: &Session<'_>) -> Result<()> {
         if [self.source, self.target].iter().any(|node| node.product().0 == "Redis") {
             return Ok(());
@@ -196,7 +197,7 @@ pub(super) async fn require_no_eviction(session: &Session<'_>, node: &Node) -> R
     }
 }
 
-/// Runs one batch at a time. Returns the number of moved slots.
+/// Runs the migrations one batch at a time. Returns the number of moved slots.
 pub(super) async fn apply(session: &Session<'_>, moves: &[Move<'_>], options: &MigrationOptions) -> Result<usize> {
     let Some(first) = moves.first() else { return Ok(0) };
     let total: usize = moves.iter().map(|step| step.slots.len()).sum();
@@ -255,9 +256,10 @@ async fn migrate(session: &Session<'_>, source: &Node, target: &Node, slots: &Sl
             [&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"], &bounds[..], &["NODE", target.id()]].concat(),
         )
     };
-    // A search query can postpone this command.
+    // Use the long transfer timeout, because a search query can postpone this command.
     session.transfer_connection(&driver.address).await?.call(&command).await?;
-    // The nodes abort a stalled migration after repl-timeout, so only the time after its end is limited.
+    // The nodes abort a stalled migration after `repl-timeout`, so the deadline applies only once the migration is no
+    // longer running.
     let mut deadline = Deadline::after(1);
     loop {
         let mut migrations = Migration::list(client, &driver.address, dialect).await?;

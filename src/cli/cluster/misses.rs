@@ -129,7 +129,7 @@ fn percent(mark: &str, part: u64, whole: u64) -> String {
     if whole == 0 { "-".into() } else { format!("{mark}{:.1}%", 100.0 * part as f64 / whole as f64) }
 }
 
-/// One line without invisible characters.
+/// Escapes a prefix so that it fits on one line and has no invisible characters.
 fn escape(prefix: &[u8]) -> String {
     str::from_utf8(prefix).map_or_else(|_| prefix.escape_ascii().to_string(), |text| text.escape_debug().to_string())
 }

@@ -3,7 +3,7 @@
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Location {
     pub(super) host: String,
-    /// Empty if unknown.
+    /// The availability zone. Empty if unknown.
     pub(super) zone: String,
 }
 
@@ -27,7 +27,8 @@ pub(super) fn place(nodes: &[Location], master_count: usize) -> Vec<usize> {
     for (replica, master) in replicas.iter().zip(masters.iter().cycle()) {
         master_of[*replica] = *master;
     }
-    // With the final weight alone, no single swap can separate replicas that share a host pairwise.
+    // Start with a low weight. With the final weight alone, no single swap could separate replicas that share hosts in
+    // pairs.
     for master_weight in [1, 10] {
         swap_replicas(nodes, &replicas, &mut master_of, master_weight);
     }

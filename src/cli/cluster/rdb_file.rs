@@ -22,14 +22,14 @@ pub(in crate::cli) struct RdbFile {
     path: PathBuf,
     loader: RdbLoader<'static>,
     slots: SlotSet,
-    /// The source of the function libraries read so far.
+    /// The source code of the function libraries read so far.
     pub(super) libraries: Vec<Vec<u8>>,
     /// The index definitions, once they have been read.
     pub(super) catalog: Catalog,
 }
 
 impl RdbFile {
-    /// Reading advances `bar` by the bytes read.
+    /// Opens an RDB file. Reading advances `bar` by the number of bytes read.
     pub(in crate::cli) fn open(path: &Path, slots: &SlotSet, bar: &ProgressBar) -> Result<RdbFile> {
         let file = File::open(path).at(path)?;
         let size = file.metadata().at(path)?.len();

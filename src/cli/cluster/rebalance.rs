@@ -29,7 +29,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let survey = migrate::settled(session, arguments.seed.address()).await?;
     let mut given = BTreeMap::new();
     for (name, weight) in &arguments.weight {
-        // A drained master becomes a replica, and a repeated command still names it.
+        // Ignore a weight of zero for a replica: a drained master becomes a replica, and a repeated command still names
+        // it.
         if *weight > 0.0 || session.find(&survey, name).await?.is_none_or(|node| node.member.is_master()) {
             given.insert(session.find_master(&survey, name).await?.id(), *weight);
         }

@@ -1,5 +1,6 @@
-//! `russet cluster remove-node`: drain, reset, forget. In this order, an interrupted removal leaves the node listed, so
-//! that the next run finds it. `CLUSTER RESET` itself rejects a master that has keys.
+//! `russet cluster remove-node`: drains the node, resets it, and makes the other nodes forget it. With this order, an
+//! interrupted removal leaves the node listed, so that the next run finds it. `CLUSTER RESET` itself rejects a master
+//! that has keys.
 
 use std::time::Duration;
 
@@ -123,7 +124,8 @@ async fn detach(session: &Session<'_>, survey: &Survey, leaving: &[&str], seed: 
         session.options.deadline().call(session, &node.address, &["CLUSTER", "RESET", "SOFT"]).await?;
     }
     lost_shard::forget(session, remaining, leaving, seed).await?;
-    // The old IDs are banned for a minute. With new ones, the nodes can be added again at once.
+    // The cluster bans forgotten node IDs for a minute. A hard reset assigns new IDs, so the nodes can be added again
+    // immediately.
     for node in removed {
         client.call(&node.address, &["CLUSTER", "RESET", "HARD"]).await?;
     }

@@ -20,7 +20,7 @@ pub(super) struct RolloutOptions {
     pub(super) no_persist: bool,
 }
 
-/// Selects the files to save.
+/// The kind of settings that are changed, which determines the files to save.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Subject {
     Directives,
@@ -34,9 +34,9 @@ pub(super) type Commands<'w> = Vec<Vec<&'w [u8]>>;
 pub(super) struct Rollout<'a> {
     session: &'a Session<'a>,
     survey: &'a Survey,
-    /// None if nothing is saved.
+    /// The kind of settings to save. None if nothing is saved.
     subject: Option<Subject>,
-    /// The nodes that have completed every step, with their settings from before the first.
+    /// The nodes that have completed every step so far, with their settings from before the first step.
     pub(super) nodes: Vec<Settings<'a>>,
     missed: Vec<(&'a Address, Error)>,
 }
@@ -99,7 +99,8 @@ impl<'a> Rollout<'a> {
         after.iter().find(|obstacle| after.len() > before.len() && !before.contains(obstacle)).cloned()
     }
 
-    /// Like `Options::confirm`. Then saves the unchanged settings, which proves that every node can write its files.
+    /// Like `Options::confirm`, but also saves the still unchanged settings, which verifies that every node can write
+    /// its files.
     pub(super) async fn confirm(&self, mut plan: Vec<String>, warnings: Vec<String>) -> Result<Option<Outcome>> {
         plan.push(
             if self.subject.is_some() { "apply and save this on" } else { "apply this, until their restart, on" }
@@ -138,7 +139,7 @@ impl<'a> Rollout<'a> {
         self.missed.is_empty()
     }
 
-    /// `action` starts the summary, as in "Set maxmemory".
+    /// Builds the command's result. `action` is the start of the summary, such as "Set maxmemory".
     pub(super) fn outcome(&self, action: &str) -> Outcome {
         let changed: Vec<&Address> = self.nodes.iter().map(|settings| &settings.node.address).collect();
         let missed: Vec<_> =
@@ -155,7 +156,7 @@ impl<'a> Rollout<'a> {
     }
 
     async fn change(&self, settings: &Settings<'_>, commands: Commands<'_>) -> Result<()> {
-        // One connection stays logged in through a change of its own password.
+        // Use a single connection, which stays logged in even if its own password changes.
         let mut connection = self.session.transfer_connection(&settings.node.address).await?;
         for words in &commands {
             connection.call_bytes(words).await.map_err(|error| without_passwords(error, words))?;
@@ -179,7 +180,8 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// A node whose file says `appendonly yes` before its first AOF is complete may restart without its data.
+/// Waits until the node's initial AOF is complete. If its configuration file said `appendonly yes` before that, it
+/// could restart without its data.
 async fn await_first_aof(connection: &mut Connection) -> Result<()> {
     let deadline = Deadline::after(u32::MAX);
     loop {
@@ -195,7 +197,7 @@ async fn await_first_aof(connection: &mut Connection) -> Result<()> {
     }
 }
 
-/// The error reply of ACL SETUSER quotes the rule, which may contain a password.
+/// Removes passwords from an error. The error reply of ACL SETUSER quotes the rule, which may contain one.
 fn without_passwords(mut error: Error, words: &[&[u8]]) -> Error {
     for rule in words.iter().filter(|word| matches!(word, [b'>' | b'<', _, ..])) {
         error.message = error.message.replace(&*String::from_utf8_lossy(rule), "***");

@@ -72,7 +72,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     let revoke = |settings: &Settings<'_>| {
         let mut commands = vec![[&set_user[..], &[b"resetpass", hash.as_bytes()]].concat()];
-        // A node that stores only the hash does not receive the password in clear text.
+        // Set `requirepass` only where it is already in use, so that a node that stores only the hash never receives
+        // the password in clear text.
         let has_requirepass = name == "default" && !settings.config.text("requirepass").is_empty();
         commands.extend(has_requirepass.then(|| set_directive("requirepass")));
         commands
@@ -145,7 +146,8 @@ fn plan(
     Ok(plan)
 }
 
-/// A node without `masterauth` connects as the default user, whatever its `masteruser` is.
+/// Fails if the nodes could not authenticate to each other after the change. A node without `masterauth` connects as
+/// the default user, regardless of its `masteruser`.
 fn require_peer_access(rollout: &Rollout<'_>, name: &str, password: &[u8]) -> Result<()> {
     let mut edited = rollout.nodes.clone();
     for settings in &mut edited {
@@ -165,7 +167,7 @@ fn logs_in_as(settings: &Settings<'_>, name: &str) -> bool {
     settings.masteruser() == name && !(settings.masterauth.is_empty() && settings.has_certificate_login())
 }
 
-/// The file of `--config` may be a copy, which no node rewrites.
+/// Updates the password in the file given by `--config`, which may be a copy that no node rewrites.
 fn update_own_file(options: &ConnectionOptions, name: &str, password: &[u8]) -> Result<()> {
     let (Some(path), config) = (&options.config, options.server_config()?) else { return Ok(()) };
     let masteruser = if config.masteruser.is_empty() { b"default" } else { &config.masteruser[..] };

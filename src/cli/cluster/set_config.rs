@@ -49,7 +49,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     Ok(rollout.outcome(&format!("Set {}", Vec::from_iter(changes.iter().map(|[name, _]| *name)).join(", "))))
 }
 
-/// Replaces aliases. Unknown names are kept, since the nodes may run another version.
+/// Parses name-value pairs, and replaces aliases with canonical names. Unknown names are kept, because the nodes may
+/// run another version.
 fn parse(words: &[String]) -> Result<Vec<[&str; 2]>> {
     let (pairs, []) = words.as_chunks() else {
         bail!("each directive needs one value; quote a value that has several words")
@@ -70,7 +71,7 @@ fn parse(words: &[String]) -> Result<Vec<[&str; 2]>> {
     Ok(changes)
 }
 
-/// During the rollout, changed nodes must stay connected to unchanged ones.
+/// Fails unless changed nodes would stay connected to unchanged nodes on the cluster bus during the rollout.
 fn require_connected_bus(before: &[Settings<'_>], after: &[Settings<'_>]) -> Result<()> {
     let is_connected = |nodes: &[Settings<'_>]| {
         nodes.iter().all(|node| before.iter().all(|peer| shares_bus_secret(&node.config, &peer.config)))

@@ -83,7 +83,7 @@ fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {
     cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
 }
 
-/// In the style of `ls -h`.
+/// Formats a size in the style of `ls -h`.
 pub(super) fn size(bytes: u64) -> String {
     let power = bytes.checked_ilog(1024).unwrap_or(0) as usize;
     let amount = bytes as f64 / (1u64 << (10 * power)) as f64;

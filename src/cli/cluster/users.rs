@@ -45,7 +45,8 @@ pub(in crate::cli) struct SetArguments {
 }
 
 pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &SetArguments) -> Result<Outcome> {
-    // The plan and the node's error would quote a password among several rules.
+    // Reject several rules in one argument if they include a password, because the plan and the node's error would
+    // quote it.
     if rules.iter().any(|rule| !rule.starts_with(['>', '<']) && [" >", " <"].iter().any(|mark| rule.contains(mark))) {
         bail!("pass each rule as a separate argument");
     }

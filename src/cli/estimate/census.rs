@@ -1,5 +1,6 @@
-//! Estimates a running server or cluster. A few keys can hold most of the data, so the server reports the size of every
-//! key. Values are sampled from each size class, to convert the server's bytes into Russet's.
+//! Estimates the memory for the data of a running server or cluster. A few keys can hold most of the data, so the
+//! server is asked for the size of every key. Values are sampled from each size class, to convert the server's sizes
+//! into Russet's.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +23,13 @@ use crate::reactor::start::random_seed;
 
 /// The sampling rate is chosen to read about this many bytes.
 const SAMPLE_BYTES_MAX: u64 = 256 << 20;
-/// The first keys of each class are always read.
+/// This many keys of each size class are always read, regardless of the sampling rate.
 const CLASS_SAMPLES_MIN: u64 = 32;
-/// The elements from which a server extrapolates a collection's size. Its default of 5 misjudges uneven ones.
+/// The number of elements from which the server extrapolates a collection's size (SAMPLES). Its default of 5 is
+/// inaccurate for elements of uneven size.
 const USAGE_SAMPLES: &[u8] = b"200";
 
-/// The keys of one database whose sizes have the same power of two.
+/// A size class: the keys of one database whose sizes round to the same power of two.
 #[derive(Default)]
 struct Class {
     keys: u64,
@@ -71,7 +73,8 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
     for (address, info) in nodes {
         let (mut connection, mut shard) = (client.connect(&address).await?, Totals::default());
         key_scan::prepare(&mut connection, is_cluster).await?;
-        // The largest database trains the dictionaries for the smaller ones, whose samples may be too small for that.
+        // Scan the largest database first, so that it trains the compression dictionaries. The samples of smaller
+        // databases may be too few for that.
         let mut databases: Vec<_> = info.databases().collect();
         databases.sort_by_key(|(_, keys)| std::cmp::Reverse(*keys));
         for (db, keys) in databases {
@@ -85,7 +88,8 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
     Ok(())
 }
 
-/// An operator who names a replica wants to spare the masters.
+/// Chooses one node to read per shard. If the seed is a replica, replicas are preferred, because the operator evidently
+/// wants to avoid load on the masters.
 async fn node_per_shard(client: &Client, seed: &Address, seed_info: &Fields) -> Result<Vec<(Address, Fields)>> {
     let (survey, mut nodes) = (Survey::take(client, seed).await?, Vec::new());
     for master in survey.owners() {
@@ -135,7 +139,7 @@ async fn scan_database(
     Ok(classes)
 }
 
-/// None for a key that cannot be built. A large key is alone in its batch.
+/// Measures a batch of keys. The result is None for a key that cannot be rebuilt. A large key is alone in its batch.
 async fn measure(
     estimate: &Estimate,
     connection: &mut Connection,
@@ -166,7 +170,7 @@ fn incompressible(bytes: u64) -> Totals {
 }
 
 impl Class {
-    /// Returns whether the key's value is to be read.
+    /// Counts a key, and returns whether its value is to be sampled.
     fn count(&mut self, key: &Key<'_>, rate: f64) -> bool {
         self.keys += 1;
         self.server_bytes = self.server_bytes.saturating_add(key.server_bytes);

@@ -10,8 +10,8 @@ const PAGES: u64 = 32;
 /// A payload's version and checksum, which the decoder skips.
 const FOOTER: [u8; 10] = [0; 10];
 
-/// Returns the payload, and how many times more elements the collection has. None for other types, for very large
-/// elements, and if the server refuses a command.
+/// Reads part of a collection. Returns its payload, and the ratio of the collection's length to the part's. Returns
+/// None for other types, for very large elements, and if the server refuses a command.
 pub(super) async fn read(connection: &mut Connection, name: &[u8], bytes: u64) -> Result<Option<(Vec<u8>, f64)>> {
     match read_elements(connection, name, bytes).await {
         Err(error) if error.kind != ErrorKind::Connection => Ok(None),
@@ -47,7 +47,7 @@ async fn read_elements(connection: &mut Connection, name: &[u8], bytes: u64) -> 
         };
         read_bytes += page.iter().map(|word| word.bytes().len() as u64).sum::<u64>();
         words.extend(page);
-        // The server has underestimated the collection.
+        // Stop early: the server has underestimated the collection's size.
         if read_bytes > 8 * PIPELINE_BYTES_MAX {
             break;
         }

@@ -23,7 +23,8 @@ use crate::keyspace::Db;
 use crate::storage::{EntryRef, OwnedEntry, Value};
 use crate::types::compression::Codec;
 
-/// The values that one pipeline requests. A larger key is not dumped, because that would block the server.
+/// The maximum total size of the values that one pipeline requests. A larger key is not dumped, because that would
+/// block the server.
 const PIPELINE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Args)]
@@ -62,7 +63,7 @@ struct Estimate {
     codec: Codec,
     totals: Totals,
     sampled_keys: u64,
-    /// The node that was read for each shard.
+    /// The totals of each shard, keyed by the node that was read.
     shards: BTreeMap<Address, Totals>,
     /// Sampled keys whose size is taken from the server's MEMORY USAGE.
     unmeasured_keys: u64,

@@ -28,9 +28,9 @@ pub(super) struct Layout {
     pub(super) server_port: u16,
     pub(super) masters: u16,
     pub(super) replicas: u16,
-    /// None for a cluster.
+    /// The port of the first sentinel. None for a cluster.
     pub(super) sentinel_port: Option<u16>,
-    /// Whether a start has succeeded. Later starts leave roles and membership unchanged.
+    /// Whether `start` has ever succeeded. Later starts leave roles and membership unchanged.
     pub(super) is_formed: bool,
     /// Has `--proxy-port 0` disabled the proxy ports? In the stored configuration, 0 stands for automatic ports.
     #[serde(default)]
@@ -138,7 +138,8 @@ impl Deployment {
         Some(Deployment { dir: path.parent()?.to_owned(), layout: layout.validate().ok()? })
     }
 
-    /// Locks out other commands until the result is dropped. None if the directory does not exist.
+    /// Takes a lock that excludes other commands until the result is dropped. Returns None if the directory does not
+    /// exist.
     pub(super) fn lock(&self) -> Result<Option<File>> {
         if !self.dir.exists() {
             return Ok(None);
@@ -169,7 +170,7 @@ impl Deployment {
         write_private(&self.layout_path(), format!("{:#}\n", serde_json::json!(layout)).as_bytes())
     }
 
-    /// Deletes only what `start` has created.
+    /// Removes the deployment. Only files that `start` has created are deleted.
     pub(super) fn remove(&self) -> Result<()> {
         self.node_dirs().iter().try_for_each(|dir| fs::remove_dir_all(dir).at(dir))?;
         if self.layout_path().exists() {

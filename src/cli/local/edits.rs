@@ -1,5 +1,5 @@
-//! Keeps what CONFIG REWRITE or an editor has changed in a node's file, by a three-way merge. The baseline is the
-//! configuration that the node's last start generated.
+//! Preserves the changes that CONFIG REWRITE or an editor has made to a node's file, using a three-way merge. The
+//! baseline is the configuration that was generated at the node's last start.
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
@@ -15,7 +15,8 @@ use crate::config::Config;
 use crate::config::file::{Loaded, Role};
 use crate::config::words::quote_if_needed;
 
-/// A directive or user keeps the node's value, unless it is given now or its generated value has changed.
+/// Merges the node's file with the newly generated configuration. A directive or user keeps the node's value, unless it
+/// is given on the command line or its generated value has changed.
 pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(&str) -> bool) -> Result<Vec<u8>> {
     if !dir.join(CONFIG).exists() {
         return Ok(generated.to_vec());
@@ -74,7 +75,8 @@ pub(super) fn adopt_credentials(deployment: &Deployment, shared: &mut Config) {
     }
 }
 
-/// The defaults if the file does not exist. Paths in it are relative to the node's directory.
+/// Loads a node's configuration file, or returns the defaults if it does not exist. Paths in it are relative to the
+/// node's directory.
 fn load(dir: &Path, name: &str, role: Role) -> Result<Loaded> {
     let (path, dir) = (dir.join(name), std::path::absolute(dir).at(dir)?);
     let options = [b"dir ", &quote_if_needed(dir.as_os_str().as_bytes())[..], b"\n"].concat();

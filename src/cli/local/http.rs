@@ -13,7 +13,8 @@ use crate::config::Config;
 
 const PORT_DISTANCE: u16 = 1000;
 
-/// The HTTP port for each of these client ports: consecutive from `http-port`, or else chosen here.
+/// The HTTP port for each of these client ports: consecutive ports starting at `http-port` if that is set, or else
+/// automatically chosen ones.
 pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u16]) -> Result<Vec<u16>> {
     let layout = &deployment.layout;
     let choose = |&port: &u16| {
@@ -24,7 +25,7 @@ pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u1
             let index = layout.ports().take_while(|other| *other != port).count() as u16;
             return config.http_port.checked_add(index).ok_or_else(|| "http-port is too high".to_owned().into());
         }
-        // Higher ports may be the bus ports of a cluster that starts later.
+        // Stay below the bus port range: a higher port may be the bus port of a cluster that starts later.
         let preferred = port.saturating_add(PORT_DISTANCE);
         let is_usable = preferred < BUS_PORT_DISTANCE && layout.ports().all(|other| other != preferred);
         if is_usable && TcpListener::bind((Ipv4Addr::LOCALHOST, preferred)).is_ok() {

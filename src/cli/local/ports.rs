@@ -3,8 +3,8 @@
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
-/// A free port. It is left in TIME_WAIT, so the system assigns it to no other socket for a minute. A node can still
-/// listen on it, because it sets SO_REUSEADDR.
+/// Reserves a free port. It is left in TIME_WAIT, so the system assigns it to no other socket for a minute. A node can
+/// still listen on it, because it sets SO_REUSEADDR.
 pub(super) fn reserve_any() -> io::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;

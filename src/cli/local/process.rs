@@ -1,7 +1,7 @@
 //! Starts, finds and stops node processes. A pid file can be stale or missing, so it alone never decides which process
 //! is signaled: a node is the process that runs in the node's directory and has that directory's `output` file as its
-//! standard output. It also inherits a lock on that file, which proves that it runs where its process cannot be
-//! inspected.
+//! standard output. It also inherits a lock on that file, which shows that it is running on systems where its process
+//! cannot be inspected.
 
 use std::fs::{self, File};
 use std::io;
@@ -24,7 +24,8 @@ const OUTPUT: &str = "output";
 const PID: &str = "pid";
 /// Absent on macOS and BSD, where `find` relies on the lock and the pid file.
 const PROCESSES_DIR: &str = "/proc";
-/// A node ignores the signal if its last save fails, and an older release also while it writes its initial AOF.
+/// The interval at which the stop signal is repeated. A node ignores the signal if its final save fails, and an older
+/// release also ignores it while writing its initial AOF.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn is_node_dir(dir: &Path) -> bool {
@@ -76,7 +77,8 @@ fn is_locked(dir: &Path) -> bool {
 pub(super) async fn stop(dirs: &[PathBuf], signal: Signal, deadline: &Deadline) -> Result<usize> {
     let nodes: Vec<(&PathBuf, i32)> = dirs.iter().filter_map(|dir| Some((dir, find(dir)?))).collect();
     for pid in nodes.iter().filter_map(|(_, pid)| Pid::from_raw(*pid)) {
-        // The node may have just exited, or be suspended. Any other failure ends in the timeout below.
+        // Errors are ignored, because the node may have just exited; any other failure leads to the timeout below.
+        // SIGCONT resumes a suspended node.
         let _ = kill_process(pid, signal).and_then(|()| kill_process(pid, Signal::CONT));
     }
     for (dir, pid) in &nodes {

@@ -11,15 +11,17 @@ use crate::cli::ping::own_address;
 use crate::cluster::BUS_PORT_DISTANCE;
 use crate::config::Config;
 
-/// Either directive selects the ports. They use TLS if the cluster does.
+/// The directives that select the proxy ports; either one can be used. The ports use TLS if the cluster does.
 pub(super) const DIRECTIVES: [&str; 2] = ["proxy-port", "tls-proxy-port"];
 
-/// Between the client ports and the HTTP ports, and not a round number at which another cluster would start.
+/// The offset of a proxy port from its client port. It lies between the client ports and the HTTP ports, and avoids the
+/// round numbers at which another cluster would start.
 const PORT_DISTANCE: u16 = 500;
-/// How often the system is asked for a free port. After that, the node has no proxy port.
+/// How many times the system is asked for a free port. If all attempts fail, the node has no proxy port.
 const ATTEMPTS_MAX: usize = 16;
 
-/// The proxy port for each of these client ports: consecutive from the configured one, or else chosen here.
+/// The proxy port for each of these client ports: consecutive ports starting at the configured one, or else
+/// automatically chosen ones.
 pub(super) fn choose_ports(
     deployment: &Deployment,
     config: &Config,
@@ -35,7 +37,7 @@ pub(super) fn choose_ports(
             return chosen
                 .ok_or_else(|| "proxy-port is too high, or overlaps the nodes' other ports".to_owned().into());
         }
-        // Higher ports may be the bus ports of a cluster that starts later.
+        // Stay below the bus port range: a higher port may be the bus port of a cluster that starts later.
         let preferred = Some(port + PORT_DISTANCE).filter(|preferred| *preferred < BUS_PORT_DISTANCE);
         let any = |_| reserve_any().ok();
         let mut candidates =
@@ -52,7 +54,7 @@ pub(super) fn first_port(config: &Config) -> u16 {
     if config.tls_proxy_port != 0 { config.tls_proxy_port } else { config.proxy_port }
 }
 
-/// The line for a node's file.
+/// The line that sets the proxy port in a node's configuration file.
 pub(super) fn port_line(config: &Config, port: u16) -> String {
     if port == 0 { String::new() } else { format!("{} {port}\n", DIRECTIVES[usize::from(config.tls_cluster)]) }
 }
@@ -71,7 +73,8 @@ fn last_port(deployment: &Deployment, port: u16) -> Option<u16> {
         .find_map(|(_, port)| port.parse().ok().filter(|port| *port != 0))
 }
 
-/// Is the port free on every address of `bind`? The node reports other failures, which affect its client port too.
+/// Whether the port is free on every address of `bind`. Other failures are left for the node to report, because they
+/// affect its client port too.
 fn is_free(config: &Config, port: u16) -> bool {
     config.bind.0.iter().all(|bind| {
         let bind = bind.display();

@@ -130,7 +130,8 @@ fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -
     if config.masteruser.is_empty() && (config.masterauth.is_empty() || config.masterauth == previous.requirepass) {
         config.masterauth = config.requirepass.clone();
     }
-    // Running nodes that received their password through CONFIG SET would not know a new secret.
+    // Generate a bus secret only if the password changes or a secret was already in use. Running nodes that received
+    // their password through CONFIG SET would not know a new secret.
     let needs_secret = config.masterauth != previous.masterauth || !previous.cluster_bus_secret.is_empty();
     if config.cluster_enabled && needs_secret && !config.masterauth.is_empty() && config.cluster_bus_secret.is_empty() {
         let mut random = [0; 32];
@@ -151,7 +152,7 @@ pub(super) fn port_lines(port: u16, tls_port: u16) -> Vec<u8> {
     format!("port {port}\ntls-port {tls_port}\n").into_bytes()
 }
 
-/// A node's file and its new baseline. The roles and the edits in its previous file are kept.
+/// Generates a node's configuration file and its new baseline. The role and the edits in its previous file are kept.
 pub(super) fn for_node(
     deployment: &Deployment,
     loaded: &Loaded,

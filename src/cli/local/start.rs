@@ -131,7 +131,8 @@ impl Launcher<'_> {
         if layout.is_cluster() && !layout.is_formed {
             create::form(&self.session, &servers, layout.replicas).await?;
         }
-        // Sentinels discover replicas that connect later only after ten seconds.
+        // Wait for the replicas before starting the sentinels, which would otherwise discover them only after ten
+        // seconds.
         if !layout.is_cluster() && !self.deployment.node_dir(layout.first_port()).exists() {
             self.await_ready(&servers).await?;
         }
@@ -156,7 +157,7 @@ impl Launcher<'_> {
         self.await_ready(&servers).await
     }
 
-    /// Starts those of the nodes that are stopped, and waits until they have loaded their data.
+    /// Starts the nodes among `addresses` that are stopped, and waits until they have loaded their data.
     async fn launch(&self, addresses: &[Address], role: Role) -> Result<()> {
         let mut children = Vec::new();
         for address in addresses {

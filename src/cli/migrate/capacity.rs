@@ -15,7 +15,7 @@ pub(super) fn used(info: &Fields) -> u64 {
     info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"))
 }
 
-/// An estimate of what the source's data need on the target.
+/// An estimate of the memory that the source's data needs on the target.
 pub(super) fn needed(source: &Node, target: &Node) -> u64 {
     let info = &source.info;
     let overhead = ["used_memory_startup", "mem_replication_backlog", "mem_clients_normal"];
@@ -23,7 +23,8 @@ pub(super) fn needed(source: &Node, target: &Node) -> u64 {
     overhead.iter().fold(used(info).saturating_add(saved), |bytes, field| bytes.saturating_sub(info.number(field)))
 }
 
-/// The data that fit into the process's limit, near which Russet evicts regardless of `maxmemory`.
+/// The amount of data that fits within the process's memory limit. Near that limit, Russet evicts regardless of
+/// `maxmemory`.
 pub(super) fn process_capacity(info: &Fields) -> u64 {
     const OVERHEAD_BYTES: u64 = 4 << 20;
     match info.number("process_memory_limit") {
@@ -37,7 +38,7 @@ pub(super) fn limit(info: &Fields) -> u64 {
     Some(info.number("maxmemory")).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX).min(process_capacity(info))
 }
 
-/// A buffer of this size evicts at most 1 % of the data.
+/// The largest reply buffer that would evict at most 1% of the data.
 pub(super) fn reply_bytes_max(info: &Fields) -> u64 {
     limit(info).saturating_sub(used(info)).saturating_add(limit(info) / 100)
 }
@@ -51,7 +52,8 @@ pub(super) fn backlog_would_evict(info: &Fields) -> bool {
     info.number("repl_backlog_size").saturating_sub(info.number("repl_backlog_histlen")) > reply_bytes_max(info)
 }
 
-/// Redis and Valkey allocate a latency histogram when a command first runs, and a migration uses about 30 commands.
+/// Checks the source's free memory. Redis and Valkey allocate a latency histogram when a command first runs, and a
+/// migration uses about 30 commands.
 pub(super) fn check_source(source: &Node, findings: &mut Findings) {
     const HISTOGRAM_BYTES: u64 = 800 << 10;
     if source.product().0 != "Russet" && version(source) >= (7, 0) && reply_bytes_max(&source.info) < HISTOGRAM_BYTES {
@@ -69,7 +71,8 @@ pub(super) fn maxmemory_percent(info: &Fields) -> Option<u64> {
     (1..=100).find(|percent| maxmemory > 0 && limit.saturating_mul(*percent) / 100 == maxmemory)
 }
 
-/// Checks a target that is about to become a replica with this `maxmemory`. Only the sync shows its exact need.
+/// Checks the memory of a target that is about to become a replica with this `maxmemory`. The exact requirement is
+/// known only after the sync.
 pub(super) fn check(arguments: &Arguments, source: &Node, target: &Node, maxmemory: u64, findings: &mut Findings) {
     let (needed, address) = (needed(source, target), &target.address);
     let form = if source.compresses_values() && !target.compresses_values() { " uncompressed" } else { "" };

@@ -20,10 +20,10 @@ use crate::admin::{Error, Result, bail};
 use crate::cli::output::{bar, counted};
 use crate::cli::session::Session;
 
-/// A pause ends after this time even if the tool is killed.
+/// The timeout of a write pause. The pause ends after this time even if the tool is killed.
 const PAUSE_MS_MAX: &str = "1000";
 const KEYS_PER_PAUSE: usize = 100;
-/// A pause may time out, and keys expire during it.
+/// The number of attempts for a comparison under a pause, because a pause may time out, and keys expire during it.
 const ATTEMPTS: usize = 3;
 
 struct Pair<'a> {
@@ -32,7 +32,7 @@ struct Pair<'a> {
     target: &'a Node,
 }
 
-/// Returns the number of compared keys, over all targets.
+/// Compares all targets with their masters. Returns the total number of compared keys.
 pub(super) async fn all(migration: &Migration<'_>) -> Result<u64> {
     let (session, shards) = (migration.session, &migration.layout.shards);
     let pairs = || {
@@ -67,7 +67,7 @@ impl Pair<'_> {
         let open =
             || [self.master, self.target].map(|node| Database::new(self.session, std::slice::from_ref(node), db));
         let (mut sides, mut paused_sides) = (open(), open());
-        // Only a few round trips fit into one pause of the master's writes.
+        // Use larger pages while paused, because only a few round trips fit into one pause of the master's writes.
         paused_sides.iter_mut().for_each(|side| side.page_bytes *= 8);
         let mut scan = Scan::default();
         while let Some(keys) = scan.next(&mut sides[0]).await? {
@@ -93,7 +93,8 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// The master may have more keys: expired ones that its snapshot omitted.
+    /// Fails if the target has more keys than the master. The reverse is allowed, because the master's snapshot omits
+    /// expired keys.
     async fn require_no_extra_keys(&self) -> Result<()> {
         let mut extra = 0;
         for _ in 0..ATTEMPTS {

@@ -32,11 +32,11 @@ pub(super) const TYPES: [(&str, &str); 15] = [
     ("TSDB-TYPE", "ts.add"),
 ];
 
-/// Something that the source uses, and the command by which a server shows that it supports it.
+/// A feature that the source uses, and the command whose presence shows that a server supports it.
 struct Feature {
     description: String,
     command: String,
-    /// None if the feature's absence loses no data.
+    /// What the operator can do if a target lacks the feature. None if its absence loses no data.
     remedy: Option<String>,
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
     Ok(())
 }
 
-/// What a migration in the opposite direction will need.
+/// The requirements for migrating back to the old servers later.
 pub(super) fn needs_of_return(migration: &Migration<'_>, shard: &Shard) -> Vec<String> {
     let (old, Some(new)) = (&shard.master, shard.successor()) else { return Vec::new() };
     let ((product, release), info, mut needs) = (old.product(), &old.info, Vec::new());
@@ -117,7 +117,8 @@ pub(super) fn needs_of_return(migration: &Migration<'_>, shard: &Shard) -> Vec<S
 /// The names of a server's search indexes, except for skipped ones.
 pub(super) async fn indexes(migration: &Migration<'_>, node: &Node) -> Result<BTreeSet<String>> {
     let (client, address) = (&migration.session.client, &node.address);
-    // In a cluster, FT._LIST involves every master, and fails while they run different servers.
+    // Avoid FT._LIST if there are no indexes: in a cluster it involves every master, and fails while they run different
+    // server products.
     if client.fields(address, &["INFO", "search"]).await?.text("search_number_of_indexes") == "0" {
         return Ok(BTreeSet::new());
     }
@@ -131,7 +132,7 @@ pub(super) async fn indexes(migration: &Migration<'_>, node: &Node) -> Result<BT
     }
 }
 
-/// The directives that the operator must set.
+/// Checks the directives that the operator must set before the migration.
 async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings: &mut Findings) -> Result<()> {
     let (session, master) = (migration.session, &shard.master);
     let source = session.client.fields(&master.address, &["CONFIG", "GET", "*"]).await?;
@@ -178,7 +179,8 @@ async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings:
     Ok(())
 }
 
-/// The commands that the tool first needs after it has changed something. The targets get the same users.
+/// Checks in advance the permissions for commands that the tool needs only after it has changed something. The targets
+/// will get the same users.
 async fn check_permissions(session: &Session<'_>, master: &Node, findings: &mut Findings) -> Result<()> {
     let switching: &[&str] = match master.is_standalone() {
         true => &["FAILOVER", "REPLICAOF NO ONE", "CLIENT KILL TYPE normal"],
@@ -222,7 +224,7 @@ pub(super) fn has_field_ttls(node: &Node) -> bool {
     counters.any(|counter| matches!(counter.split_once('='), Some(("subexpiry" | "keys_with_volatile_items", count)) if count != "0"))
 }
 
-/// The number of keys of each type, and one of them.
+/// The number of keys of each type, with an example key.
 async fn count_types(session: &Session<'_>, master: &Node) -> Result<BTreeMap<Bytes, (u64, String)>> {
     let (mut types, bar) = (BTreeMap::new(), bar("inspecting", master.info.key_count(), "{pos} of {len} keys"));
     for db in databases(&master.info) {
@@ -243,7 +245,7 @@ async fn used_commands(migration: &Migration<'_>, master: &Node) -> Result<Vec<F
     let (client, mut features) = (&migration.session.client, Vec::new());
     for (name, counters) in client.fields(&master.address, &["INFO", "commandstats"]).await?.0 {
         let command = name.trim_start_matches("cmdstat_").to_lowercase();
-        // Servers, libraries and this tool send these on their own.
+        // These commands are optional, because servers, client libraries and this tool send them automatically.
         let is_optional = command.contains('_') && command.contains("ft.") || command.starts_with("client|");
         if is_optional || counters.starts_with("calls=0,") || migration.arguments.skips(&command) {
             continue;

@@ -14,7 +14,7 @@ use crate::cli::session::Session;
 
 pub(super) struct Files<'a> {
     node: &'a Node,
-    /// Empty if the server forbids CONFIG.
+    /// The server's directives. Empty if the server forbids CONFIG.
     config: Fields,
     /// The server's own view of its IP address, which port mappings do not change. None for the tool's machine.
     host: Option<String>,
@@ -53,7 +53,7 @@ pub(super) fn require_separate(arguments: &Arguments, old: &[Files<'_>], targets
 }
 
 impl Files<'_> {
-    /// Equal process IDs reveal separate containers.
+    /// Whether two servers run on the same machine. Equal process IDs mean that they run in separate containers.
     fn shares_machine(&self, other: &Files<'_>) -> bool {
         self.host == other.host
             && !is_same(self.node, other.node)
@@ -83,7 +83,7 @@ impl Files<'_> {
         self.resolve(Path::new(self.node.info.text("config_file")))
     }
 
-    /// Is this the server's configuration file, or included by it?
+    /// Whether this file is the server's configuration file, or is included by it.
     fn reads(&self, file: &Path) -> bool {
         let Some(own) = self.config_file() else { return false };
         let text = (self.host.is_none() && own.is_file())

@@ -137,7 +137,7 @@ impl Digest {
                     }
                 }
             }
-            // Servers differ in how they print floats. Adding zero turns -0 into 0.
+            // Hash the parsed score, because servers differ in how they print floats. Adding zero turns -0 into 0.
             (b"zset", _) => page.as_chunks().0.iter().for_each(|[member, score]| {
                 add(hash((member.bytes(), parse(score).map(|score: f64| (score + 0.0).to_bits()))))
             }),

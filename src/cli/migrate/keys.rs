@@ -13,7 +13,8 @@ use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
 use crate::cli::session::Session;
 
-/// Less than the shortest `timeout` of a server.
+/// A connection that has been idle for longer than this is tested before use. The value is below the shortest `timeout`
+/// that a server can have.
 const IDLE_UNTESTED_MAX: Duration = Duration::from_millis(900);
 const DEPTH_MAX: usize = 16;
 const SCAN_COUNT_MAX: usize = 1000;
@@ -32,7 +33,7 @@ pub(super) struct Database<'a> {
     pub(super) expects_strings: bool,
     pinned: PinnedDatabases,
     links: Vec<Link>,
-    /// The link of each queued command.
+    /// The index of the link for each queued command.
     queued: Vec<usize>,
 }
 
@@ -64,7 +65,7 @@ impl<'a> Database<'a> {
         }
     }
 
-    /// An index into `nodes`.
+    /// The index in `nodes` of the server that holds a key.
     pub(super) fn owner(&self, key: &[u8]) -> usize {
         if self.nodes.len() == 1 {
             return 0;
@@ -105,8 +106,8 @@ impl<'a> Database<'a> {
         Ok(self.run().await?.pop().unwrap_or(Frame::Null))
     }
 
-    /// Runs the queued commands. The only errors that are returned as replies are those of a key that has just been
-    /// deleted or replaced.
+    /// Runs the queued commands. An error reply fails the call, unless it shows that a key has just been deleted or
+    /// replaced.
     pub(super) async fn run(&mut self) -> Result<Vec<Frame>> {
         self.run_tolerating(&["WRONGTYPE", "NOGROUP", "ERR no such key", "Existing key has wrong"]).await
     }
@@ -157,7 +158,7 @@ impl Link {
 }
 
 impl Scan {
-    /// None at the end of the last server.
+    /// The next page of keys. None after the last page of the last server.
     pub(super) async fn next(&mut self, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
         if self.node == database.nodes.len() {
             return Ok(None);
@@ -197,7 +198,7 @@ pub(super) fn is_unavailable(error: &Error) -> bool {
     error.kind == ErrorKind::Connection || error.kind == ErrorKind::Reply && UNAVAILABLE.contains(&code)
 }
 
-/// None if the server lacks or forbids the command.
+/// Converts the error for an unknown or forbidden command to None.
 pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if is_unavailable(&error) => Err(error),
@@ -211,7 +212,7 @@ async fn connect(session: &Session<'_>, node: &Node) -> Result<Connection> {
     if Fields::parse(&connection.call(&["INFO", "server"]).await?).text("run_id") != node.info.text("run_id") {
         return Err(connection.failure("the server has restarted"));
     }
-    // A master with slots must redirect once it has been demoted.
+    // Send READONLY only to a node without slots, because a master with slots must redirect once it has been demoted.
     if node.member.slots.is_empty() {
         connection.call(&["READONLY"]).await?;
     }

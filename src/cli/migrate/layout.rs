@@ -11,7 +11,8 @@ use crate::cli::cluster::migrate::settled;
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 
-/// Advice to empty or reset a target would destroy production if the operator has swapped the arguments.
+/// A hint added to errors that advise emptying or resetting a target. That advice would destroy production data if the
+/// operator has swapped the arguments.
 pub(super) const SWAP_HINT: &str = "Are the source and the target swapped? The server that has the data comes first.";
 pub(super) const COPY_HINT: &str = "Pass --copy to copy the keys instead of replicating them.";
 
@@ -23,9 +24,10 @@ pub(super) struct Layout {
 pub(super) struct Shard {
     /// The master when the command started. `member.address` is where its replicas reach it.
     pub(super) master: Node,
-    /// Whether the shard's master is already one of the targets.
+    /// Whether the shard has switched over, meaning that its master is already one of the targets.
     pub(super) is_switched: bool,
-    /// The targets except that master. The first is promoted, unless the shard is switched.
+    /// The targets other than the shard's master. The first one is promoted, unless the shard has already switched
+    /// over.
     pub(super) targets: Vec<Node>,
     pub(super) old_replicas: Vec<Node>,
 }
@@ -62,7 +64,8 @@ impl Layout {
             {
                 bail!("{} and {address} are the same server", other.address);
             }
-            // Its own sentinels would treat a master that becomes a replica as failed, and promote a second master.
+            // Reject a target that its own sentinels monitor: they would treat it as failed when it becomes a replica,
+            // and promote a second master.
             let is_promoted = is_same(&source, &node) || follows(&source, &node);
             if is_master(&node) && !is_promoted && is_monitored(session, &node).await? {
                 bail!(
@@ -71,7 +74,8 @@ impl Layout {
             }
             nodes.push(node);
         }
-        // A target that has loaded the source's files is not empty, but emptying it would damage them.
+        // Check for shared files first: a target that has loaded the source's files is not empty, but emptying it would
+        // damage those files.
         let new_files = files::inspect(session, nodes.iter().collect()).await?;
         files::require_separate(arguments, &files::inspect(session, vec![&source]).await?, &new_files)?;
         if !source.is_standalone() && source.info.number("cluster_slots_assigned") == 0 {
@@ -92,7 +96,8 @@ impl Layout {
         self.sentinel.is_some() || !self.shards[0].master.is_standalone()
     }
 
-    /// The inspection and the prompt may have taken a long time, and a sync deletes a target's data.
+    /// Fails if the servers have changed since they were inspected. The inspection and the prompt may have taken a long
+    /// time, and a sync deletes a target's data.
     pub(super) async fn require_unchanged(&self, session: &Session<'_>) -> Result<()> {
         for shard in &self.shards {
             shard.current_master(session).await?;
@@ -159,7 +164,8 @@ fn upstream(node: &Node) -> Option<Address> {
     format!("{}:{}", node.info.text("master_host"), node.info.text("master_port")).parse().ok()
 }
 
-/// The replica may know its master under another name.
+/// Whether `replica` replicates from `master`. The replication ID is compared too, because the replica may know its
+/// master under another name.
 fn follows(replica: &Node, master: &Node) -> bool {
     let shares_history = replica.info.text("master_replid") == master.info.text("master_replid");
     upstream(replica).is_some_and(|address| address == master.address || shares_history)
@@ -181,7 +187,7 @@ async fn is_monitored(session: &Session<'_>, node: &Node) -> Result<bool> {
     Ok(!channels.elements().is_empty())
 }
 
-/// Waits for a FAILOVER that an interrupted run has started.
+/// Queries a server, after waiting for any FAILOVER that an interrupted run has started.
 async fn query(session: &Session<'_>, address: &Address) -> Result<Node> {
     let deadline = session.options.deadline();
     loop {
@@ -241,7 +247,8 @@ async fn standalone(
             bail!("{} is a replica of another server, {address}; a target must be empty\n{SWAP_HINT}", target.address);
         }
     }
-    // A target that syncs over loopback is listed at a loopback address, which the old replicas then get as their master.
+    // A target that syncs over loopback is listed with a loopback address, which remote replicas would then be given as
+    // their master's address.
     let is_local = |address: &Address| address.is_loopback() || address.host == "localhost";
     if is_local(&master.member.address)
         && let Some(remote) = targets.iter().chain(&old_replicas).find(|node| !is_local(&node.address))
@@ -313,7 +320,8 @@ fn shard_of(shards: &[Shard], replica: &Node) -> Option<usize> {
     shards.iter().position(|shard| replica.member.master_id.as_deref() == Some(shard.master.id()))
 }
 
-/// A target that already belongs to a shard stays there. The others are spread over hosts and zones.
+/// Assigns targets to shards. A target that already belongs to a shard stays there. The others are spread over hosts
+/// and zones.
 fn assign(shards: &mut [Shard], targets: Vec<Node>) {
     let head_of = join::spread(&targets, shards.len());
     let mut targets: Vec<_> =

@@ -28,7 +28,8 @@ pub(super) fn session<'a>(arguments: &Arguments, options: &'a Options) -> Result
     Ok(Session { options, client: Client::new(Box::new(Login { dialer: dialer.clone(), fallbacks })), dialer })
 }
 
-/// The distinct credentials of the source's URL, of the options and of the targets' URLs, and finally none.
+/// The distinct credentials to try, in order: those of the source's URL, of the options and of the targets' URLs, and
+/// finally no credentials.
 pub(super) fn credentials(arguments: &Arguments, options: &Options) -> Result<Vec<Credentials>> {
     let (config, mut all) = (options.connection.server_config()?, Vec::new());
     for endpoint in [Some(&arguments.source), None].into_iter().chain(arguments.targets.iter().map(Some)) {

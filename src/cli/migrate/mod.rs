@@ -79,7 +79,7 @@ impl Arguments {
 /// The findings of the checks that run before anything is changed.
 #[derive(Default)]
 struct Findings {
-    /// Any of these prevents the migration.
+    /// Problems that prevent the migration.
     obstacles: Vec<String>,
     warnings: Vec<String>,
 }
@@ -179,7 +179,7 @@ impl Migration<'_> {
     async fn apply(&self, changes: &[Changes<'_>]) -> Result<Outcome> {
         let (arguments, shards) = (self.arguments, &self.layout.shards);
         self.layout.require_unchanged(self.session).await?;
-        // Clients may be waiting for the rest of an interrupted switchover.
+        // Complete an interrupted switchover first, because clients may be waiting for it.
         for shard in shards.iter().filter(|shard| shard.is_switched && shard.master.is_standalone()) {
             switch::announce(self, shard, &shard.master.member.address).await?;
         }
@@ -215,7 +215,7 @@ impl Migration<'_> {
             .with("warnings", warnings))
     }
 
-    /// Returns the number of compared keys.
+    /// Syncs the targets and compares them with their masters. Returns the number of compared keys.
     async fn sync_and_compare(&self) -> Result<u64> {
         note("Replicating...");
         sync::replicate(self).await?;

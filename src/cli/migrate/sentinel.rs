@@ -1,6 +1,6 @@
 //! Makes the sentinels adopt a switchover. Redis's SENTINEL FAILOVER leaves two masters for some seconds, and loses
 //! writes. So the servers swap roles first, and the sentinel then "promotes" the new master, its only candidate. If the
-//! tool is killed in between, the sentinels do the same once they have given up on the old master.
+//! tool is killed in between, the sentinels do the same once they consider the old master down.
 
 use crate::admin::address::Address;
 use crate::admin::client::Fields;
@@ -25,7 +25,7 @@ impl Sentinel {
         }
     }
 
-    /// Waits for the end of any failover.
+    /// The master's address according to this sentinel, after waiting for any failover to finish.
     pub(super) async fn master(&self, session: &Session<'_>) -> Result<Address> {
         let deadline = session.options.deadline();
         loop {
@@ -53,7 +53,7 @@ impl Sentinel {
         }
     }
 
-    /// Returns when the sentinels name the new master, which they know at `address`.
+    /// Makes the sentinels adopt the new master, which they know at `address`, and returns once they report it.
     pub(super) async fn adopt(&self, session: &Session<'_>, master: &Node, address: &Address) -> Result<()> {
         let (client, deadline) = (&session.client, session.options.deadline());
         let adopted = loop {

@@ -1,4 +1,5 @@
-//! Copies what replication does not: users and directives. Values stay bytes, because a password need not be text.
+//! Copies the settings that replication does not carry: users and directives. Values are kept as bytes, because a
+//! password need not be valid text.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::cli::secrets::is_secret_directive;
 use crate::config::{Config, Directive};
 use crate::resp::client::write_request;
 
-/// The directives that affect clients, capacity or durability. Addresses, paths and threads belong to a machine.
+/// The directives to copy: those that affect clients, capacity or durability. Addresses, paths and threads are specific
+/// to a machine.
 const COPIED: &str = "acl-pubsub-default appendfsync appendonly auto-aof-rewrite-min-size auto-aof-rewrite-percentage \
     busy-reply-threshold client-output-buffer-limit client-query-buffer-limit cluster-allow-pubsubshard-when-down \
     cluster-allow-reads-when-down cluster-allow-replica-migration cluster-migration-barrier cluster-node-timeout \
@@ -74,7 +76,8 @@ pub(super) async fn plan<'a>(
     Ok(all)
 }
 
-/// `masteruser` and `masterauth` for both directions. The tool's own credentials are the last choice.
+/// Chooses the `masteruser` and `masterauth` for replication in both directions. The tool's own credentials are the
+/// last choice.
 async fn replication_login(
     migration: &Migration<'_>,
     shard: &Shard,
@@ -108,7 +111,7 @@ async fn replication_login(
     bail!("no known user may replicate {address}; set its masteruser and masterauth to one with +psync +replconf +ping")
 }
 
-/// Servers with the same changes share their lines.
+/// Describes the changes. Servers with the same changes are listed together.
 pub(super) fn describe(all: &[Changes<'_>]) -> Vec<String> {
     let mut groups = BTreeMap::<_, Vec<&Node>>::new();
     for changes in all {
@@ -163,7 +166,8 @@ impl Changes<'_> {
         // The tool's own user may lose its permissions, so it changes last.
         let myself = connection.call(&["ACL", "WHOAMI"]).await?;
         commands.sort_by_key(|command| command[0] == b"ACL" && command[2] == myself.bytes());
-        // With a single write, an interruption cannot leave a password that the next run does not know.
+        // Send all commands in a single write, so that an interruption cannot leave a password that the next run does
+        // not know.
         let mut requests = Vec::new();
         commands.iter().for_each(|command| write_request(&mut requests, command));
         connection.send(&requests).await?;
@@ -183,7 +187,8 @@ impl Changes<'_> {
         saved.await.map_err(|error| error.with_hint("Make the file and its directory writable, or pass --no-persist."))
     }
 
-    /// A default on the source does not override what the operator has chosen for the target.
+    /// Adds the directives to copy. A default value on the source does not override a value that the operator has set
+    /// on the target.
     fn add_directives(
         &mut self,
         migration: &Migration<'_>,
@@ -255,8 +260,8 @@ impl Changes<'_> {
         }
     }
 
-    /// Both commands apply all their arguments or none, and name the first invalid one. So an invalid last argument tests
-    /// the others without a change.
+    /// Tests the changes without applying them. CONFIG SET and ACL SETUSER apply all their arguments or none, and
+    /// report the first invalid one, so appending an invalid argument validates all the others.
     async fn validate(&self, connection: &mut Connection, findings: &mut Findings) -> Result<()> {
         let directives = self.directives.iter().filter(|(name, _)| !is_secret_directive(name.as_bytes()));
         let directives = directives.map(|(name, value)| ("directive", config_set(name, value), &["hz", "invalid"][..]));
@@ -294,7 +299,7 @@ impl Settings {
             config.elements().as_chunks().0.iter().map(|[name, value]| (name.text(), value.bytes().to_vec()));
         let users = users.elements().iter().filter_map(|line| {
             let mut words = line.bytes().split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec);
-            // These are defaults that not every server knows.
+            // Omit these rules, which are defaults that not every server knows.
             Some((words.next()?, words.filter(|rule| rule != b"alldbs" && rule != b"sanitize-payload").collect()))
         });
         Ok(Settings { directives: directives.collect(), users: users.collect() })

@@ -1,4 +1,4 @@
-//! Swaps the roles of a shard's old and new servers, and saves them.
+//! Swaps the roles of a shard's old and new servers, and saves the new roles.
 
 use indicatif::HumanBytes;
 
@@ -60,7 +60,8 @@ pub(super) async fn promote(migration: &Migration<'_>, shard: &Shard) -> Result<
     result
 }
 
-/// After a failed switchover, the sentinels need other candidates than the successor, which may be down.
+/// Restores the replicas' priorities after a failed switchover. The sentinels then need candidates other than the
+/// successor, which may be down.
 async fn restore_priorities(session: &Session<'_>, shard: &Shard) {
     for replica in shard.old_replicas.iter().chain(&shard.targets) {
         let priority = if is_master(replica) { "0" } else { replica.info.text("slave_priority") };
@@ -88,7 +89,8 @@ async fn swap_roles(migration: &Migration<'_>, shard: &Shard, successor: &Node) 
         return Ok(());
     }
     let address = listed_address(session, shard, successor).await?;
-    // From here on, exiting would leave the roles unsaved and the sentinels uninformed. All remaining waits are bounded.
+    // Ignore signals from here on, because exiting would leave the roles unsaved and the sentinels uninformed. All
+    // remaining waits are bounded.
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
         let _ = signal_hook::flag::register(signal, std::sync::Arc::default());
     }
@@ -100,7 +102,8 @@ async fn swap_roles(migration: &Migration<'_>, shard: &Shard, successor: &Node) 
 /// Without cluster mode, directs the other servers and the sentinels to the new master at `address`.
 pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: &Address) -> Result<()> {
     let (session, master) = (migration.session, shard.new_master());
-    // Until the roles are saved, a restart restores the old ones. `finish` tries again, and reports failures.
+    // Save the roles early, because until then a restart restores the old ones. `finish` tries again and reports
+    // failures.
     for node in [master].into_iter().chain(shard.old_servers().next()) {
         let _ = persist(migration, node).await;
     }
@@ -113,7 +116,7 @@ pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: 
     }
     if let Some(sentinel) = &migration.layout.sentinel {
         sentinel.adopt(session, master, address).await?;
-        // Many clients ask the sentinels again only after a disconnect.
+        // Disconnect the clients, because many ask the sentinels for the master again only after a disconnect.
         for node in shard.old_servers() {
             session.client.call(&node.address, &["CLIENT", "KILL", "TYPE", "normal"]).await?;
         }
@@ -121,7 +124,7 @@ pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: 
     Ok(())
 }
 
-/// Saves the final roles. Returns a warning for each old server that could not.
+/// Saves the final roles. Returns a warning for each old server that could not save its role.
 pub(super) async fn finish(migration: &Migration<'_>, shard: &Shard) -> Result<Vec<String>> {
     let (master, mut warnings) = (shard.new_master(), Vec::new());
     persist(migration, master).await?;
@@ -141,7 +144,7 @@ pub(super) async fn finish(migration: &Migration<'_>, shard: &Shard) -> Result<V
     Ok(warnings)
 }
 
-/// FAILOVER accepts only the address under which the master lists the replica, and connects to it.
+/// The address under which the master lists the replica. FAILOVER accepts only that address, and connects to it.
 async fn listed_address(session: &Session<'_>, shard: &Shard, replica: &Node) -> Result<Address> {
     let deadline = session.options.deadline();
     loop {

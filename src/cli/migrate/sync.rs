@@ -52,7 +52,7 @@ pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns when a master keeps repeating full syncs, for each of which Redis forks.
+/// Returns an error once a master keeps repeating full syncs, each of which makes Redis fork.
 pub(super) async fn detect_sync_loop(migration: &Migration<'_>) -> Error {
     const LIMIT: &str = "client-output-buffer-limit";
     const OVERFLOWS: &str = "client_output_buffer_limit_disconnections";
@@ -84,15 +84,16 @@ pub(super) async fn detect_sync_loop(migration: &Migration<'_>) -> Error {
     }
 }
 
-/// Keeps the targets from requesting further full syncs after a failure. A cluster replica cannot be detached, so they
-/// get a login that fails. The next run restores it, like any login that differs from the source's.
+/// Keeps the targets from requesting further full syncs after a failure. A cluster replica cannot be detached, so the
+/// targets are given invalid replication credentials. The next run restores them, as it does any credentials that
+/// differ from the source's.
 pub(super) async fn suspend(migration: &Migration<'_>, mut error: Error) -> Error {
     let client = &migration.session.client;
     let can_restore = !migration.arguments.skips("masteruser") && !migration.arguments.skips("masterauth");
     for shard in migration.layout.shards.iter().filter(|shard| !shard.is_switched) {
         let Ok(master) = shard.current_master(migration.session).await else { continue };
         let full_syncs = master.info.number("sync_full").saturating_sub(shard.master.info.number("sync_full"));
-        // A target that was in sync before this run may be needed for a failover.
+        // Skip a target that was in sync before this run, because it may be needed for a failover.
         for Node { address, .. } in shard.targets.iter().filter(|target| full_syncs > 0 && !target.is_link_up()) {
             if full_syncs <= shard.targets.len() as u64
                 && Node::query_any(client, address).await.is_ok_and(|node| node.is_link_up())
@@ -124,7 +125,8 @@ pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Nod
     let state = async |node: &Node| session.client.fields(&node.address, &["INFO", "replication"]).await;
     let (goal, mut deadline) = (state(master).await?, session.options.deadline());
     loop {
-        // Writes may be paused, and the replica is usually less than a round trip behind.
+        // Poll a few times without sleeping: writes may be paused, and the replica is usually less than a round trip
+        // behind.
         for _ in 0..3 {
             let own = state(replica).await?;
             if own.text("master_link_status") == "up"
@@ -140,7 +142,7 @@ pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Nod
     }
 }
 
-/// The time limit applies only while nothing progresses.
+/// Waits until a target has synced. The time limit applies only while there is no progress.
 async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Result<()> {
     let (address, mut deadline) = (&target.address, session.options.deadline());
     let bar = bar("syncing", shard.master.info.key_count(), "{prefix}, {pos} of {len} keys");
@@ -155,7 +157,7 @@ async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Resu
             }
         };
         let (info, reason) = (&current.info, current.info.text("master_link_down_reason"));
-        // Until its first rewrite ends, an AOF would not survive a restart.
+        // Also wait for the AOF: until its first rewrite completes, the data would not survive a restart.
         let is_rewriting = info.number("aof_rewrite_in_progress") == 1;
         if current.is_link_up() && !is_rewriting && info.number("aof_rewrite_scheduled") == 0 {
             return catch_up(session, &master, target).await;

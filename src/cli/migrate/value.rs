@@ -12,7 +12,7 @@ use crate::admin::connection::{Frame, FrameExt};
 const PAGE_ELEMENTS_MAX: u64 = 256;
 /// The protocol's overhead for an element.
 const FRAMING_BYTES: u64 = 16;
-/// Assumed if the server forbids MEMORY USAGE.
+/// The element size that is assumed if the server forbids MEMORY USAGE.
 const ELEMENT_BYTES: u64 = 4096;
 
 /// A key as it was when it was measured.
@@ -22,9 +22,9 @@ pub(super) struct Value {
     pub(super) kind: Bytes,
     /// The bytes of a string, or the number of elements.
     pub(super) length: u64,
-    /// An estimate for the reply that holds the whole value.
+    /// The estimated size of a reply that holds the whole value.
     pub(super) bytes: u64,
-    /// What MEMORY USAGE replies, if it was needed and permitted.
+    /// The result of MEMORY USAGE, if it was needed and permitted.
     usage: u64,
 }
 
@@ -43,7 +43,8 @@ pub(super) struct Pages<'a> {
 pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Result<Vec<Value>> {
     let string = |key: &Bytes| Value { key: key.clone(), kind: "string".into(), length: 0, bytes: 0, usage: 0 };
     let mut values: Vec<Value> = keys.iter().map(string).collect();
-    // One command suffices for a string, but other types make it count as an error in the server's statistics.
+    // STRLEN alone measures a string. It is tried only if strings are expected, because for other types it counts as an
+    // error in the server's statistics.
     if database.expects_strings {
         for (value, length) in values.iter_mut().zip(database.each("STRLEN", keys).await?) {
             (value.length, value.bytes) = (length.count(), length.count());
@@ -71,7 +72,7 @@ pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Resu
     Ok(values)
 }
 
-/// Splits values into runs that fit into a page. A larger value is alone in its run.
+/// Splits values into batches that fit into a page. A value larger than a page is alone in its batch.
 pub(super) fn batches(values: &[Value], page_bytes: u64) -> impl Iterator<Item = &[Value]> {
     let mut rest = values;
     std::iter::from_fn(move || {
@@ -84,7 +85,8 @@ pub(super) fn batches(values: &[Value], page_bytes: u64) -> impl Iterator<Item =
     })
 }
 
-/// Before Redis 7.0, an expiry time must be computed from the TTL and the clock.
+/// Whether the server reports absolute expiry times. Before Redis 7.0, they must be computed from the TTL and the
+/// clock.
 pub(super) fn has_exact_expiry(database: &Database<'_>) -> bool {
     database.nodes.iter().all(|node| version(node) >= (7, 0))
 }
@@ -107,14 +109,14 @@ pub(super) async fn run_with_expiry(database: &mut Database<'_>, values: &[Value
     Ok((replies, times.collect()))
 }
 
-/// The expiry time of a key or a field that does not exist. One without a TTL has -1.
+/// The expiry time that is reported for a missing key or field. A key or field without a TTL is reported as -1.
 pub(super) const MISSING: i64 = -2;
 
 fn expiry(reply: &Frame) -> i64 {
     if let Frame::Integer(time) = reply { *time } else { MISSING }
 }
 
-/// Converts the reply to TIME.
+/// Converts the reply of TIME to Unix milliseconds.
 pub(super) fn unix_ms(time: &Frame) -> i64 {
     let part = |index| time.elements().get(index).and_then(|part: &Frame| part.text().parse().ok()).unwrap_or(0i64);
     part(0).saturating_mul(1000).saturating_add(part(1) / 1000)
@@ -159,7 +161,7 @@ impl<'a> Pages<'a> {
         Ok(self.handle_reply(database.run().await?.pop().unwrap_or(Frame::Null)))
     }
 
-    /// Queues one command.
+    /// Queues the command that reads the next page.
     pub(super) fn request(&mut self, database: &mut Database<'_>) {
         self.count = self.count.min(self.end.saturating_sub(self.offset)).max(1);
         let [first, last, count] = &mut [itoa::Buffer::new(); 3];

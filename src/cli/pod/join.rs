@@ -63,7 +63,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
             }
             _ => {}
         }
-        // The pause grows to about two seconds. Its random part separates pods that compete for the lock.
+        // The pause grows to about two seconds. Its random jitter separates pods that compete for the lock.
         tokio::time::sleep(Duration::from_millis(50 + u64::from(random_seed()[0]) * attempts.div_ceil(4).min(16)))
             .await;
     }
@@ -71,7 +71,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 }
 
 impl Joiner<'_> {
-    /// True if nothing is left to do.
+    /// Performs one step of joining. Returns true if nothing is left to do.
     async fn attempt(&mut self) -> Result<bool> {
         let client = &self.session.client;
         let pods = self.query().await?;
@@ -90,7 +90,7 @@ impl Joiner<'_> {
         let pods = self.query().await?;
         match seed_of(&pods) {
             Some(seed) => self.join(&pods, seed).await?,
-            // This requires that every pod is reachable and unused.
+            // Forming a cluster requires that every pod is reachable and unused.
             None => create::form(self.session, &self.addresses, self.arguments.replicas).await?,
         }
         Ok(false)
@@ -119,7 +119,7 @@ impl Joiner<'_> {
                 let zone = myself.info.text("availability_zone");
                 pods.iter().any(|pod| pod.id() == id && pod.info.text("availability_zone") == zone)
             };
-            // Another pod may have become a replica too recently for the seed to know.
+            // Prefer each pod's own report, because it may have become a replica too recently for the seed to know.
             let members = seed
                 .view
                 .iter()
@@ -135,7 +135,7 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    /// The reachable pods, which include this one. Fails while a name leads to the wrong pod.
+    /// Queries the reachable pods, including this one. Fails while a DNS name resolves to the wrong pod.
     async fn query(&self) -> Result<Vec<Node>> {
         let replies = join_all(self.addresses.iter().map(|address| Node::query(&self.session.client, address))).await;
         let mut pods = Vec::new();
@@ -143,7 +143,7 @@ impl Joiner<'_> {
             if let Some(name) = reply.as_ref().ok().and_then(|pod| pod.member.hostname.as_ref())
                 && is_other_pod(&self.arguments.pods, address, name)
             {
-                // Only a new connection resolves the name again.
+                // Close idle connections, because only a new connection resolves the name again.
                 self.session.client.close_idle();
                 bail!("{address} still resolves to the IP address of {name}");
             }

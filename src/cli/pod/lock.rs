@@ -1,5 +1,6 @@
 //! Lets one pod at a time change the cluster. A pod subscribes to a channel on its own node, and holds the lock if no
-//! other node has a subscriber. Unlike a key, this works while the cluster is down, and ends with the process.
+//! other node has a subscriber. Unlike a key, this works while the cluster is down, and the lock is released when the
+//! process exits.
 
 use crate::admin::address::Address;
 use crate::admin::client::Client;
@@ -9,7 +10,8 @@ use crate::admin::{Result, bail};
 
 const CHANNEL: &str = "russet:pod-joining";
 
-/// The lock is held until the connection is dropped. Pods that try at the same time may all fail.
+/// Acquires the lock, which is held until the returned connection is dropped. Pods that try at the same time may all
+/// fail.
 pub(super) async fn acquire(client: &Client, myself: &Address, pods: &[Node]) -> Result<Connection> {
     let mut subscription = client.connect(myself).await?;
     subscription.call(&["SUBSCRIBE", CHANNEL]).await?;

@@ -10,10 +10,11 @@ use crate::admin::{Result, bail};
 use crate::cli::output::note;
 use crate::cli::session::Deadline;
 
-/// How long a replica pursues `CLUSTER FAILOVER`.
+/// How long a replica keeps trying to complete a `CLUSTER FAILOVER`.
 const ELECTION_SECONDS: u32 = 5;
 
-/// A node learns a peer's host name only from that peer, so a new node may never learn the name of a lost one.
+/// Fills in missing host names from the other pods' views. A node learns a peer's host name only from that peer, so a
+/// new node may never learn the name of a lost node.
 pub(super) fn complete_hostnames(pods: &mut [Node]) {
     let members = pods.iter().flat_map(|pod| &pod.view);
     let names: BTreeMap<String, String> =
@@ -45,7 +46,8 @@ pub(super) async fn forget(client: &Client, pods: &[Node]) -> Result<()> {
     Ok(())
 }
 
-/// Finds a successor for `lost`, the master that ran in the pod `myself`: its replica or, if none is left, `myself`.
+/// Finds a successor for `lost`, the master that ran in the pod `myself`. The successor is one of its replicas or, if
+/// none is left, `myself`.
 pub(super) async fn replace_master(
     client: &Client,
     pods: &[Node],
@@ -97,8 +99,8 @@ pub(super) async fn replace_master(
     Ok(())
 }
 
-/// A master that has been down since its failover is listed without slots, not as a replica, but still has its data.
-/// So may its other replicas.
+/// Fails if an unavailable node may hold a copy of the lost master's data. A master that has been down since its
+/// failover is listed as a master without slots, but still has its data, and so may its other replicas.
 fn require_no_absent_copy(pods: &[Node], seed: &Node, lost: &Member) -> Result<()> {
     for member in seed.view.iter().filter(|member| member.slots.is_empty() && !is_lost(pods, member)) {
         let follows_owner = seed.view.iter().any(|owner| !owner.slots.is_empty() && member.replicates(owner));
@@ -114,14 +116,15 @@ fn require_no_absent_copy(pods: &[Node], seed: &Node, lost: &Member) -> Result<(
     Ok(())
 }
 
-/// The claim wins by its epoch once the node meets the cluster, so the slots are never unassigned.
+/// Claims the lost master's slots. The claim wins by its higher config epoch once the node meets the cluster, so the
+/// slots are never unassigned.
 async fn claim_slots(client: &Client, pods: &[Node], myself: &Node, lost: &Member) -> Result<()> {
     note(&format!("warning: every copy of slots {} is lost; they restart empty", abbreviate(&lost.slots)));
     let epoch = pods.iter().map(|pod| pod.info.number("cluster_current_epoch")).max().unwrap_or(0).saturating_add(1);
     let bounds: Vec<String> =
         lost.slots.ranges().iter().flat_map(|range| [range.start().to_string(), range.end().to_string()]).collect();
     let assign: Vec<&str> = ["CLUSTER", "ADDSLOTSRANGE"].into_iter().chain(bounds.iter().map(String::as_str)).collect();
-    // Only a node without peers accepts an epoch. A node that has keys refuses the reset.
+    // Reset first, because only a node without peers accepts SET-CONFIG-EPOCH. A node that has keys refuses the reset.
     client.call(&myself.address, &["CLUSTER", "RESET", "HARD"]).await?;
     client.call(&myself.address, &["CLUSTER", "SET-CONFIG-EPOCH", &epoch.to_string()]).await?;
     client.call(&myself.address, &assign).await.map(drop)

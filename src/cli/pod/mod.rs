@@ -41,8 +41,8 @@ fn addresses(pattern: &Address, count: u16) -> Vec<Address> {
     (0..count).map(address).collect()
 }
 
-/// Is `announced`, the host name that the server at `address` reports, that of another pod of `pattern`? DNS is then
-/// stale: pods get new IP addresses when they restart, and may get each other's.
+/// Whether `announced`, the host name that the server at `address` reports, belongs to another pod of `pattern`. If so,
+/// DNS is stale: pods get new IP addresses when they restart, and may get each other's.
 fn is_other_pod(pattern: &Address, address: &Address, announced: &str) -> bool {
     let ordinal =
         pattern.host.split_once('%').and_then(|(head, tail)| announced.strip_prefix(head)?.strip_suffix(tail));

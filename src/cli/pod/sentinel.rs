@@ -1,4 +1,5 @@
-//! `russet pod find-master` and `step-down`. A pod's configuration is read-only, so it asks for its role at each start.
+//! `russet pod find-master` and `step-down`. A pod's configuration is read-only, so the pod asks for its role at each
+//! start.
 
 use std::collections::BTreeSet;
 
@@ -75,7 +76,7 @@ async fn current_master(client: &Client, FindArguments { group, bootstrap }: &Fi
     Ok(known.map_or_else(|| group.servers.host.replace('%', "0"), str::to_owned))
 }
 
-/// Also waits until the sentinels have reconfigured the other replicas.
+/// Runs `step-down`, and waits until the sentinels have reconfigured the other replicas too.
 pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Outcome> {
     let (client, deadline) = (&session.client, session.options.deadline());
     loop {
@@ -116,7 +117,8 @@ fn is_failing_over((_, view): &(Address, Fields)) -> bool {
     view.text("flags").contains("failover_in_progress")
 }
 
-/// One reply per pod, under the pod's own name even if a stale DNS record led to it. Omits the pods that fail.
+/// Sends a command to all pods. Each reply is listed under the name of the pod that sent it, even if a stale DNS record
+/// led to that pod. Pods that fail are omitted.
 async fn ask_all(
     client: &Client,
     pattern: &Address,
@@ -129,7 +131,7 @@ async fn ask_all(
         // The user may lack the permission for this command.
         let name = client.fields(&pod, name_command).await.unwrap_or_default().0.into_values().next();
         if let Some(name) = name.filter(|name| is_other_pod(pattern, &pod, name)) {
-            // Only a new connection resolves the name again.
+            // Close idle connections, because only a new connection resolves the name again.
             client.close_idle();
             pod.host = name;
         }

@@ -59,7 +59,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if let Some(dry_run) = session.options.confirm(&plan(session, &survey, &source, arguments).await?)? {
         return Ok(dry_run);
     }
-    // Verification and the prompt may have taken a long time.
+    // Survey and plan again, because verification and the prompt may have taken a long time.
     let survey = destination(session, seed).await?;
     plan(session, &survey, &source, arguments).await?;
     let written = write(session, &survey, &source, arguments).await;
@@ -88,7 +88,7 @@ fn describe(survey: &Survey) -> String {
     }
 }
 
-/// Checks everything that is known to make the restore fail, and describes it.
+/// Checks for every known cause of a failed restore, and returns a description of the plan.
 async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<Vec<String>> {
     if let Some(path) = source.overlapping.as_ref().filter(|_| !arguments.merge) {
         bail!(
@@ -202,7 +202,8 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
             result => result?,
         }
     }
-    // An index that cannot be created must stop the restore early too. A flush keeps the definitions.
+    // An index that cannot be created must also stop the restore before any key is deleted. A flush keeps the index
+    // definitions.
     match create_indexes(session, marker_owner(survey)?, source).await {
         Err(error) if arguments.flush && error.message.contains(": OOM") => {}
         result => result?,
@@ -224,7 +225,7 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
     client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
     create_indexes(session, marker_owner(survey)?, source).await?;
     if let Err(error) = write_keys(session, survey, source, arguments).await {
-        // The marker itself may have been evicted.
+        // Set the marker again, because it may have been evicted.
         let _ = client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await;
         return Err(error);
     }
@@ -261,7 +262,7 @@ async fn drop_indexes(session: &Session<'_>, master: &Node, source: &Source) -> 
     Ok(())
 }
 
-/// Any node passes the definitions to the others.
+/// Creates the indexes on one master, which propagates the definitions to the others.
 async fn create_indexes(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
     let mut connection = session.client.connect(&master.address).await?;
     for words in source.catalog.commands_since(&Default::default()) {

@@ -28,7 +28,7 @@ const LARGE_VALUE_BYTES: usize = 64 << 10;
 pub(super) struct SourceFile {
     pub(super) path: PathBuf,
     pub(super) slots: SlotSet,
-    /// None for a plain RDB file.
+    /// The file's manifest entry. None for a plain RDB file.
     entry: Option<Entry>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct SourceFile {
 pub(super) struct Source {
     pub(super) files: Vec<SourceFile>,
     pub(super) bytes: u64,
-    /// Identifies the content of all files.
+    /// A fingerprint of the content of all files.
     pub(super) fingerprint: String,
     /// Keys that expired before this time are skipped.
     now_ms: i64,
@@ -45,14 +45,14 @@ pub(super) struct Source {
     pub(super) expired_keys: u64,
     /// The pinned databases of the destination, which may differ from those of the files.
     pub(super) pinned: PinnedDatabases,
-    /// Indexed by the keys' slots in the destination cluster.
+    /// The memory that the keys need, indexed by their slots in the destination cluster.
     pub(super) memory_by_slot: Vec<u64>,
     /// Present if the destination compresses values; `memory_by_slot` then has their compressed size.
     codec: Option<Codec>,
     pub(super) highest_db: u16,
     /// The largest payload's size and key.
     pub(super) largest: (u64, Vec<u8>),
-    /// The source of each function library, by its first line, which names it.
+    /// The source code of each function library, keyed by its first line, which contains its name.
     pub(super) libraries: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(super) has_library_conflict: bool,
     /// The newest index definitions of any file.
@@ -113,7 +113,8 @@ impl Source {
             if earlier.has(slot) {
                 self.overlapping.get_or_insert_with(|| file.path.clone());
             }
-            // The memory of a large collection is only sampled, so every collection is measured.
+            // Every collection is encoded and measured, because the memory size of a large collection is only a sampled
+            // estimate.
             if entry.allocated_bytes() >= LARGE_VALUE_BYTES || matches!(entry.value(), Value::Object(_)) {
                 encode_payload(&mut payload, entry);
                 let size = (payload.len() + entry.key().len()) as u64;

@@ -50,7 +50,7 @@ impl<'a> Writer<'a> {
         if self.batch.len().max(payload.len()) >= BATCH_BYTES { self.send_batch().await } else { Ok(()) }
     }
 
-    /// Keeps the connection open under the server's `timeout` while other masters receive keys.
+    /// Sends a PING, so that the server's `timeout` does not close the connection while other masters receive keys.
     pub(super) async fn keep_alive(&mut self) -> Result<()> {
         write_request(&mut self.batch, &[b"PING"]);
         self.batched += 1;

@@ -10,12 +10,12 @@ use crate::base::number::parse_i64;
 use crate::server::table::CommandTable;
 use crate::spec::Flags;
 
-/// Above this limit, the set of changed keys is discarded and the source is scanned again.
+/// If the set of changed keys exceeds this many bytes, it is discarded and the source is scanned again.
 const SET_BYTES_MAX: usize = 16 << 20;
 const ENTRY_BYTES: usize = 64;
-/// Longer arguments are skipped. If they are keys, the verification finds them.
+/// Arguments longer than this are skipped. If they are keys, the verification finds them.
 const WORD_BYTES_MAX: usize = 64 << 10;
-/// A larger command is treated as a change of unknown keys.
+/// A command larger than this is treated as a change of unknown keys.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct Changes {
@@ -25,7 +25,7 @@ pub(super) struct Changes {
     pub(super) bytes: usize,
     /// Why changes may have been missed.
     pub(super) gap: Option<&'static str>,
-    /// Grows with the writes of clients, but not with expiry and eviction.
+    /// A counter of client writes. Expiry and eviction do not increment it.
     pub(super) writes: u64,
 }
 
@@ -60,7 +60,7 @@ impl Changes {
         }
     }
 
-    /// `db` is the database that the replication stream has selected.
+    /// Records the keys of a replicated command. `db` is the database that the replication stream has selected.
     pub(super) fn handle_command(&mut self, table: &CommandTable, db: &mut Option<u16>, words: &[&[u8]]) {
         let name = words.first().map_or(Vec::new(), |name| name.to_ascii_lowercase());
         let mut destination = None;
@@ -78,18 +78,20 @@ impl Changes {
         }
         let keys = match info.and_then(|info| info.find_keys(words)) {
             Some(keys) => keys.iter().filter_map(|(index, _)| words.get(*index)).collect(),
-            // Copying a key that has not changed or does not exist is harmless.
+            // If the command's keys cannot be determined, treat every argument as a key. Copying a key that has not
+            // changed or does not exist is harmless.
             None => Vec::from_iter(words.iter().skip(1)),
         };
         for key in keys {
             if self.insert(*db, key) | (destination.is_some() && self.insert(destination, key)) {
-                // Expiry and eviction are replicated as these commands.
+                // These commands are not counted as client writes, because expiry and eviction are replicated with
+                // them.
                 self.writes += u64::from(!matches!(&name[..], b"del" | b"unlink" | b"hdel"));
             }
         }
     }
 
-    /// Returns whether the key is in the scope.
+    /// Records a changed key. Returns whether the key is within the copy's scope.
     fn insert(&mut self, db: Option<u16>, key: &[u8]) -> bool {
         if !self.scope.has_key(key) || db.is_some_and(|db| self.scope.target_db(db).is_none()) {
             return false;
@@ -106,7 +108,8 @@ impl Changes {
 }
 
 impl Parser {
-    /// None if more input is needed. A skipped word is empty, and so is an oversized message.
+    /// Returns the next message, or None if more input is needed. A skipped argument is returned as empty, and so is an
+    /// oversized message.
     pub(super) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Vec<Bytes>>, &'static str> {
         const INVALID: &str = "protocol error in the stream of changes";
         loop {

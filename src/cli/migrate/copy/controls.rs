@@ -18,7 +18,7 @@ impl Controls {
     }
 
     pub(super) fn read_terminal(&self) {
-        // A background job that reads the terminal is suspended.
+        // Read the terminal only in the foreground, because a background job that reads it is suspended.
         if rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp()) {
             let has_enter = self.has_enter.clone();
             tokio::task::spawn_blocking(move || {
@@ -27,7 +27,7 @@ impl Controls {
         }
     }
 
-    /// Input that was typed before the prompt is discarded.
+    /// Discards input that was typed before the prompt.
     pub(super) fn discard_enter(&self) {
         self.has_enter.store(false, Ordering::Relaxed);
     }
@@ -42,8 +42,8 @@ impl Controls {
     }
 }
 
-/// Ctrl-Z interrupts too, because the source would buffer its changes for a suspended tool. Without a terminal, as
-/// under nohup, SIGHUP is ignored.
+/// Waits for an interrupting signal. Ctrl-Z interrupts too, because the source would keep buffering its changes for a
+/// suspended tool. Without a terminal, as under nohup, SIGHUP is ignored.
 pub(super) async fn interruption<T>() -> Result<T> {
     let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
     let is_interrupted = flag(&[libc::SIGINT, libc::SIGTERM, libc::SIGQUIT, libc::SIGTSTP]);

@@ -1,5 +1,5 @@
-//! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The first
-//! copy, a resumption, the repair of a gap and the verification are all the same scan.
+//! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The same
+//! scan operation performs the first copy, a resumed copy, the repair after missed changes, and the verification.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,17 +21,20 @@ use crate::cli::migrate::compatibility::has_field_ttls;
 use crate::cli::migrate::keys::{Database, Scan, describe};
 use crate::cli::output::{bar, counted, note};
 
-/// While one lane waits for the source, others write to the target.
+/// The maximum number of lanes (concurrent sets of connections). While one lane waits for the source, others write to
+/// the target.
 const LANES_MAX: u64 = 4;
-/// A small, full source gets fewer lanes, because their buffers evict keys.
+/// The free memory that the source needs per lane. A small, full source gets fewer lanes, because their buffers would
+/// evict keys.
 const SPARE_BYTES_PER_LANE: u64 = 512 << 10;
 /// The pages of SCAN that are distributed over the lanes at once.
 const ROUND_PAGES: usize = 8;
 const BATCH_KEYS_MAX: usize = 1000;
-/// The changed keys that may wait for the end of a scan, so that a key that changes often is copied rarely.
+/// Up to this many bytes of changed keys are deferred until the end of a scan, so that a frequently changing key is not
+/// copied every time.
 const DEFERRED_BYTES_MAX: usize = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The first scan may have to repair changes that were not reported.
+/// The maximum number of verification scans. The first may have to repair changes that were not reported.
 const VERIFICATION_SCANS_MAX: usize = 3;
 
 struct Copier<'a> {
@@ -41,7 +44,7 @@ struct Copier<'a> {
     readers: Readers,
     /// The source's masters at the last poll.
     sources: Vec<Node>,
-    /// The pairs of databases in which the source has had keys.
+    /// The source databases that have had keys, each with its target database.
     pairs: BTreeMap<u16, u16>,
     /// Both sides' counters of the commands that replace whole databases.
     flushes: Option<Vec<String>>,
@@ -56,7 +59,7 @@ struct Scanned {
     difference: Option<String>,
 }
 
-/// Returns the number of verified keys, unless `--no-switch` is given.
+/// Runs the copy. Returns the number of verified keys, or None with `--no-switch`.
 pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Option<u64>> {
     let (headroom, clock) =
         (Headroom::new(&job.target.session.client, &masters.target), job.source.clock(&masters.source[0]).await?);
@@ -94,7 +97,7 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
 }
 
 impl Copier<'_> {
-    /// Returns when the source's writers are considered stopped.
+    /// Keeps copying changed keys until the source's writers are considered stopped.
     async fn follow(&mut self) -> Result<()> {
         let idle = self.job.arguments.copy.idle.map(u64::from);
         self.job.controls.discard_enter();
@@ -123,7 +126,8 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Succeeds with a scan that finds no difference. None if clients write meanwhile.
+    /// Verifies the copy, which succeeds once a scan finds no difference. Returns None if clients write in the
+    /// meantime.
     async fn verify(&mut self) -> Result<Option<u64>> {
         self.catch_up().await?;
         let (writes, mut difference) = (self.writes(), String::new());
@@ -181,7 +185,8 @@ impl Copier<'_> {
         Ok(scanned)
     }
 
-    /// Changed keys get at most half of the time, so that a large key that keeps changing cannot starve a scan.
+    /// Copies changed keys during a scan. They get at most half of the time, so that a large key that keeps changing
+    /// cannot starve the scan.
     async fn keep_up(&mut self, deferred_bytes_max: usize) -> Result<()> {
         if self.poll_at <= Instant::now() {
             self.poll().await?;
@@ -216,13 +221,15 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// No lane is cancelled when another fails, because it may have claims to release.
+    /// Distributes keys over the lanes and runs them. A lane is not cancelled when another fails, because it may have
+    /// claims on keys to release.
     async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<Bytes>> {
         let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
         let mut shares = vec![Vec::new(); self.lanes.len()];
         keys.into_iter().for_each(|key| shares[Slot::of_key(&key).index() * self.lanes.len() / SLOTS].push(key));
         let runs = self.lanes.iter_mut().zip(shares).map(async |(lane, mut keys)| {
-            // SCAN may repeat a key, and the second write would ignore that the first has found a foreign key.
+            // Remove duplicates. SCAN may repeat a key, and the second write would overwrite a pre-existing target key
+            // that the first write had detected.
             keys.sort_unstable();
             keys.dedup();
             (lane.source.db, lane.target.db) = (from, to);
@@ -251,7 +258,8 @@ impl Copier<'_> {
             self.readers.lock().changes.gap = Some("a database was flushed or swapped");
         }
         let sources = job.source.refresh(&self.masters.source).await?;
-        // This counter includes writes without a notification, but also other keys, and on some servers expired fields.
+        // This counter also covers writes that send no notification. But it includes keys outside the scope and, on
+        // some servers, expired fields, so it is used only if neither applies.
         let changes = |node: &Node| node.info.number("rdb_changes_since_last_save");
         if job.scope.covers(&sources)
             && self.sources.iter().zip(&sources).any(|(old, new)| changes(new) > changes(old) && !has_field_ttls(old))
@@ -277,7 +285,7 @@ impl Copier<'_> {
 
 async fn next_round(job: &Job<'_>, scan: &mut Scan, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
     let Some(mut keys) = scan.next(database).await? else { return Ok(None) };
-    // Under a rate limit, a long round would delay the changed keys.
+    // Use a single page under a rate limit, because a long round would delay the changed keys.
     for _ in (1..ROUND_PAGES).filter(|_| job.arguments.copy.rate.is_none()) {
         keys.extend(scan.next(database).await?.unwrap_or_default());
     }

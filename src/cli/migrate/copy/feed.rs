@@ -28,7 +28,7 @@ const DIRECTIVE: &str = "notify-keyspace-events";
 const ALL_EVENTS: &str = "AE";
 const SUBSCRIBE: [&str; 2] = ["PSUBSCRIBE", "__key*@*__:*"];
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the plan waits for a notification if it cannot read the directive.
+/// How long planning waits for a keyspace notification if it cannot read `notify-keyspace-events`.
 const LISTEN_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -45,7 +45,7 @@ enum Notifications {
     Doubtful,
     /// Notifications have arrived, but `notify-keyspace-events` cannot be read.
     Observed,
-    /// The tool may enable keyspace notifications.
+    /// Keyspace notifications are off, and the tool may enable them.
     Off,
     On,
 }
@@ -56,7 +56,7 @@ pub(super) struct Feed {
     enabled_on: RefCell<BTreeSet<Address>>,
 }
 
-/// Dropping this closes the connections.
+/// The readers of the change feed. Dropping this closes their connections.
 pub(super) struct Readers {
     method: Method,
     shared: Arc<Mutex<Shared>>,
@@ -65,13 +65,14 @@ pub(super) struct Readers {
 
 pub(super) struct Shared {
     pub(super) changes: Changes,
-    /// For each master, the replication offset, or the `barrier` that a PING has returned.
+    /// The progress of each master's feed: the replication offset, or the last `barrier` value that a PING has echoed.
     positions: Vec<u64>,
     barrier: u64,
 }
 
 impl Feed {
-    /// Prefers notifications, which need no snapshot and carry no values.
+    /// Chooses how to receive changes. Keyspace notifications are preferred, because they need no snapshot and carry no
+    /// values.
     pub(super) async fn choose(job: &Job<'_>, Masters { source: masters, addresses, .. }: &Masters) -> Result<Feed> {
         let (client, mut notifications, mut can_replicate) = (&job.source.session.client, Notifications::On, true);
         let is_ours = job.progress.borrow().has_enabled_notifications;
@@ -121,7 +122,7 @@ impl Feed {
         }
     }
 
-    /// Every change after this returns is reported.
+    /// Starts reading changes. Every change made after this returns is reported.
     pub(super) async fn start(&self, job: &Job<'_>, masters: &[Node]) -> Result<Readers> {
         let shared = Shared { changes: Changes::new(job.scope.clone()), positions: vec![0; masters.len()], barrier: 0 };
         let mut readers = Readers { method: self.method, shared: Arc::new(shared.into()), tasks: JoinSet::new() };
@@ -179,7 +180,7 @@ impl Readers {
         self.tasks.try_join_next().map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
     }
 
-    /// Waits for the changes that the masters had made when they were queried.
+    /// Waits until all changes that the masters had made when they were queried have been received.
     pub(super) async fn catch_up(&mut self, masters: &[Node]) -> Result<()> {
         self.lock().barrier += 1;
         for (index, node) in masters.iter().enumerate() {
@@ -221,7 +222,8 @@ async fn probe_notifications(client: &Client, address: &Address) -> Result<Notif
     })
 }
 
-/// Is another replica both permitted and harmless? It would count for `min-replicas-to-write`, and a new backlog evicts.
+/// Whether the tool can attach as a replica without harm. It would count toward `min-replicas-to-write`, and creating a
+/// backlog can evict keys.
 async fn may_replicate(client: &Client, node: &Node) -> Result<bool> {
     let info = &node.info;
     if node.sync_state().is_some()
@@ -284,7 +286,7 @@ async fn attach(connection: &mut Connection) -> Result<u64> {
     }
 }
 
-/// Runs until the connection fails.
+/// Reads one master's changes until the connection fails.
 async fn read(mut connection: Connection, method: Method, index: usize, shared: Arc<Mutex<Shared>>) -> Result<()> {
     let (table, mut parser, mut db) = (CommandTable::new(crate::commands::FAMILIES), Parser::default(), None);
     let (mut heartbeat_at, mut received_at) = (Instant::now(), Instant::now());
@@ -310,7 +312,7 @@ async fn read(mut connection: Connection, method: Method, index: usize, shared: 
         if heartbeat_at <= Instant::now() {
             heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
             match method {
-                // Acknowledging the real offset would satisfy WAIT, although the tool stores nothing.
+                // Acknowledge offset 0, because the real offset would satisfy WAIT although the tool stores nothing.
                 Method::Replication => send(&mut connection, &[b"REPLCONF", b"ACK", b"0"]).await?,
                 _ => send(&mut connection, &[b"PING", barrier.to_string().as_bytes()]).await?,
             }

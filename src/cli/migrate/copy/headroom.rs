@@ -36,13 +36,13 @@ impl<'a> Headroom<'a> {
             let (used, limit) = (HumanBytes(capacity::used(&info)), HumanBytes(capacity::limit(&info)));
             bail!("{address} is too small: it uses {used} of {limit}; raise its maxmemory, or add shards");
         };
-        // Sizes are estimates, and other clients may write too.
+        // Grant only an eighth of the free memory, because sizes are estimates and other clients may write too.
         credit.set((rest / 8).min(CREDIT_BYTES_MAX));
         Ok(())
     }
 }
 
-/// Leaves a margin for the writes in flight.
+/// The master's free memory, less a margin for the writes in flight.
 pub(super) fn free_bytes(info: &Fields) -> u64 {
     let limit = capacity::limit(info);
     limit.saturating_sub(capacity::used(info)).saturating_sub((limit / 50).clamp(256 << 10, 32 << 20))

@@ -1,5 +1,5 @@
-//! Compares and copies batches of keys over one set of connections. A key always takes the same lane, so an older value
-//! cannot overtake a newer one.
+//! A lane compares and copies batches of keys over one set of connections. A key always uses the same lane, so an older
+//! value cannot overtake a newer one.
 
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -33,9 +33,9 @@ pub(super) struct Lane<'a> {
 
 #[derive(Clone, Copy)]
 pub(super) enum Task {
-    /// The keys have changed.
+    /// The keys have changed, and are copied.
     Copy,
-    /// The keys were found on the source.
+    /// The keys were found on the source, and are copied if they are new or differ.
     Reconcile,
     /// The keys were found on the target, and are deleted if the source lacks them.
     Sweep,
@@ -55,7 +55,7 @@ impl<'a> Lane<'a> {
         Lane { job, headroom, clock, source, target }
     }
 
-    /// Returns a key in which the target may have differed.
+    /// Runs a task on a batch of keys. Returns one key for which the target may have differed, if there is any.
     pub(super) async fn run(&mut self, task: Task, keys: &[Bytes]) -> Result<Option<Bytes>> {
         let (mut suspects, mut stale): (Vec<Bytes>, Vec<Bytes>) = match task {
             Task::Copy => (Vec::new(), keys.to_vec()),
@@ -72,7 +72,8 @@ impl<'a> Lane<'a> {
         Ok(stale.pop())
     }
 
-    /// Returns the keys that seem equal, but whose content cannot be compared or is about to expire.
+    /// Keeps only the differing keys in `keys`. Returns the keys that seem equal, but whose content cannot be compared
+    /// or is about to expire.
     async fn retain_differing(&mut self, keys: &mut Vec<Bytes>) -> Result<Vec<Bytes>> {
         let horizon = || self.clock.now_ms().saturating_add(EXPIRY_HORIZON_MS);
         let (depth, unlimited) = (Depth::Full { horizon_ms: horizon() }, Throttle::new(None));
@@ -115,12 +116,13 @@ impl<'a> Lane<'a> {
         Ok(())
     }
 
-    /// Returns the values whose DUMP payload the target cannot read. Strings avoid DUMP, which compresses them.
+    /// Copies each value in one piece. Returns the values whose DUMP payload the target cannot read. Strings are read
+    /// with GET, because DUMP would compress them.
     async fn copy_whole<'v>(&mut self, values: &'v [Value]) -> Result<Vec<(&'v Value, String)>> {
         for value in values {
             let command = match &value.kind[..] {
                 b"string" => "GET",
-                // The key may have been created since, with any size.
+                // Only check the type, because the key may have been created since it was measured, with any size.
                 b"none" => "TYPE",
                 _ => "DUMP",
             };
@@ -167,7 +169,7 @@ impl<'a> Lane<'a> {
         result.map(|()| unreadable)
     }
 
-    /// Returns the result of `claim`.
+    /// Queues the write of a value. Returns whether the write must fail if the key exists (see `claim`).
     fn push_write(&mut self, value: &Value, content: &[u8], expire_at: i64) -> bool {
         let (key, must_be_new, mut buffer) = (&value.key, self.claim(&value.key), itoa::Buffer::new());
         let time = buffer.format(expire_at.max(0)).as_bytes();
@@ -186,7 +188,7 @@ impl<'a> Lane<'a> {
         self.job.progress.borrow().owns(Name::key(self.target.db, key))
     }
 
-    /// Returns whether the write must fail if the key exists.
+    /// Claims a target key for this copy in the progress file. Returns whether the write must fail if the key exists.
     pub(super) fn claim(&self, key: &[u8]) -> bool {
         self.job.progress.borrow_mut().claim(Name::key(self.target.db, key)) && !self.job.arguments.copy.replace
     }

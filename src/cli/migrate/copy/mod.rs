@@ -37,7 +37,7 @@ use progress::Progress;
 use scope::Scope;
 use side::{Holding, Masters, Side};
 
-/// How often the copy may start again without completing a scan.
+/// How many times the copy may restart without completing a scan.
 const RESTARTS_MAX: u32 = 10;
 /// The interval at which flags and changed keys are polled.
 const TICK: Duration = Duration::from_millis(50);
@@ -75,7 +75,7 @@ pub(super) struct CopyArguments {
     progress_file: PathBuf,
 }
 
-/// The state that outlasts a failover.
+/// The state of a copy that persists across failovers.
 struct Job<'a> {
     arguments: &'a Arguments,
     scope: Arc<Scope>,
@@ -117,7 +117,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     let feed = Feed::choose(&job, &masters).await?;
     let confirmed = plan::make(&job, &masters, &feed).await.and_then(|plan| options.confirm(&plan));
     if confirmed.is_err() && !options.dry_run {
-        // An earlier run may have been killed.
+        // Restore the source's settings, because an earlier run may have been killed before it could.
         feed.restore_source(&job).await;
     }
     if let Some(dry_run) = confirmed? {
@@ -146,7 +146,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
 }
 
 impl Job<'_> {
-    /// Returns the number of verified keys, unless `--no-switch` is given.
+    /// Runs the copy. Returns the number of verified keys, or None with `--no-switch`.
     async fn copy(&self, masters: &mut Masters, feed: &Feed) -> Result<Option<u64>> {
         loop {
             match copier::run(self, masters, feed).await {

@@ -1,4 +1,4 @@
-//! Builds a key from pages under a temporary name in its slot, so that no client sees a part of it.
+//! Copies a large value page by page into a temporary key in the same slot, so that no client sees a partial value.
 
 use super::Job;
 use super::lane::Lane;
@@ -10,7 +10,7 @@ use crate::cli::migrate::keys::Database;
 use crate::cli::migrate::stream::{self, field};
 use crate::cli::migrate::value::{self, MISSING, Pages, Value};
 
-/// Returns false if commands cannot reproduce the value.
+/// Copies a value in pages. Returns false if commands cannot reproduce it.
 pub(super) async fn copy(lane: &mut Lane<'_>, value: &Value) -> Result<bool> {
     if !value.has_pages() {
         return Ok(false);
@@ -84,7 +84,8 @@ fn push_page(target: &mut Database<'_>, key: &[u8], kind: &[u8], page: &[Frame],
     }
 }
 
-/// Returns false for what no command creates: idempotency records, and pending entries without an entry or a consumer.
+/// Copies a stream's consumer groups. Returns false if the stream has state that no command can create: idempotency
+/// records, or pending entries without a stream entry or a consumer.
 async fn copy_groups(Lane { source, target, .. }: &mut Lane<'_>, key: &[u8], temporary: &[u8]) -> Result<bool> {
     let info = source.call("XINFO STREAM", key, &[]).await?;
     let Some(last_id) = field(&info, "last-generated-id") else { return Ok(true) };
@@ -117,7 +118,8 @@ async fn copy_groups(Lane { source, target, .. }: &mut Lane<'_>, key: &[u8], tem
                 );
             }
             for ([id, consumer, ..], claimed) in entries.iter().zip(target.run().await?) {
-                // An entry that only the source has is a change, which causes another copy.
+                // A failed claim is acceptable if the source has the entry: the entry is then a new change, which
+                // causes another copy.
                 if consumer.is_empty()
                     || (claimed.elements().is_empty()
                         && source.call("XRANGE", key, &[id, id]).await?.elements().is_empty())

@@ -93,7 +93,8 @@ async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, 
             if version(node) < (major, 0) {
                 obstacles.push(format!("{address} runs Redis {}, but {major}.0 is required", node.product().1));
             }
-            // A proxy's INFO describes one node, so writes and evictions on the others would go unnoticed.
+            // Detect a proxy in front of a cluster. Its INFO describes only one node, so writes and evictions on the
+            // others would go unnoticed.
             let config = optional(side.session.client.fields(address, &["CONFIG", "GET", "cluster-enabled"]).await)?;
             if node.is_standalone() && config.is_some_and(|config| config.text("cluster-enabled") == "yes") {
                 obstacles.push(format!("{address} is a proxy port; give the node's ordinary port"));
@@ -133,7 +134,7 @@ async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, 
     Ok(())
 }
 
-/// Looks for collisions. Returns how many keys of each master belong to this copy.
+/// Checks for target keys that would collide with the copy. Returns how many keys of each master belong to this copy.
 async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Findings) -> Result<Vec<u64>> {
     let (mut owned, mut collisions, mut example) = (vec![0; masters.target.len()], 0u64, None);
     let (total, used) = (key_count(&masters.target), used_databases(&masters.source));
@@ -183,7 +184,7 @@ async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Find
     Ok(owned)
 }
 
-/// Scans the source only if INFO leaves a doubt about the types or the size.
+/// Checks the types and the size of the source's keys. The source is scanned only if INFO is inconclusive.
 async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], findings: &mut Findings) -> Result<()> {
     let (source, target) = (&masters.source, &masters.target);
     let available = target.iter().zip(owned).map(|(node, owned)| {
@@ -193,7 +194,7 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     let available: Vec<u64> = available.collect();
     let mut is_doubtful = target.iter().zip(&available).any(|(node, available)| {
         let total = source.iter().map(|source| capacity::needed(source, node)).fold(0, u64::saturating_add);
-        // Hash tags and large keys make the shards unequal.
+        // Leave a wide margin, because hash tags and large keys make the shards unequal.
         total / SLOTS as u64 * node.member.slots.iter().count() as u64 > available / 2
     });
     let mut supported = vec!["none"];
@@ -230,7 +231,7 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     Ok(())
 }
 
-/// A key of each type, and the bytes for each master of the target.
+/// Scans the source. Returns an example key of each type, and the bytes destined for each master of the target.
 async fn measure_source(job: &Job<'_>, masters: &Masters) -> Result<(BTreeMap<Bytes, String>, Vec<u64>)> {
     let (mut types, mut needed) = (BTreeMap::new(), vec![0u64; masters.target.len()]);
     let bar = bar("inspecting the source", key_count(&masters.source), "{pos} of {len} keys");

@@ -113,7 +113,7 @@ impl Progress {
         self.sync()
     }
 
-    /// Distinguishes this copy from others into the same target.
+    /// An ID that distinguishes this copy from other copies into the same target.
     pub(super) fn id(&self) -> u64 {
         crc64(0, &serde_json::to_vec(&self.header).unwrap_or_default())
     }
@@ -123,7 +123,8 @@ impl Progress {
         self.buckets[bucket].binary_search(&rest).is_ok()
     }
 
-    /// Returns whether the claim is new. `flush` must precede the write to the target.
+    /// Claims a name for this copy, and returns whether the claim is new. `flush` must be called before writing to the
+    /// target.
     pub(super) fn claim(&mut self, name: Name) -> bool {
         self.record(CLAIM, name)
     }
@@ -141,13 +142,13 @@ impl Progress {
         self.mark(NOTIFICATIONS_RESTORED)
     }
 
-    /// From now on the target's keys belong to its clients.
+    /// Marks the copy as complete. From then on, the target's keys belong to its clients.
     pub(super) fn complete(&mut self) -> Result<()> {
         self.mark(COMPLETE)
     }
 
     pub(super) fn flush(&mut self) -> Result<()> {
-        // After a partial write, further records would be misaligned.
+        // The file is taken out during the write, because after a partial write further records would be misaligned.
         let Some(mut file) = self.file.take() else { bail!("{} could not be written", self.path.display()) };
         file.write_all(&self.unwritten).at(&self.path)?;
         self.unwritten.clear();

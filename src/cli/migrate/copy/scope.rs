@@ -13,7 +13,7 @@ use crate::cli::migrate::keys::databases;
 pub(super) struct Scope {
     pub(super) prefixes: BTreeSet<String>,
     pub(super) excluded_prefixes: BTreeSet<String>,
-    /// If empty, every database keeps its index.
+    /// Maps source databases to target databases. If empty, every database keeps its index.
     databases: BTreeMap<u16, u16>,
 }
 
@@ -48,7 +48,8 @@ impl Scope {
         if self.databases.is_empty() { Some(from) } else { self.databases.get(&from).copied() }
     }
 
-    /// The pairs of databases that are listed, or else that have keys on these servers.
+    /// The source and target database of each copied database: those listed explicitly, or else all that have keys on
+    /// these servers.
     pub(super) fn pairs(&self, nodes: &[Node]) -> BTreeMap<u16, u16> {
         if self.databases.is_empty() {
             used_databases(nodes).into_iter().map(|db| (db, db)).collect()

@@ -34,7 +34,7 @@ pub(super) struct Holding {
     key_count: u64,
 }
 
-/// A server's clock. The tool's own may be wrong.
+/// A server's clock, which is used because the tool's own clock may be wrong.
 pub(super) struct Clock {
     unix_ms: i64,
     read_at: Instant,
@@ -60,7 +60,8 @@ impl Masters {
 }
 
 impl<'a> Side<'a> {
-    /// A URL's credentials go only to its own side. If only the other side has a TLS URL, the TLS options are for that.
+    /// Creates one side of the copy. A URL's credentials are sent only to its own side. If only the other side has a
+    /// TLS URL, the TLS options apply only to that side.
     pub(super) fn new(
         options: &'a Options,
         own: &'a Endpoint,
@@ -175,7 +176,7 @@ impl Holding {
         masters.iter().map(holding).collect()
     }
 
-    /// The target may have the only copy of the keys that a restart or a failover has lost.
+    /// Fails if the source has lost keys in a restart or a failover, because the target may have their only copy.
     pub(super) fn require_kept(before: &[Holding], masters: &[Node]) -> Result<()> {
         for Node { address, info, member, .. } in masters {
             let mut replaced =
