@@ -9,13 +9,13 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Size classes are 2^3 bytes apart: an entry of 56 bytes takes 56, not 64. `storage/alloc.rs` asks for every alignment above 8
-/// explicitly, which makes this safe.
+/// The base-2 logarithm of the spacing of size classes. With 8 bytes, an entry of 56 bytes occupies 56, not 64. This is
+/// safe because `storage/alloc.rs` explicitly requests every alignment above 8.
 const LG_QUANTUM: &str = "3";
 /// The version of `tikv-jemalloc-sys` that Cargo.toml pins, and of the jemalloc in it.
 const JEMALLOC_CRATE_VERSION: &str = "0.7.1";
 const JEMALLOC_VERSION: &str = "5.3.1-0-g81034ce1f1373e37dc865038e1bc8eeecf559ce8";
-/// Names the directory of `tikv-jemalloc-sys` if it is not next to that of `lua-src`.
+/// The environment variable that overrides the directory of `tikv-jemalloc-sys`, for when it is not next to `lua-src`.
 const JEMALLOC_DIR: &str = "RUSSET_JEMALLOC_CRATE_DIR";
 
 fn main() {
@@ -111,8 +111,9 @@ fn configure(sources: &Path, build: &Path) {
 }
 
 fn make(build: &Path) {
-    // This header prefixes the names of jemalloc's own functions, for programs with two jemallocs in them. To learn the
-    // names, make would compile every file once more. An empty header, marked as up to date with `-o`, avoids that.
+    // This header adds a prefix to jemalloc's internal symbols, for programs that link two copies of jemalloc. To
+    // generate it, make would compile every file a second time. An empty header, marked as up to date with `-o`, avoids
+    // that.
     let names = "include/jemalloc/internal/private_namespace.gen.h";
     std::fs::write(build.join(names), "").expect("a header");
     let is_bsd = env::consts::OS.ends_with("bsd") || env::consts::OS == "dragonfly";

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The owner of working memory.
+/// The subsystem to which working memory is charged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Account {
     /// Copies for saves, AOF rewrites and full syncs, and the deleted or changed values that they retain.

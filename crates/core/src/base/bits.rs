@@ -20,7 +20,7 @@ macro_rules! bits {
                 $name(self.0 | other.0)
             }
 
-            /// Does this set hold any of `other`?
+            /// Whether this set contains any flag of `other`.
             #[inline]
             pub const fn has(self, other: $name) -> bool {
                 self.0 & other.0 != 0

@@ -55,7 +55,7 @@ impl ReplOffset {
     /// An offset that no stream reaches.
     pub const MAX: ReplOffset = ReplOffset(u64::MAX);
 
-    /// The distance from `earlier`; 0 if that offset is the later one.
+    /// The number of bytes from `earlier` to this offset, or 0 if `earlier` is greater.
     #[inline]
     pub const fn bytes_since(self, earlier: ReplOffset) -> u64 {
         self.0.saturating_sub(earlier.0)

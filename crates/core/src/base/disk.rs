@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// An append-only file handle. Several threads may hold it: one appends while another syncs.
+/// An append-only file handle. Several threads may hold it, so that one can append while another syncs.
 pub trait DiskFile: Send + Sync {
     /// Appends bytes and returns how many were written, which may be fewer than given.
     ///
@@ -15,7 +15,7 @@ pub trait DiskFile: Send + Sync {
     /// Any I/O error; nothing was written then.
     fn append(&self, bytes: &[u8]) -> io::Result<usize>;
 
-    /// Returns once all that was appended so far is on the disk.
+    /// Blocks until all appended bytes are durable.
     ///
     /// # Errors
     /// Any I/O error. Unsynced data may then be lost, so the file must not be trusted again.
@@ -40,7 +40,7 @@ pub trait DiskFile: Send + Sync {
 /// Appends all bytes, retrying short writes.
 ///
 /// # Errors
-/// As `append`'s; some of it may have been written.
+/// Any error of `append`. Some of the bytes may have been written.
 pub fn append_all(file: &dyn DiskFile, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match file.append(bytes) {
@@ -56,7 +56,7 @@ pub fn append_all(file: &dyn DiskFile, mut bytes: &[u8]) -> io::Result<()> {
 /// A handle that keeps the content of an unlinked file allocated.
 pub type Unlinked = Box<dyn Send>;
 
-/// A lock of a file against other processes, until it is dropped.
+/// A file lock that excludes other processes until it is dropped.
 pub type FileLock = Box<dyn Send>;
 
 /// A disk. Relative paths start at the working directory.
@@ -76,7 +76,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn open_append(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// A file to read from its beginning.
+    /// Opens a file for reading from its beginning.
     ///
     /// # Errors
     /// Any I/O error.
@@ -88,7 +88,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn open_at(&self, path: &Path, offset: u64) -> io::Result<Box<dyn Read + Send>>;
 
-    /// Returns once the content of a file, whoever wrote it, is on the disk.
+    /// Fsyncs the file at this path, including data written through other handles.
     ///
     /// # Errors
     /// Any I/O error.
@@ -199,7 +199,7 @@ pub struct MemoryDisk {
     files: Files,
     /// The directory entries that would survive a crash.
     durable: Files,
-    /// Directories that were made, and whether a crash leaves them there.
+    /// The created directories, each with whether it would survive a crash.
     dirs: Arc<Mutex<BTreeMap<PathBuf, bool>>>,
     faults: Arc<Faults>,
 }
@@ -216,7 +216,7 @@ struct Content {
 
 #[derive(Default)]
 struct Faults {
-    /// Is free space limited to `room` bytes?
+    /// Whether free space is limited to the number of bytes in `room`.
     is_limited: AtomicBool,
     room: AtomicU64,
     full_errors: AtomicU64,
@@ -227,9 +227,10 @@ struct Faults {
     fails_renames: AtomicBool,
     /// Directories that act as separate file systems.
     mounts: Mutex<Vec<PathBuf>>,
-    /// Syncs of files that succeeded.
+    /// The number of successful file syncs.
     syncs: AtomicU64,
-    /// What would be found after a crash, and after a kill, at each step since `record`.
+    /// The states of the disk after a simulated power failure and after a process kill, for each operation since
+    /// `record` was called.
     records: Mutex<Option<Vec<MemoryDisk>>>,
 }
 
@@ -282,7 +283,8 @@ impl DiskFile for Handle {
 }
 
 impl MemoryDisk {
-    /// Begins to record what would be found after a crash, and after a kill, at each step.
+    /// Starts recording, after each operation, the state that a power failure or a process kill would leave on the
+    /// disk.
     pub fn record(&self) {
         *locked(&self.faults.records) = Some(Vec::new());
     }
@@ -292,7 +294,7 @@ impl MemoryDisk {
         locked(&self.faults.records).take().unwrap_or_default()
     }
 
-    /// Ends a step.
+    /// Records the states that a power failure or a process kill would leave now, if recording is enabled.
     fn note(&self) {
         if let Some(records) = &mut *locked(&self.faults.records) {
             records.push(self.after_crash());
@@ -321,12 +323,12 @@ impl MemoryDisk {
         *locked(&self.faults.reported_free_bytes) = Some(bytes);
     }
 
-    /// Lets syncs fail, or lets them succeed again.
+    /// Makes syncs fail, or succeed again.
     pub fn fail_syncs(&self, fail: bool) {
         self.faults.fails_syncs.store(fail, Ordering::Relaxed);
     }
 
-    /// Fails one sync of a file or directory after this many have succeeded. `None` cancels that.
+    /// Makes one sync of a file or directory fail after this many have succeeded. `None` cancels the failure.
     pub fn fail_one_sync(&self, successes: Option<u64>) {
         *locked(&self.faults.syncs_before_failure) = successes;
     }
@@ -369,8 +371,8 @@ impl MemoryDisk {
         disk
     }
 
-    /// Like `after_crash`, but each file has a part of what was appended since its last sync: `part(len)` says how many
-    /// of these bytes.
+    /// Like `after_crash`, but each file keeps a prefix of its unsynced bytes. Given their number, `part` returns the
+    /// length of that prefix.
     pub fn after_torn_crash(&self, mut part: impl FnMut(usize) -> usize) -> MemoryDisk {
         let disk = self.after_crash();
         for (path, file) in locked(&self.files).iter() {
@@ -385,7 +387,7 @@ impl MemoryDisk {
         disk
     }
 
-    /// The disk as it is found after the process was killed at this moment: a copy.
+    /// Returns a copy of the disk as it would be if the process were killed now, including unsynced data.
     pub fn after_kill(&self) -> MemoryDisk {
         let disk = MemoryDisk::default();
         for (path, file) in locked(&self.files).iter() {

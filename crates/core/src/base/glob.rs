@@ -1,22 +1,22 @@
 //! Redis's glob patterns: `*`, `?`, `[a-z]`, `[^a]`, and `\` before a character that stands for itself.
 //!
-//! Every element but `*` takes exactly one byte, so on a mismatch it is enough to go back to the *last* star and let
-//! it take one byte more. Work is at most pattern times text, never exponential.
+//! Every element except `*` matches exactly one byte, so on a mismatch it is enough to backtrack to the *last* star and
+//! let it match one more byte. The time is O(pattern length * text length), never exponential.
 
-/// Whether upper and lower case ASCII letters are the same.
+/// Whether matching is case-sensitive for ASCII letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
-    /// `a` is not `A`.
+    /// Upper-case and lower-case letters are distinct.
     Sensitive,
-    /// `a` is `A`, except after a backslash inside brackets.
+    /// Case is ignored, except for a character that follows a backslash inside brackets.
     Ignored,
 }
 
 /// The maximum number of non-trailing stars. As in Redis, the match fails beyond that.
 const STARS_MAX: usize = 1000;
 
-/// Whether the whole of `text` matches `pattern`. Stars match the empty text too, where Redis lets only an empty
-/// pattern match it.
+/// Whether the whole of `text` matches `pattern`. A pattern of only stars matches an empty text; in Redis, only an
+/// empty pattern does.
 pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
     let (mut p, mut t) = (0, 0);
     // The pattern after the last star, and the text position at which it is being tried.
@@ -55,12 +55,13 @@ pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
     }
 }
 
-/// Whether `pattern` holds nothing special: it then matches only itself.
+/// Whether `pattern` has no special characters, and therefore matches only itself.
 pub fn is_literal(pattern: &[u8]) -> bool {
     !pattern.iter().any(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'))
 }
 
-/// Tries the element at `p`, which is not a star, on one byte. Returns the verdict and where the next element starts.
+/// Matches one byte against the pattern element at index `p`, which is not a star. Returns whether it matches, and the
+/// index of the next element.
 fn match_one(pattern: &[u8], p: usize, byte: u8, case: Case) -> (bool, usize) {
     match pattern[p] {
         b'?' => (true, p + 1),
@@ -70,7 +71,8 @@ fn match_one(pattern: &[u8], p: usize, byte: u8, case: Case) -> (bool, usize) {
     }
 }
 
-/// The inside of brackets from `p` on. A class that is never closed ends with the pattern.
+/// Matches one byte against the character class whose content starts at index `p`. An unclosed class extends to the end
+/// of the pattern.
 fn match_class(pattern: &[u8], mut p: usize, byte: u8, case: Case) -> (bool, usize) {
     let is_negated = pattern.get(p) == Some(&b'^');
     p += usize::from(is_negated);

@@ -1,7 +1,7 @@
 //! Shortest decimal digits of a double, by Grisu2 (Florian Loitsch, "Printing Floating-Point Numbers Quickly and
-//! Accurately with Integers", PLDI 2010). Redis prints doubles this way: the digits always read back to the same
-//! double, and once in a few hundred cases there is a shorter text that would, too. An exact shortest printer would
-//! differ there.
+//! Accurately with Integers", PLDI 2010). Redis prints doubles with this algorithm. The digits always parse back to the
+//! same double, but in about one of a few hundred cases they are not the shortest such text. An exact shortest-digits
+//! algorithm would differ from Redis in those cases.
 
 /// A number `mantissa * 2^exponent`.
 #[derive(Clone, Copy)]
@@ -13,11 +13,11 @@ struct Wide {
 const HIDDEN_BIT: u64 = 1 << 52;
 const POWER_FIRST: i32 = -348;
 const POWER_STEP: i32 = 8;
-/// A scaled number's exponent lies between these, so that its whole part fits 32 bits.
+/// The bounds of a scaled number's exponent, chosen so that its integer part fits into 32 bits.
 const EXPONENT_MIN: i32 = -60;
 const EXPONENT_MAX: i32 = -32;
 
-/// The digits of a finite number above zero, and the power of ten of the last one.
+/// Returns the decimal digits of a positive finite number, and the decimal exponent of the last digit.
 pub(super) fn digits(value: f64) -> (Vec<u8>, i32) {
     let bits = value.to_bits();
     let fraction = bits & (HIDDEN_BIT - 1);
@@ -53,7 +53,8 @@ impl Wide {
     }
 }
 
-/// A power of ten that brings numbers of this exponent into range, and its exponent of ten.
+/// Returns a cached power of ten that scales a number with this binary exponent into the target range, and the power's
+/// decimal exponent.
 fn scaling_power(exponent: i32) -> (Wide, i32) {
     // Two powers may qualify. The choice affects the digits, so start from the same estimate as Redis.
     let estimate = (-f64::from(exponent + POWERS.len() as i32) * std::f64::consts::LOG10_2) as i32;
@@ -115,7 +116,7 @@ fn round_last(digits: &mut [u8], room: u64, mut rest: u64, unit: u64, to_own: u6
     }
 }
 
-/// Powers of ten from 10^-348 on, every eighth, rounded to 64 bits: mantissa and exponent of two.
+/// Every eighth power of ten, starting at 10^-348, as a 64-bit mantissa and a binary exponent.
 #[rustfmt::skip]
 const POWERS: [(u64, i32); 87] = [
     (0xfa8fd5a0081c0288, -1220), (0xbaaee17fa23ebf76, -1193), (0x8b16fb203055ac76, -1166),

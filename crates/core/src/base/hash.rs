@@ -1,5 +1,5 @@
-//! The keyed hash of every table: rapidhash with secrets drawn at start, so that a client cannot choose keys that
-//! collide. <https://github.com/Nicoshev/rapidhash>
+//! The keyed hash of every table: rapidhash with secrets that are generated at startup, so that a client cannot choose
+//! keys that collide. <https://github.com/Nicoshev/rapidhash>
 
 use super::slot::{SLOTS, Slot};
 
@@ -10,7 +10,8 @@ use rapidhash::v3::{RapidSecrets, rapidhash_v3_nano_inline};
 pub struct HashSeed(&'static RapidSecrets);
 
 impl HashSeed {
-    /// Secrets expanded from 64 random bits. They are never freed: make one per node, not per table.
+    /// Expands a 64-bit random seed into the hash secrets. They are never freed, so create one `HashSeed` per node, not
+    /// per table.
     pub fn new(seed: u64) -> HashSeed {
         HashSeed(Box::leak(Box::new(RapidSecrets::seed(seed))))
     }
@@ -79,7 +80,7 @@ impl KeyHasher {
         (slot.index() as u64) << (64 - SLOT_BITS) | hash & u64::MAX >> SLOT_BITS
     }
 
-    /// The hash of a key in the same slot as one whose hash is `neighbour`.
+    /// Hashes a key that is known to be in the same slot as the hash `neighbour`, without recomputing the slot.
     #[inline]
     pub fn hash_near(self, neighbour: u64, key: &[u8]) -> u64 {
         let hash = self.seed.hash(key);
@@ -90,13 +91,13 @@ impl KeyHasher {
     }
 }
 
-/// A hash that begins with the slot.
+/// Returns the hash with the key's slot number shifted into its leading bits.
 fn behind_slot(key: &[u8], hash: u64) -> u64 {
     (Slot::of_key(key).index() as u64) << (64 - SLOT_BITS) | hash >> SLOT_BITS
 }
 
 impl From<HashSeed> for KeyHasher {
-    /// Keys in the order of their hashes.
+    /// Creates a hasher that orders keys by hash alone.
     fn from(seed: HashSeed) -> KeyHasher {
         KeyHasher::new(seed, KeyOrder::ByHash)
     }

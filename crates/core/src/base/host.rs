@@ -16,11 +16,12 @@ pub struct ProcessFacts {
     pub rss: usize,
     /// Memory of the machine, bytes.
     pub total_memory: usize,
-    /// Seconds in the kernel and in user mode: process, then main thread, then children.
+    /// CPU seconds in kernel mode and in user mode, as one pair each for the process, the main thread and child
+    /// processes.
     pub cpu: [f64; 6],
 }
 
-/// How a program ended.
+/// How a child process terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgramEnd {
     /// The process exited with this code.
@@ -37,7 +38,8 @@ pub trait Host {
     /// Any I/O error.
     fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// Does a process have this id? None if the host cannot tell. By default it asks procfs, if there is one.
+    /// Whether a process with this ID exists. None if the host cannot determine that. The default implementation checks
+    /// procfs, if it is mounted.
     fn process_exists(&mut self, id: u32) -> Option<bool> {
         self.read_file(Path::new("/proc/self/stat")).ok()?;
         Some(self.read_file(Path::new(&format!("/proc/{id}/stat"))).is_ok())
@@ -49,7 +51,7 @@ pub trait Host {
     /// Any I/O error; the old content is still there.
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()>;
 
-    /// Brings sockets, limits and process properties in line with changed directives (by name).
+    /// Applies the named, changed directives to sockets, resource limits and process properties.
     ///
     /// # Errors
     /// The error for CONFIG SET. Nothing has changed then.
@@ -84,7 +86,7 @@ pub trait Host {
         1
     }
 
-    /// Stops the whole server for a while (DEBUG SLEEP).
+    /// Blocks the whole server for `us` microseconds (DEBUG SLEEP).
     fn sleep_us(&mut self, us: u64);
 
     /// The disk.
@@ -130,10 +132,10 @@ pub trait Host {
     /// Any I/O error; nothing was started then.
     fn start_program(&mut self, number: u64, argv: &[String]) -> io::Result<u32>;
 
-    /// Kills a program that was started.
+    /// Kills a child process that `start_program` started.
     fn kill_program(&mut self, number: u64);
 
-    /// The programs that have ended since the last call, and how.
+    /// Returns the child processes that have exited since the last call, with their exit statuses.
     fn ended_programs(&mut self) -> Vec<(u64, ProgramEnd)>;
 
     /// Resolves a hostname, waiting at most one second.
@@ -152,7 +154,8 @@ pub trait Host {
     /// Stops the process until it receives SIGCONT, for tests.
     fn stop_process(&mut self) {}
 
-    /// The server became a replica or a master. Its log lines and its `oom-score-adj` depend on the role.
+    /// Reports that the server has become a replica or a master. Its log lines and its `oom-score-adj` depend on the
+    /// role.
     fn set_replica(&mut self, _is_replica: bool, _config: &dyn std::any::Any) {}
 
     /// Crashes the process with an invalid memory access (DEBUG SEGFAULT).

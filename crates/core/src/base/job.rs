@@ -1,6 +1,6 @@
-//! Background work: saving, loading, syncing. A job owns no keyspace; it talks to the node by channels and wakes it.
-//! The reactor gives each job a thread; tests and the simulator run jobs step by step instead, so that one seed replays
-//! one history.
+//! Background work: saving, loading, syncing. A job owns no keyspace; it sends its results to the node over channels
+//! and wakes the event loop. The reactor runs each job on its own thread. Tests and the simulator run jobs step by step
+//! instead, so that a run is reproducible from its seed.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -26,7 +26,7 @@ pub enum Progress {
 /// A job's CPU scheduling priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// Short, latency-sensitive work. It runs ahead of threads that have had the CPU for long.
+    /// Short, latency-sensitive work. It is scheduled ahead of long-running threads.
     Prompt,
     /// Normal priority.
     Usual,
@@ -53,7 +53,8 @@ pub trait Job: Send {
 /// Wakes the event loop.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// Sleeps this many microseconds (delays that tests ask for).
+/// A callback that sleeps for the given number of microseconds. It implements the artificial delays that tests
+/// configure.
 pub type Sleep = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// Briefly yields the job's CPU to the node or its clients. A low-urgency job calls it at least every 100 microseconds,

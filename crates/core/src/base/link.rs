@@ -1,13 +1,13 @@
 //! Identifiers of connections between servers.
 
-/// The part of the server that a link serves.
+/// The subsystem that owns a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LinkOwner {
     /// The stream from this server's master.
     Master,
     /// The cluster bus.
     Bus,
-    /// A sentinel, which watches the server or sentinel at the other end.
+    /// A sentinel's link to a server or another sentinel that it monitors.
     Sentinel,
     /// Key migration (MIGRATE) to the peer.
     Migration,
@@ -24,7 +24,7 @@ pub enum LinkOwner {
 pub struct LinkId {
     /// The subsystem that receives the link's input.
     pub owner: LinkOwner,
-    /// Never used twice by one owner.
+    /// The link's number. An owner never reuses a number.
     pub number: u64,
 }
 
@@ -37,7 +37,7 @@ pub enum LinkEnd {
     Full,
     /// The peer closed the connection cleanly: every byte that it wrote was read, and no reset came before.
     Eof,
-    /// Anything else: no answer in time, an unknown name, a reset.
+    /// Any other failure, such as a timeout, an unresolvable hostname or a connection reset.
     Lost,
 }
 

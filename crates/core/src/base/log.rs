@@ -1,4 +1,4 @@
-//! The log: four levels, one sink that the program sets. Without a sink nothing is written.
+//! Logging, with four levels and one global sink that the program installs. Without a sink, log lines are discarded.
 
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,14 +17,14 @@ type Sink = Box<dyn Fn(Level, &str) + Send + Sync>;
 static SINK: RwLock<Option<Sink>> = RwLock::new(None);
 static HIDES_USER_DATA: AtomicBool = AtomicBool::new(false);
 
-/// Sets where lines go. The sink filters by level and adds time and process.
+/// Installs the sink that receives log lines. The sink filters by level, and adds the timestamp and process ID.
 pub fn set_sink(sink: Sink) {
     if let Ok(mut slot) = SINK.write() {
         *slot = Some(sink);
     }
 }
 
-/// Keeps keys and arguments out of the log from here on, or lets them in (hide-user-data-from-log).
+/// Sets whether keys and arguments are redacted in later log lines (`hide-user-data-from-log`).
 pub fn hide_user_data(hide: bool) {
     HIDES_USER_DATA.store(hide, Ordering::Relaxed);
 }
@@ -53,7 +53,7 @@ pub fn notice(text: &str) {
     log(Level::Notice, text);
 }
 
-/// A detail, rarely useful.
+/// Logs a detail at the `verbose` level.
 pub fn verbose(text: &str) {
     log(Level::Verbose, text);
 }

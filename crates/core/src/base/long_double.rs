@@ -2,13 +2,13 @@
 //! 15 of exponent, round to nearest, ties to even. Emulated with integers, so that every machine gives the same digits.
 //!
 //! A finite value is `mantissa * 2^exponent`. The mantissa has its top bit set, unless the exponent is at its minimum
-//! (a denormal) or the value is zero. Text is read and printed exactly: what does not fit in 128 bits goes through
-//! [`Big`], whose size is bounded by the longest accepted input.
+//! (a denormal) or the value is zero. Text is parsed and formatted exactly: intermediate values that exceed 128 bits
+//! use [`Big`], whose size is bounded by the longest accepted input.
 
 use super::number::{parse_exponent, parse_hex_parts};
 use std::cmp::Ordering;
 
-/// Texts of this many bytes or more are not numbers: the bound of Redis's own buffer.
+/// Texts of at least this length are rejected. This is the size of Redis's parsing buffer.
 const TEXT_LEN_MAX: usize = 5 * 1024;
 /// The exponent of the lowest bit of a denormal.
 const EXPONENT_MIN: i64 = -16445;
@@ -35,8 +35,8 @@ enum Magnitude {
 }
 
 impl LongDouble {
-    /// Parses text as `strtold` does, with Redis's refusals: empty, spaces, `nan`, trailing bytes, overflow to
-    /// infinity, underflow to zero. `inf` and hexadecimal floats are taken.
+    /// Parses text as `strtold` does, including `inf` and hexadecimal floats. Like Redis, it rejects empty text,
+    /// spaces, `nan`, trailing bytes, overflow to infinity and underflow to zero.
     pub fn parse(bytes: &[u8]) -> Option<LongDouble> {
         if bytes.len() >= TEXT_LEN_MAX {
             return None;
@@ -84,7 +84,7 @@ impl LongDouble {
         LongDouble::rounded(negative, u128::from(mantissa), exponent, Sticky::Exact)
     }
 
-    /// Neither infinite nor NaN: what INCRBYFLOAT demands of its result.
+    /// Whether the value is neither infinite nor NaN, as INCRBYFLOAT requires of its result.
     pub fn is_finite(self) -> bool {
         matches!(self.magnitude, Magnitude::Finite { .. })
     }
@@ -151,7 +151,7 @@ impl LongDouble {
             let digits = whole.into_decimal();
             return if digits == "0" { digits } else { sign.to_owned() + &digits };
         }
-        // Below 2^121, so one shift of 128 bits does it.
+        // The product is below 2^121, so a single 128-bit shift is enough.
         let scaled = u128::from(mantissa) * 10u128.pow(FRACTION_DIGITS as u32);
         let mut digits = format!("{:0>18}", shift_right_rounded(scaled, -exponent, Sticky::Exact));
         digits.insert(digits.len() - FRACTION_DIGITS, '.');
@@ -159,8 +159,8 @@ impl LongDouble {
         if kept == "0" { kept.to_owned() } else { sign.to_owned() + kept }
     }
 
-    /// Prints as C's `%.17Lg`: 17 significant digits (ties to even), trailing zeros dropped, an exponent where the number is
-    /// long otherwise.
+    /// Formats like C's `%.17Lg`: 17 significant digits (ties to even), no trailing zeros, and scientific notation for
+    /// very large or very small numbers.
     pub fn format_general(self) -> String {
         let sign = if self.negative { "-" } else { "" };
         let (mantissa, exponent) = match self.magnitude {
@@ -204,7 +204,7 @@ impl LongDouble {
         sign.to_owned() + &kept
     }
 
-    /// The whole part as a 64-bit integer; none if it does not fit.
+    /// The integer part as an `i64`, or None if it does not fit.
     pub fn to_i64(self) -> Option<i64> {
         let Magnitude::Finite { mantissa, exponent } = self.magnitude else { return None };
         let whole = match exponent {
@@ -229,7 +229,8 @@ impl LongDouble {
         matches!(self.magnitude, Magnitude::Finite { mantissa: 0, .. })
     }
 
-    /// The value nearest to `mantissa * 2^exponent`, or a little more than that if `sticky` says so.
+    /// Rounds `mantissa * 2^exponent` to the nearest extended float. `sticky` indicates whether the exact value is
+    /// slightly greater.
     fn rounded(negative: bool, mantissa: u128, exponent: i64, sticky: Sticky) -> LongDouble {
         if mantissa == 0 {
             return LongDouble { negative, magnitude: Magnitude::Finite { mantissa: 0, exponent: EXPONENT_MIN } };
@@ -320,7 +321,7 @@ fn parse_decimal(text: &[u8]) -> Option<(u128, i64, Sticky)> {
     if digits.is_empty() {
         return Some((0, 0, Sticky::Exact));
     }
-    // The value is below 10^order and at least a tenth of that; the type ends near 10^4932 and 10^-4951.
+    // The value is in [10^(order - 1), 10^order). The type's range extends from about 10^-4951 to 10^4932.
     let order = digits.len() as i64 + power;
     if !(-4960..=4940).contains(&order) {
         return None;
@@ -351,7 +352,7 @@ fn divide(mut numerator: Big, mut denominator: Big) -> (u128, i64, Sticky) {
     (quotient, shift - (BITS - 1), sticky)
 }
 
-/// An unsigned integer of any size: words from the lowest, the highest not zero.
+/// An unsigned integer of any size, as 64-bit words, least significant first. The most significant word is never zero.
 #[derive(Clone, Debug)]
 struct Big(Vec<u64>);
 

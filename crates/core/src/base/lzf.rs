@@ -1,7 +1,7 @@
 //! The LZF format, in which RDB files and list nodes hold compressed strings.
 //! <http://oldhome.schmorp.de/marc/liblzf.html>
 //!
-//! A stream is a row of two kinds of items, told apart by the top three bits of the first byte:
+//! A stream is a sequence of two kinds of items, distinguished by the top three bits of the first byte:
 //! ```text
 //! 000LLLLL                     L + 1 literal bytes follow
 //! LLLooooo oooooooo            copy L + 2 bytes (L from 1 to 6) from `o` + 1 bytes back
@@ -9,7 +9,7 @@
 //! ```
 //! A copy may overlap its own output.
 
-/// A stream that is not LZF, or does not unpack to the promised length.
+/// The error for a stream that is not valid LZF, or does not decompress to the declared length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadLzf;
 
@@ -17,16 +17,19 @@ const LITERALS_MAX: usize = 32;
 const OFFSET_MAX: usize = 1 << 13;
 const COPY_MAX: usize = 264;
 const HASH_BITS: u32 = 13;
-/// The positions that one step of the search tests, from one load of eight bytes.
+/// The number of positions that one step of the match search tests, using a single eight-byte load.
 const STEP: usize = 5;
 /// After this many bytes without a match, the search skips one more byte per step, so incompressible data cost little.
 const SKIP_BYTES: usize = 64;
-/// Items are copied in whole blocks, which may extend beyond them. A copy of a constant size needs no call.
+/// Items are copied in whole blocks of this size, possibly past the item's end, because a copy of constant size needs
+/// no `memcpy` call.
 const BLOCK: usize = 32;
-/// The output of a stream grows by at most this much at a time, so a false length allocates little.
+/// The decompression buffer grows by at most this many bytes at a time, so a forged length cannot cause a large
+/// allocation.
 const GROWTH_BYTES: usize = 1 << 20;
 
-/// Compresses `input`, if that takes at most `len_max` bytes. For many inputs a `Compressor` is faster.
+/// Compresses `input`. Returns None if the result would exceed `len_max` bytes. For many inputs, a `Compressor` is
+/// faster.
 pub fn compress(input: &[u8], len_max: usize) -> Option<Vec<u8>> {
     let mut compressor = Compressor::default();
     compressor.compress(input, len_max).map(<[u8]>::to_vec)
@@ -34,14 +37,15 @@ pub fn compress(input: &[u8], len_max: usize) -> Option<Vec<u8>> {
 
 /// Compresses one input after the other without clearing its table in between.
 pub struct Compressor {
-    /// `base` plus the position of the last four bytes with each hash. Those of earlier inputs are out of a copy's reach.
+    /// For each hash of four bytes, the position of their last occurrence plus `base`. Entries from earlier inputs are
+    /// too distant for a back-reference, so they need no clearing.
     last_seen: Box<[u32; 1 << HASH_BITS]>,
     base: u32,
     /// The output buffer, which never shrinks. It starts with the most recently compressed stream.
     out: Vec<u8>,
 }
 
-/// The distance in `last_seen` between the end of an input and the start of the next.
+/// The gap in the position numbering of `last_seen` between consecutive inputs. It exceeds the longest back-reference.
 const GAP: u32 = OFFSET_MAX as u32 + 1;
 
 impl Default for Compressor {
@@ -51,8 +55,8 @@ impl Default for Compressor {
 }
 
 impl Compressor {
-    /// Compresses `input`, if that takes at most `len_max` bytes. An `input` below four bytes is never worth it.
-    /// Positions are kept in 31 bits: an input of 2 GiB or more is not compressed.
+    /// Compresses `input`. Returns None if the result would exceed `len_max` bytes. Inputs shorter than four bytes are
+    /// not compressed, nor are inputs of 2 GiB or more, because positions have 31 bits.
     pub fn compress(&mut self, input: &[u8], len_max: usize) -> Option<&[u8]> {
         if input.len() < 4 || input.len() > i32::MAX as usize {
             return None;
@@ -112,7 +116,8 @@ impl<'a> Decompressor<'a> {
     }
 }
 
-/// Writes the stream of `input`, and returns its length. Matches of three bytes save too little to be searched for.
+/// Compresses `input` into `out`, and returns the compressed length. Three-byte matches are not searched for, because
+/// they save too little.
 fn pack(out: &mut [u8], last_seen: &mut [u32; 1 << HASH_BITS], base: u32, input: &[u8]) -> usize {
     let (mut position, mut literals_from, mut written) = (0, 0, 0);
     while let Some(words) = array_at(input, position).map(u64::from_le_bytes) {

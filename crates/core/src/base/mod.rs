@@ -1,5 +1,6 @@
-//! The base layer: time, randomness, hashing, numbers, patterns, checksums, and the traits by which a node touches the
-//! machine. Deliberately absent: IO, clocks, anything that knows of Redis commands. Called by all other modules.
+//! The base layer: time, randomness, hashing, numbers, patterns, checksums, and the traits through which a node
+//! accesses the operating system. Deliberately absent: I/O, clocks, and anything specific to Redis commands. Called by
+//! all other modules.
 
 pub mod account;
 pub mod bits;

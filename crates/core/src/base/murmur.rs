@@ -34,7 +34,7 @@ pub fn murmur32(key: &[u8], seed: u32) -> u32 {
     h ^ h >> 15
 }
 
-/// The value of up to eight bytes.
+/// Decodes up to eight bytes as a little-endian integer.
 #[inline]
 fn little_endian(bytes: &[u8]) -> u64 {
     match (bytes.first_chunk::<4>(), bytes.last_chunk::<4>()) {

@@ -1,4 +1,4 @@
-//! Classes of keyspace notifications: what `notify-keyspace-events` chooses from.
+//! Classes of keyspace notifications: the event classes that `notify-keyspace-events` can enable.
 //! <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>
 
 use super::bits::bits;

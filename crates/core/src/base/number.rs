@@ -1,8 +1,8 @@
-//! Numbers to and from their text, with Redis's notion of what is a number: strict integers, floats as `strtod` takes
-//! them, doubles printed as `fpconv` lays them out, memory sizes.
+//! Parsing and formatting of numbers by Redis's rules: strict integers, floats as `strtod` parses them, doubles as
+//! `fpconv` formats them, and memory sizes.
 
-/// Parses a signed decimal integer in canonical form: an optional `-`, no leading zero, no `+`, no space.
-/// What does not print back to the same bytes is not an integer.
+/// Parses a signed decimal integer in canonical form: an optional `-`, no leading zero, no `+`, no space. A text is
+/// accepted only if formatting the result reproduces it.
 pub fn parse_i64(bytes: &[u8]) -> Option<i64> {
     let (negative, digits) = match bytes {
         [b'-', rest @ ..] => (true, rest),
@@ -37,9 +37,9 @@ pub fn parse_u64(bytes: &[u8]) -> Option<u64> {
     Some(value)
 }
 
-/// Parses a double as scores and float arguments are written: decimal with an optional exponent, a leading `+`,
-/// `inf` and `infinity` in any case, hexadecimal with an optional binary exponent (`0x1.8p3`). Refused: the empty
-/// text, spaces anywhere, `nan`, and what over- or underflows to infinity or zero.
+/// Parses a double as scores and float arguments are written: decimal with an optional exponent, a leading `+`, `inf`
+/// and `infinity` in any case, hexadecimal with an optional binary exponent (`0x1.8p3`). Rejects empty text, spaces,
+/// `nan`, and values that overflow to infinity or underflow to zero.
 pub fn parse_f64(bytes: &[u8]) -> Option<f64> {
     let (negative, unsigned) = match bytes {
         [b'-', rest @ ..] => (true, rest),
@@ -66,13 +66,15 @@ fn parse_decimal_f64(unsigned: &[u8]) -> Option<f64> {
     Some(value)
 }
 
-/// The digits after `0x`: rounded to nearest, ties to even, by keeping 64 bits and a sticky one.
+/// Parses the part of a hexadecimal float after `0x`. Keeps 64 bits and a sticky bit, and rounds to nearest, ties to
+/// even.
 fn parse_hex_f64(digits: &[u8]) -> Option<f64> {
     let (mantissa, exponent) = parse_hex_parts(digits)?;
     if mantissa == 0 {
         return Some(0.0);
     }
-    // `mantissa` may carry 68 bits of which the lowest is sticky; one rounding to the target's precision follows.
+    // `mantissa` may have up to 68 bits, the lowest of which is sticky. It is rounded once, to the precision of a
+    // double.
     let bit_length = i64::from(128 - mantissa.leading_zeros());
     let top = exponent + bit_length - 1;
     if top > 1023 {
@@ -96,8 +98,8 @@ fn parse_hex_f64(digits: &[u8]) -> Option<f64> {
     (value.is_finite() && value != 0.0).then_some(value)
 }
 
-/// Splits hexadecimal digits with an optional point and `p` exponent into a mantissa (its lowest bit sticky when
-/// digits were dropped) and a binary exponent, clamped to what no number reaches.
+/// Splits hexadecimal digits with an optional point and `p` exponent into a mantissa (its lowest bit sticky when digits
+/// were dropped) and a binary exponent, which is clamped to a bound beyond the range of every float format.
 pub(super) fn parse_hex_parts(digits: &[u8]) -> Option<(u128, i64)> {
     let (mut mantissa, mut exponent) = (0u128, 0i64);
     let (mut point, mut any) = (false, false);
@@ -130,7 +132,8 @@ pub(super) fn parse_hex_parts(digits: &[u8]) -> Option<(u128, i64)> {
     Some((mantissa, exponent))
 }
 
-/// A decimal exponent with its optional sign, clamped to a million: beyond every format's reach.
+/// Parses a decimal exponent with an optional sign. Its magnitude is clamped to one million, which exceeds the range of
+/// every float format.
 pub(super) fn parse_exponent(bytes: &[u8]) -> Option<i64> {
     let (negative, digits) = match bytes {
         [b'-', rest @ ..] => (true, rest),
@@ -144,15 +147,16 @@ pub(super) fn parse_exponent(bytes: &[u8]) -> Option<i64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// The integer that `value` is, if it is one and at most 2^62 in magnitude: what Redis prints as an integer.
+/// Converts `value` to an integer if it has no fraction and its magnitude is at most 2^62. Redis prints such doubles as
+/// integers.
 pub fn f64_as_i64(value: f64) -> Option<i64> {
     const LIMIT: f64 = (1u64 << 62) as f64;
     (value.abs() <= LIMIT && value.trunc() == value).then_some(value as i64)
 }
 
-/// Prints a double as replies do: digits that read back to the same value, the shortest with rare exceptions. Integers up to 2^62 print as
-/// integers (so -0 prints `0`), others in the layout of `fpconv`: plain when that is short, `1.5e+20` otherwise;
-/// `inf`, `-inf`, `nan`.
+/// Formats a double for a reply. The digits parse back to the same value, and with rare exceptions are the shortest
+/// that do. Integers up to 2^62 are printed as integers, so -0 becomes `0`. Other values use the layout of `fpconv`:
+/// plain notation if it is short, otherwise `1.5e+20`, or `inf`, `-inf` and `nan`.
 pub fn format_f64(value: f64) -> String {
     f64_as_i64(value).map_or_else(|| format_shortest(value), |integer| integer.to_string())
 }
@@ -236,7 +240,7 @@ fn decimal_digits(scientific: &str) -> (String, i32) {
     (mantissa.chars().filter(|c| *c != '.').collect(), exponent.parse().unwrap_or(0))
 }
 
-/// Appends `digits`, the first of which stands for ten to the `exponent`, without an exponent.
+/// Appends `digits` in plain notation. `exponent` is the decimal exponent of the first digit.
 fn push_plain(out: &mut String, digits: &str, exponent: i32) {
     if exponent < 0 {
         out.push_str("0.");
@@ -297,8 +301,8 @@ pub enum MemoryError {
     TooLarge,
 }
 
-/// Parses a memory size in bytes: digits and an optional unit in any case: `b`, `k` `m` `g` (powers of 1000),
-/// `kb` `mb` `gb` (powers of 1024). Source: the head of every redis.conf.
+/// Parses a memory size in bytes: digits and an optional unit in any case: `b`, `k` `m` `g` (powers of 1000), `kb` `mb`
+/// `gb` (powers of 1024). The units are those documented at the top of redis.conf.
 pub fn parse_memory(bytes: &[u8]) -> Result<u64, MemoryError> {
     let split = bytes.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(bytes.len());
     let (digits, unit) = bytes.split_at(split);

@@ -1,4 +1,4 @@
-//! Sorting the part of a slice that is wanted, by the quicksort of Bentley and McIlroy ("Engineering a Sort Function", 1993).
+//! Partial sorting of a slice, with the quicksort of Bentley and McIlroy ("Engineering a Sort Function", 1993).
 //!
 //! Redis uses this algorithm when LIMIT or COUNT asks for a part of the result, and the order of equal elements is
 //! visible in its replies. This implementation produces the same order, except that adversarial input switches to
@@ -14,7 +14,7 @@ const NINE_MIN: usize = 41;
 
 /// Sorts just enough that the range `wanted` holds the same elements as after a full sort.
 pub fn sort_range<T>(items: &mut [T], wanted: Range<usize>, compare: impl Fn(&T, &T) -> Ordering) {
-    // Twice the depth of a perfect partition, with room for small slices.
+    // The recursion limit: twice the depth that perfect pivots would need, plus a margin for small slices.
     let depth_max = 2 * (items.len().max(2).ilog2() as usize) + 8;
     let mut parts = vec![(0..items.len(), depth_max)];
     while let Some((part, depth_left)) = parts.pop() {
@@ -91,7 +91,7 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
     (less, greater)
 }
 
-/// Where the pivot is: in the middle, or a median.
+/// Returns the index of the pivot: the middle element of a short slice, otherwise a median of sampled elements.
 fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
     let (len, middle) = (items.len(), items.len() / 2);
     let median = |a: usize, b: usize, c: usize| {
@@ -156,8 +156,8 @@ mod tests {
         }
     }
 
-    /// An adversary after McIlroy ("A Killer Adversary for Quicksort", 1999): values are fixed only when they are compared, as
-    /// badly as can be.
+    /// Uses McIlroy's adversary ("A Killer Adversary for Quicksort", 1999), which assigns values lazily during
+    /// comparisons to produce the worst possible pivots.
     #[test]
     fn no_input_makes_the_work_quadratic() {
         use std::cell::{Cell, RefCell};

@@ -2,18 +2,19 @@
 //! `\>`, `\x41`, `\Q..\E`, `(?i)`, lazy repetition. They are translated to the syntax of the `regex` crate, whose time
 //! to match is linear.
 //!
-//! The text is bytes: a letter beyond ASCII is several. Only whether something matches counts, so lazy repetition and the order
-//! of alternatives change nothing.
+//! Matching operates on bytes, so a non-ASCII letter counts as several characters. The only result is whether a text
+//! matches, so lazy repetition and the order of alternatives have no effect.
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// The longest expression.
+/// The maximum length of a regular expression, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 2048;
-/// The most repetitions that may be asked for in braces.
+/// The maximum repetition count in `{m,n}`.
 const REPEAT_MAX: u32 = 255;
-/// Bytes that the expressions of one request may take together when they are compiled, which bounds the time for that too.
+/// The maximum total compiled size of the regular expressions in one request. It also bounds the compilation time.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// Bytes that each may take however many there are: enough for the longest text without repetitions.
+/// The compiled size that each expression is allowed, regardless of their number. It is enough for the longest pattern
+/// without repetitions.
 const COMPILED_BYTES_MIN: usize = 256 << 10;
 const NESTING_MAX: u32 = 250;
 
@@ -51,18 +52,18 @@ impl PosixRegex {
 struct Translation<'a> {
     rest: &'a [u8],
     out: String,
-    /// Groups that are open or closed.
+    /// The number of groups opened so far, including those already closed.
     groups: u32,
     /// Whether the parser is inside a `\Q..\E` literal.
     is_literal: bool,
 }
 
-/// The kind of the piece that was translated last: a repetition may follow some kinds only.
+/// The kind of the most recently translated element. A quantifier may follow only some kinds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     /// There is no preceding expression that a repetition operator could apply to.
     Start,
-    /// Something that can be repeated.
+    /// An expression that can be repeated.
     Atom,
     /// An anchor or word boundary. A repetition operator removes it.
     Assertion,
@@ -151,7 +152,7 @@ impl Translation<'_> {
         if depth > 0 { Err("Missing ')'") } else { Ok(()) }
     }
 
-    /// A group, whose first parenthesis is read. False if it only sets options for what follows it.
+    /// Translates a group, after its opening parenthesis. Returns false if the group only sets flags, as `(?i)` does.
     fn group(&mut self, depth: u32) -> Result<bool, &'static str> {
         const INVALID: &str = "Invalid regexp";
         let mut flags = String::new();
@@ -186,7 +187,7 @@ impl Translation<'_> {
         Ok(true)
     }
 
-    /// A repetition of the last atom, whose first character is read.
+    /// Translates a quantifier that applies to the last atom. `first` is its first character, which has been consumed.
     fn repetition(&mut self, first: u8, last: Last, atom_at: usize) -> Result<(), &'static str> {
         let times = match first {
             b'*' => "*".to_owned(),
@@ -289,7 +290,7 @@ impl Translation<'_> {
         Ok(Some(Last::Atom))
     }
 
-    /// Up to two hexadecimal digits, or some in braces.
+    /// Parses the operand of `\x`: up to two hexadecimal digits, or a hexadecimal number in braces.
     fn hexadecimal(&mut self) -> Result<Option<u8>, &'static str> {
         let is_long = self.take(b"{");
         let (mut code, mut count) = (0u32, 0);
@@ -358,7 +359,7 @@ mod tests {
     #[test]
     fn expressions_match_as_in_redis() {
         let texts = ["foo", "bar", "FOO1", "5", "", "a-b c_d", "aa"];
-        // Which of the texts Redis 8.10 finds.
+        // Each pattern is listed with the indexes of the texts that it matches in Redis 8.10.
         let samples: [(&str, &[usize]); 36] = [
             (r"\d", &[2, 3]),
             (r"\w", &[0, 1, 2, 3, 5, 6]),

@@ -1,6 +1,6 @@
 //! Quotes and escapes arguments for logs, MONITOR and manifests.
 
-/// An argument in double quotes, with escapes for what is not printable.
+/// Formats an argument in double quotes, escaping unprintable bytes.
 pub fn quoted(arg: &[u8]) -> String {
     let mut text = String::with_capacity(arg.len() + 2);
     text.push('"');

@@ -22,7 +22,7 @@ impl Slot {
         Slot((bits % SLOTS as u64) as u16)
     }
 
-    /// The slot of a key: of its hash tag, where it has one.
+    /// The hash slot of a key. If the key has a hash tag, only the tag is hashed.
     #[inline]
     pub fn of_key(key: &[u8]) -> Slot {
         let hashed = if has_brace(key) { hash_tag(key) } else { key };
@@ -39,7 +39,7 @@ impl Slot {
         TAGS.get(self.index()).map_or("", String::as_str)
     }
 
-    /// Its number, for indexing.
+    /// The slot number, as an array index.
     #[inline]
     pub fn index(self) -> usize {
         usize::from(self.0)
@@ -123,7 +123,7 @@ static TABLES: [[u16; 256]; 8] = {
     tables
 };
 
-/// CRC-16 as XMODEM has it: polynomial 0x1021, beginning at zero.
+/// The XMODEM variant of CRC-16: polynomial 0x1021, initial value 0.
 #[inline]
 pub fn crc16(bytes: &[u8]) -> u16 {
     let (blocks, rest) = bytes.as_chunks::<8>();

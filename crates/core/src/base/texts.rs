@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-/// See the module documentation.
+/// A list of byte strings that are stored consecutively in one reusable buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Texts {
     bytes: Vec<u8>,

@@ -1,10 +1,11 @@
-//! Points in time as types. Nothing here reads a clock: the reactor does, and hands the values in.
+//! Types for points in time. This module reads no clock: the reactor does, and passes the values in.
 
-/// Milliseconds since the Unix epoch: what TTLs are measured in. May be negative in hostile input, never in a key.
+/// Milliseconds since the Unix epoch, the unit of expiry times. A client's argument may be negative, but a key's stored
+/// expiry never is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub i64);
 
-/// Microseconds on a clock that never goes back, from an arbitrary start.
+/// Microseconds on the monotonic clock, counted from an arbitrary start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonoTime(pub u64);
 
@@ -30,7 +31,7 @@ impl MonoTime {
 /// Both clocks as read at one moment. A command sees one frozen `Now`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
-    /// Monotonic.
+    /// The monotonic clock.
     pub mono: MonoTime,
     /// Wall clock, microseconds since the epoch.
     pub unix_us: i64,

@@ -59,13 +59,13 @@ choices! {
     EndpointType { Ip = "ip", Hostname = "hostname", UnknownEndpoint = "unknown-endpoint" }
     /// Which per-slot statistics are collected.
     SlotStats { No = "no", Yes = "yes", Cpu = "cpu", Net = "net", Mem = "mem" }
-    /// From where a dangerous command or directive may be used.
+    /// Which connections may use a dangerous command or directive: none, all, or local ones.
     ProtectedFrom { No = "no", Yes = "yes", Local = "local" }
     /// The format of log lines.
     LogFormat { Legacy = "legacy", Logfmt = "logfmt", Json = "json" }
     /// The format of log timestamps.
     LogTimestampFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds" }
-    /// The least important line that is logged.
+    /// The minimum severity of the lines that are logged.
     LogLevel { Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning", Nothing = "nothing" }
     /// Which keys are evicted when memory is full.
     MaxmemoryPolicy {
@@ -76,13 +76,13 @@ choices! {
     }
     /// How the kernel's out-of-memory score is changed.
     OomScoreAdj { No = "no", Yes = "yes", Relative = "relative", Absolute = "absolute" }
-    /// What an error in a replicated command does.
+    /// How the server reacts when a replicated command fails.
     PropagationErrorBehavior { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
-    /// Which server's newest RDB forms are written when the data needs them.
+    /// The server whose RDB format is written when the data needs a recent encoding.
     RdbDialect { Redis = "redis", Valkey = "valkey", Redis70 = "redis-7.0" }
-    /// Whether RDB files of unknown versions are tried.
+    /// Whether the server attempts to load RDB files of unknown versions.
     RdbVersionCheck { Strict = "strict", Relaxed = "relaxed" }
-    /// Whether a replica may load a full sync without a file in between.
+    /// Whether a replica may load a full sync directly from the socket, without writing it to disk first.
     ReplDisklessLoad {
         Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb", Flushdb = "flushdb",
         FlushBeforeLoad = "flush-before-load",
@@ -96,7 +96,7 @@ choices! {
         User = "user", Local0 = "local0", Local1 = "local1", Local2 = "local2", Local3 = "local3",
         Local4 = "local4", Local5 = "local5", Local6 = "local6", Local7 = "local7",
     }
-    /// Whether TLS clients must show a certificate.
+    /// Whether TLS clients must present a certificate.
     TlsAuthClients { No = "no", Yes = "yes", Optional = "optional" }
     /// Which field of a client's certificate names its ACL user.
     TlsAuthClientsUser { CommonName = "CN", Uri = "URI", Off = "off" }

@@ -12,25 +12,25 @@ const PROCESS_LIMIT_MIN: u64 = 16 << 20;
 pub struct Flags(u8);
 
 impl Flags {
-    /// CONFIG SET may change it.
+    /// CONFIG SET may change the directive.
     pub const MODIFIABLE: Flags = Flags(0);
-    /// Only a file or the command line may set it.
+    /// Only a configuration file or the command line may set the directive.
     pub const IMMUTABLE: Flags = Flags(1);
-    /// Patterns of CONFIG GET do not find it, its exact name does.
+    /// CONFIG GET returns the directive only for its exact name, not for a glob pattern.
     pub const HIDDEN: Flags = Flags(2);
     /// CONFIG SET needs `enable-protected-configs`.
     pub const PROTECTED: Flags = Flags(4);
-    /// Its value stays out of logs.
+    /// The directive's value is never logged.
     pub const SENSITIVE: Flags = Flags(8);
-    /// CONFIG SET waits until the data is loaded.
+    /// CONFIG SET rejects the directive while the dataset is loading.
     pub const DENY_LOADING: Flags = Flags(16);
     /// Setting it has an effect even if the value is unchanged, because it names a resource, such as a file, that may
     /// have changed.
     pub const VOLATILE: Flags = Flags(32);
     /// Has no effect. It is accepted so that other servers' configuration files load.
     pub const UNUSED: Flags = Flags(64);
-    /// The directive asks for a feature that this server does not have. CONFIG SET refuses any value but the default; at the start
-    /// such a value is left out with a warning.
+    /// The directive enables a feature that Russet does not have. CONFIG SET rejects any value except the default. At
+    /// startup, such a value is ignored with a warning.
     pub const ABSENT: Flags = Flags(128);
 
     /// Both sets of flags.
@@ -44,21 +44,21 @@ impl Flags {
     }
 }
 
-/// How a row reads its words into its field.
+/// A function that parses a directive's arguments into its `Config` field.
 type Read = fn(&mut Config, &[&[u8]], &Shape, Origin) -> Result<(), String>;
 
-/// One row of the table. The functions reach the typed field.
+/// One row of the directive table. Its function pointers access the directive's typed field in `Config`.
 #[derive(Debug)]
 pub struct Directive {
     /// The name, then its aliases.
     pub names: &'static [&'static str],
-    /// What it does, in one line.
+    /// A one-line description of the directive.
     pub doc: &'static str,
     /// The section that it is listed in.
     pub section: &'static str,
-    /// Who may change and see it.
+    /// When the directive may be changed, and whether it is visible.
     pub flags: Flags,
-    /// What it may hold.
+    /// The values that the directive accepts.
     pub shape: Shape,
     /// Whether the value is made of several words.
     pub is_list: bool,
@@ -69,7 +69,7 @@ pub struct Directive {
 }
 
 impl Directive {
-    /// The directive that goes by `name`, in any case, aliases included.
+    /// Finds a directive by its name or an alias, ignoring case.
     pub fn find(name: &[u8]) -> Option<&'static Directive> {
         let is_named = |known: &&str| known.as_bytes().eq_ignore_ascii_case(name);
         DIRECTIVES.iter().find(|directive| directive.names.iter().any(is_named))
@@ -80,21 +80,23 @@ impl Directive {
         self.names[0]
     }
 
-    /// Sets the field from words. On an error the field is unspecified: work on a copy.
+    /// Parses the arguments into the directive's field. After an error the field's value is unspecified, so callers
+    /// should pass a copy of the configuration.
     pub fn read(&self, config: &mut Config, words: &[&[u8]], origin: Origin) -> Result<(), String> {
         if self.takes_share() {
             config.maxmemory_percent = 0;
             if words.iter().any(|word| word.ends_with(b"%")) {
                 let mut share = MemoryOrPercent::Bytes(0);
                 share.read(words, &Shape::MemoryOrPercent, origin)?;
-                // The server computes the bytes, since only it knows its limit.
+                // The server converts the percentage to bytes, because only the server knows the process's memory
+                // limit.
                 config.maxmemory = 0;
                 config.maxmemory_percent = share.bytes(100) as u8;
                 return Ok(());
             }
         }
         (self.read)(config, words, &self.shape, origin)?;
-        // Such a value lacks its unit, and would evict every key.
+        // A limit this small is almost certainly missing its unit, and would evict every key.
         if (1..PROCESS_LIMIT_MIN).contains(&config.process_memory_limit) {
             return Err("argument must be 0 or at least 16mb".to_owned());
         }
@@ -106,7 +108,8 @@ impl Directive {
         (self.show)(config, &self.shape)
     }
 
-    /// The lines that a file needs for this value; `default` is what the server does without them.
+    /// The configuration file lines that express the directive's value. `default` is the configuration that applies
+    /// without them.
     pub fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
         if self.takes_share() && config.maxmemory_percent > 0 {
             return vec![Line { words: format!("{}%", config.maxmemory_percent).into_bytes(), is_forced: true }];
@@ -114,7 +117,7 @@ impl Directive {
         (self.lines)(config, default, &self.shape)
     }
 
-    /// Whether the value asks for something that this server does not have.
+    /// Whether the directive's value in `config` enables a feature that Russet does not have.
     pub fn is_in_vain(&self, config: &Config) -> bool {
         self.flags.contains(Flags::ABSENT) && !self.is_equal(config, &Config::default())
     }
@@ -144,9 +147,9 @@ impl Directive {
     }
 }
 
-/// The table: sections of rows `"name" | "alias" => field: Type = default, FLAGS, shape;`. The shape may be left out
-/// where the type says it all. A final `=> function` adapts the row. Rows in a section's `extensions` block become fields
-/// of `Extensions` instead of `Config`.
+/// Declares the directive table, as sections of rows `"name" | "alias" => field: Type = default, FLAGS, shape;`. The
+/// shape may be omitted if the type's default shape applies. A final `=> function` post-processes the row. Rows in a
+/// section's `extensions` block become fields of `Extensions` instead of `Config`.
 macro_rules! directives {
     ($(
         section $section:literal {
@@ -234,7 +237,7 @@ macro_rules! directives {
 }
 pub(super) use directives;
 
-/// The shape a row gives, or that of its type.
+/// The `Shape` that a table row specifies, or else the default shape of its type.
 pub(super) const fn shape_or(of_type: Shape, given: &[Shape]) -> Shape {
     if given.is_empty() { of_type } else { given[0] }
 }

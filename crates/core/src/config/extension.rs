@@ -1,4 +1,4 @@
-//! Settings that have no field in `Config`, which is exhaustive and therefore cannot grow.
+//! Settings that have no field in `Config`. That public struct is exhaustive, so adding a field would break its API.
 //!
 //! They must still travel with a `Config` through loading, CONFIG SET and CONFIG REWRITE. The field `rdma_bind` carries
 //! them, because its own directive never retains a value. It holds one sorted `name value` text for each setting that
@@ -12,7 +12,8 @@ use super::table::Config;
 
 const ADAPTIVE: &str = "allkeys-adaptive";
 
-/// The released policies, and `ADAPTIVE` before the last of them.
+/// The names of all eviction policies: those of the public `MaxmemoryPolicy` enum, with `ADAPTIVE` inserted before the
+/// last.
 const POLICIES: [&str; 12] = {
     let Shape::Choice(released) = MaxmemoryPolicy::SHAPE else { panic!("a policy is a choice") };
     let mut names = [ADAPTIVE; 12];
@@ -21,7 +22,7 @@ const POLICIES: [&str; 12] = {
     names
 };
 
-/// Makes a row keep its value in the carrier.
+/// Makes a directive store its value in the `rdma_bind` field, which holds all extension settings.
 macro_rules! carried {
     ($name:literal, $type:ty, $default:expr, $($other_fields:tt)*) => {{
         use $crate::config::extension::{load, store};
@@ -43,7 +44,8 @@ macro_rules! carried {
 }
 pub(super) use carried;
 
-/// Is `maxmemory-policy` `allkeys-adaptive`? Its field then holds the nearest released policy, `allkeys-lfu`.
+/// Whether `maxmemory-policy` is `allkeys-adaptive`. The public enum lacks that policy, so the `Config` field then
+/// holds the closest one, `allkeys-lfu`.
 pub fn is_adaptive(config: &Config) -> bool {
     config.maxmemory_policy == MaxmemoryPolicy::AllkeysLfu && text(config, ADAPTIVE).is_some()
 }

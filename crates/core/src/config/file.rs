@@ -1,8 +1,9 @@
-//! Configuration files, standard input and the command line, into a [`Config`].
+//! Loads a [`Config`] from configuration files, standard input and the command line.
 //!
-//! A redis.conf is lines of words ([`super::words`]); `#` begins a comment only at the start of a line; names are in
-//! any case; a repeated directive overrides, or adds where it is a list of rules. The command line is turned into such
-//! lines and read last. A file whose name ends in `.toml` is read by [`super::toml`].
+//! A redis.conf is lines of words ([`super::words`]); `#` begins a comment only at the start of a line; names are
+//! case-insensitive. A repeated directive overrides the earlier value, or extends it if the value is a list of rules.
+//! The command line is turned into such lines and read last. A file whose name ends in `.toml` is read by
+//! [`super::toml`].
 
 use crate::base::disk::reason;
 use crate::base::text::without_mark;
@@ -20,7 +21,7 @@ use std::io;
 pub trait ConfigFiles {
     /// The content of a file.
     fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>>;
-    /// The paths that a pattern of `include` matches, in order; none is no error.
+    /// The paths that an `include` pattern matches, in order. Matching no file is not an error.
     fn expand(&mut self, pattern: &[u8]) -> Vec<Vec<u8>>;
     /// Makes `dir` the working directory: later relative paths start there.
     fn enter(&mut self, dir: &[u8]) -> io::Result<()>;
@@ -35,25 +36,25 @@ pub enum Role {
     Sentinel,
 }
 
-/// Where a configuration comes from. All may be absent.
+/// The sources of a configuration. Each is optional.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sources<'a> {
     /// Path of the file.
     pub path: Option<&'a [u8]>,
-    /// What standard input held, if it was asked for.
+    /// The content of standard input, if the command line requested reading it.
     pub stdin: Option<&'a [u8]>,
-    /// Lines made of the command line.
+    /// The command-line options, converted to configuration lines.
     pub options: &'a [u8],
 }
 
 /// A line that another module interprets, with the context for error messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Line number in its file, from 1. None for an option where there is no file.
+    /// The 1-based line number. None for a command-line option when no configuration file was given.
     pub number: Option<usize>,
     /// The line as written.
     pub text: Vec<u8>,
-    /// Its words, the first in lower case.
+    /// The line's words. The first is converted to lower case.
     pub words: Vec<Vec<u8>>,
 }
 
@@ -69,7 +70,7 @@ impl Entry {
 pub struct Loaded {
     /// The directives.
     pub config: Config,
-    /// `user` lines: ACL users, no name twice.
+    /// The `user` lines, which define ACL users. Each user name occurs once.
     pub users: Vec<Entry>,
     /// `rename-command` lines, three words each; whether the command exists is not checked.
     pub rename_commands: Vec<Entry>,
@@ -90,7 +91,7 @@ pub struct Loaded {
 pub enum LoadError {
     /// A line is wrong.
     Line {
-        /// Line number in its file, from 1. None for an option where there is no file.
+        /// The 1-based line number. None for a command-line option when no configuration file was given.
         number: Option<usize>,
         /// The line as written.
         text: Vec<u8>,
@@ -101,7 +102,7 @@ pub enum LoadError {
     Whole(String),
     /// A file cannot be read.
     Open {
-        /// Its path.
+        /// The file's path.
         path: Vec<u8>,
         /// The cause of the failure.
         error: io::Error,
@@ -177,7 +178,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
     Ok(loaded)
 }
 
-/// What the command line says, before any file is read.
+/// The parsed command line, before any file is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandLine {
     /// The file, if the first argument names one.
@@ -188,9 +189,9 @@ pub struct CommandLine {
     pub options: Vec<u8>,
 }
 
-/// Turns the arguments after the program's name into a [`CommandLine`]. `--name` begins a line, what follows are its
-/// values; the argument straight after a lone `--name` is a value even if it begins with dashes, except after
-/// `--save` and `--sentinel`, which may stand alone.
+/// Parses the arguments after the program's name into a [`CommandLine`]. Each `--name` starts a directive, and the
+/// following arguments are its values. The argument directly after a `--name` is a value even if it starts with dashes,
+/// except after `--save` and `--sentinel`, which need no value.
 pub fn parse_command_line(arguments: &[&[u8]]) -> CommandLine {
     let mut line = CommandLine::default();
     let mut rest = arguments;
@@ -235,7 +236,7 @@ pub fn parse_command_line(arguments: &[&[u8]]) -> CommandLine {
     line
 }
 
-/// The most files read for one configuration. It stops a file that includes itself twice.
+/// The maximum number of files read for one configuration. It bounds the work for a file that includes itself twice.
 const FILES_MAX: usize = 1000;
 /// The maximum nesting depth of `include`.
 const DEPTH_MAX: usize = 32;
@@ -243,7 +244,8 @@ const DEPTH_MAX: usize = 32;
 /// Obsolete directives of older servers. They are accepted with one value, and ignored.
 const FORGOTTEN: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
 
-/// Prefixes of the directives that are skipped unless the table has them: those of Redis's modules, and of Valkey 9.2.
+/// Prefixes of directives of Redis's modules and of Valkey 9.2. Such a directive is skipped unless the directive table
+/// has it.
 const SKIPPED: [&[u8]; 8] = [
     b"search-",
     b"ts-",
@@ -260,7 +262,7 @@ struct Loader<'a> {
     /// The directives seen so far.
     seen: Vec<&'static Directive>,
     role: Role,
-    /// Do the options follow the lines of a file?
+    /// Whether a configuration file precedes the command-line options.
     has_file: bool,
     files_left: usize,
     files: &'a mut dyn ConfigFiles,

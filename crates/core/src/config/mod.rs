@@ -1,7 +1,7 @@
-//! The configuration: one table of directives, from which come the typed [`Config`], the redis.conf and TOML names,
-//! CONFIG GET, SET and REWRITE, and the sample files. Deliberately absent: IO (file contents are handed in), the
-//! effects of a change (the caller of [`set`](set::set) applies them), Sentinel's own directives, ACL rules.
-//! `main` loads it, `commands/config` reads and changes it, everybody reads its fields.
+//! The configuration. One table of directives generates the typed [`Config`], the redis.conf and TOML names, CONFIG
+//! GET, SET and REWRITE, and the sample files. Deliberately absent: I/O (callers pass in file contents), the effects of
+//! a change (the caller of [`set`](set::set) applies them), Sentinel's own directives, and ACL rules. `main` loads the
+//! configuration, `commands/config` reads and changes it, and all modules read its fields.
 
 mod choice;
 mod databases;
@@ -32,7 +32,7 @@ pub use table::{Config, DIRECTIVES};
 /// The default of `active-defrag-ignore-bytes`.
 pub const DEFRAG_IGNORE_BYTES_DEFAULT: u64 = 100 << 20;
 
-/// A shorter secret could be guessed from one recorded handshake.
+/// The minimum length of the cluster bus secret. A shorter secret could be brute-forced from one recorded handshake.
 const BUS_SECRET_BYTES_MIN: usize = 16;
 
 impl Config {
@@ -42,7 +42,8 @@ impl Config {
         self.repl_backlog_size = self.repl_backlog_size.max(16 << 10);
     }
 
-    /// The connections beyond `maxclients` that some client could use.
+    /// The number of connections beyond `maxclients` that are reserved for `priority-subnets`. Zero if no subnet is
+    /// configured.
     pub fn reserved_clients(&self) -> usize {
         if self.priority_subnets.is_empty() { 0 } else { self.maxclients_reserved as usize }
     }
@@ -74,7 +75,7 @@ impl Config {
         Ok(())
     }
 
-    /// Checks that each value lies within what its own directive would take.
+    /// Asserts that every field holds a value that its directive accepts.
     pub fn check_invariants(&self) {
         assert!((1..=500).contains(&self.hz));
         assert!(self.bind.0.len() <= Addresses::COUNT_MAX);

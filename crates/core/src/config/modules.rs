@@ -1,6 +1,6 @@
 //! The Redis modules whose commands are built in, and the `loadmodule` lines that name them.
 
-/// A module of Redis that needs no loading.
+/// A Redis module whose commands are built into Russet.
 #[derive(Clone, Copy, Debug)]
 pub struct BuiltInModule {
     /// The name in MODULE LIST and INFO.

@@ -30,8 +30,8 @@ pub struct Owned<'a> {
     pub name: &'a str,
     /// The lines to write. If there are none, the existing lines are removed.
     pub lines: Vec<Vec<u8>>,
-    /// Given the number of words after the name, returns how many form the line's key. A new line replaces the old line
-    /// with the same key, or the next old line if the key is empty.
+    /// Given the number of words after the directive's name, returns how many of them identify the line. A new line
+    /// replaces the old line with the same key, or the next old line if the key is empty.
     pub key: fn(usize) -> usize,
 }
 
@@ -92,7 +92,7 @@ impl OldFile {
             if line.is_empty() || line[0] == b'#' {
                 continue;
             }
-            // A line that cannot be split was not loaded either: it stays.
+            // A line that cannot be split into words was not loaded either, so keep it unchanged.
             if let Ok(words) = split_words(line)
                 && let Some(name) = words.first()
             {
@@ -113,7 +113,8 @@ impl OldFile {
         &mut self.places[index].1
     }
 
-    /// Replaces old lines that have the same key, and blanks obsolete ones. Returns the lines that replaced none.
+    /// Replaces the old lines that have the same key as a new line, and blanks obsolete ones. Returns the new lines
+    /// that replaced nothing.
     fn put_known(&mut self, name: &str, lines: &[Vec<u8>], key: fn(usize) -> usize) -> Vec<Vec<u8>> {
         let subject = |line: &[u8], skipped: usize| {
             let mut words = split_words(line).unwrap_or_default().split_off(skipped);
@@ -136,7 +137,8 @@ impl OldFile {
 
     /// Overwrites a directive's old lines in place. Appends extra new lines, and blanks extra old ones.
     fn put_all(&mut self, name: &str, lines: Vec<Line>, extent: Extent) {
-        // If the file has one line of this directive, all must be written, because they form the value together.
+        // If the file has any line of this directive, all its lines must be written, because together they form the
+        // value.
         let is_present = !self.places_of(name.as_bytes()).is_empty();
         for line in lines {
             let text = [name.as_bytes(), &line.words].join(&b' ');

@@ -1,4 +1,4 @@
-//! The commented sample files, made from the table so that they cannot lag behind it.
+//! Generates the commented sample configuration files from the directive table, so that they stay in sync with it.
 
 use super::directive::{Directive, Flags};
 use super::setting::{Shape, Text};

@@ -6,8 +6,8 @@ use super::table::{Config, DIRECTIVES};
 use crate::base::glob::{Case, is_match};
 use crate::base::shown::shown;
 
-/// The pairs of names and values that CONFIG GET replies. A name without wildcards finds hidden directives too and is
-/// replied as it was asked; a pattern finds every visible name it matches, aliases included. No name comes twice.
+/// Returns the name-value pairs of a CONFIG GET reply, without duplicates. An exact name also finds a hidden directive,
+/// and is echoed in the client's spelling. A glob pattern finds every visible name that it matches, including aliases.
 pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
     let mut add = |name: &[u8], directive: &Directive| {
@@ -31,7 +31,7 @@ pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
     found
 }
 
-/// What CONFIG SET may do at this moment.
+/// The conditions that decide which directives CONFIG SET may change at this moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permit {
     /// `enable-protected-configs` lets this client change protected directives.
@@ -40,10 +40,10 @@ pub struct Permit {
     pub loading: bool,
 }
 
-/// Sets several directives, all or none: first every name is checked, then every value read into a copy, then the copy
-/// becomes the configuration and `apply` is called for each directive that changed or is volatile. If `apply` refuses
-/// one, the old configuration is put back and `apply` is called again for those it had accepted and for the one it
-/// refused. The error is the whole text of the reply after the `-`.
+/// Sets several directives atomically. It checks all names, parses all values into a copy of the configuration, and
+/// installs the copy. It then calls `apply` for each directive that changed or is volatile. If `apply` fails, the old
+/// configuration is restored, and `apply` is called again for the directives applied so far, including the failed one.
+/// The error is the text of the error reply, without the leading `-`.
 pub fn set(
     config: &mut Config,
     pairs: &[(&[u8], &[u8])],
@@ -76,13 +76,13 @@ pub fn set(
     let taken: Vec<&'static Directive> = changed().take(count + 1).map(|(directive, _)| *directive).collect();
     *config = before;
     for directive in taken {
-        // This restores a value that was just in force. A second failure could not be reported.
+        // Ignore the result: this restores a value that was just in effect, and a second failure could not be reported.
         let _ = apply(directive, config);
     }
     Err(error)
 }
 
-/// The directives of all names, if each may be set.
+/// Looks up the directive for each name. Fails if any of them may not be set.
 fn check_names(pairs: &[(&[u8], &[u8])], permit: Permit) -> Result<Vec<&'static Directive>, String> {
     let mut directives: Vec<&'static Directive> = Vec::with_capacity(pairs.len());
     for (name, _) in pairs {
@@ -100,7 +100,7 @@ fn check_names(pairs: &[(&[u8], &[u8])], permit: Permit) -> Result<Vec<&'static 
         if flags.contains(Flags::DENY_LOADING) && permit.loading {
             return Err("LOADING Redis is loading the dataset in memory".to_owned());
         }
-        // A name and its alias may stand side by side, as in Redis: the later one wins.
+        // As in Redis, a name and its alias may both be given, and the later one takes effect.
         if pairs[..directives.len()].iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
             return Err(failed(name, "duplicate parameter"));
         }

@@ -1,5 +1,5 @@
-//! How one kind of value is read from words, shown by CONFIG GET and written to a file. One implementation per field
-//! type; [`super::special`] and [`super::choice`] hold the types that only directives have.
+//! The `Setting` trait, which parses a value from arguments and formats it for CONFIG GET and for files. Each field
+//! type implements it. [`super::special`] and [`super::choice`] define the types that only directives use.
 
 use crate::base::number::{MemoryError, parse_i64, parse_memory};
 use std::ops::Deref;
@@ -9,7 +9,7 @@ use std::ops::Deref;
 pub enum Origin {
     /// The first line of this name in a file or on the command line: the default is replaced.
     FirstLine,
-    /// A further line of this name.
+    /// A repeated line of this directive.
     FurtherLine,
     /// CONFIG SET: the whole value is replaced.
     Set,
@@ -22,16 +22,16 @@ pub enum Shape {
     Bool,
     /// A decimal integer within bounds, both included.
     Int {
-        /// Least value.
+        /// The minimum value.
         min: i64,
-        /// Greatest value.
+        /// The maximum value.
         max: i64,
     },
     /// Bytes, with a unit if one is given.
     Memory {
-        /// Least value.
+        /// The minimum value, in bytes.
         min: i64,
-        /// Greatest value.
+        /// The maximum value, in bytes.
         max: i64,
     },
     /// Bytes, or a percentage of maxmemory.
@@ -40,7 +40,7 @@ pub enum Shape {
     MemoryOrShareOfProcess,
     /// Permission bits in octal.
     Octal {
-        /// Greatest value.
+        /// The maximum value.
         max: i64,
     },
     /// One of these names.
@@ -51,12 +51,12 @@ pub enum Shape {
     Words(&'static str),
 }
 
-/// One line that CONFIG REWRITE wants in the file.
+/// One line that CONFIG REWRITE writes to the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// What follows the name, quoted where it must be.
+    /// The arguments after the directive's name, quoted where necessary.
     pub words: Vec<u8>,
-    /// Whether the line must be there even if the file has none of this name yet.
+    /// Whether the line is written even if the file does not mention the directive yet.
     pub is_forced: bool,
 }
 
@@ -67,8 +67,8 @@ pub trait Setting: Clone + PartialEq {
     /// Whether the value is made of several words.
     const IS_LIST: bool = false;
 
-    /// Replaces or extends the value by what the words say. On an error, whose text goes to the user, the value is
-    /// unspecified: callers work on a copy.
+    /// Parses the arguments, and replaces or extends the value. The error text is shown to the user. After an error the
+    /// value is unspecified, so callers work on a copy.
     fn read(&mut self, words: &[&[u8]], shape: &Shape, origin: Origin) -> Result<(), String>;
 
     /// The value as CONFIG GET shows it.
@@ -108,7 +108,7 @@ impl Setting for bool {
     }
 }
 
-/// Numbers are fields of the narrowest type that holds their bounds.
+/// Implements `Setting` for integer types. Each numeric field uses the narrowest type that holds its bounds.
 macro_rules! number_settings {
     ($($number:ty, $is_unsigned:literal;)*) => {$(
         impl Setting for $number {
@@ -153,10 +153,10 @@ fn read_number(word: &[u8], shape: &Shape, is_unsigned: bool) -> Result<i64, Str
         Shape::MemoryOrShareOfProcess => {
             return read_number(word, &Shape::Memory { min: 0, max: i64::MAX }, is_unsigned);
         }
-        // Redis reads no digits as zero here.
+        // Redis parses an empty value as zero here.
         Shape::Memory { min, max } if word.is_empty() => (0, min, max),
         Shape::Memory { min, max } => match parse_memory(word) {
-            // Beyond 63 bits Redis sees a negative number; so does the check below.
+            // Redis treats a value beyond 63 bits as negative, so let the range check below reject it the same way.
             Ok(bytes) => (i64::try_from(bytes).unwrap_or(i64::MIN), min, max),
             Err(MemoryError::TooLarge) => (i64::MIN, min, max),
             Err(MemoryError::Malformed) => match parse_i64(word) {
@@ -200,7 +200,7 @@ pub(super) fn format_memory(bytes: i64) -> String {
     bytes.to_string()
 }
 
-/// A string of a directive: bytes, for paths and passwords need not be UTF-8. Empty means not given.
+/// The value of a string directive. It holds bytes, because paths and passwords need not be UTF-8. Empty means unset.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(pub Vec<u8>);
 
@@ -356,7 +356,7 @@ pub(super) mod check {
         if text.is_empty() || text.parse::<std::net::Ipv6Addr>().is_ok() { Ok(()) } else { Err("Invalid IPv6 address") }
     }
 
-    /// Braces must name a known variable.
+    /// Validates a process title template: each `{...}` must name a known variable.
     pub fn proc_title(word: &[u8]) -> Result<(), &'static str> {
         const VARIABLES: [&[u8]; 7] =
             [b"title", b"listen-addr", b"server-mode", b"port", b"tls-port", b"unixsocket", b"config-file"];
@@ -376,7 +376,7 @@ pub(super) mod check {
         Ok(())
     }
 
-    /// Names separated by spaces, or nothing.
+    /// Accepts a space-separated list of names, which may be empty.
     pub fn peer_names(word: &[u8]) -> Result<(), &'static str> {
         if word.iter().any(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)) {
             return Err(
@@ -390,7 +390,7 @@ pub(super) mod check {
         Ok(())
     }
 
-    /// Three numbers with dots between, or nothing.
+    /// Accepts a version of the form `major.minor.patch`, or an empty string.
     pub fn version(word: &[u8]) -> Result<(), &'static str> {
         let parts = word.split(|byte| *byte == b'.');
         let is_number = |part: &[u8]| (1..=4).contains(&part.len()) && part.iter().all(u8::is_ascii_digit);
@@ -400,7 +400,7 @@ pub(super) mod check {
         Err("argument must be a version such as 7.4.0, or empty")
     }
 
-    /// Only the collations that need no tables: the C locale.
+    /// Accepts only the C locale, which needs no collation tables.
     pub fn locale(word: &[u8]) -> Result<(), &'static str> {
         match word {
             b"" | b"C" | b"POSIX" | b"C.UTF-8" | b"C.utf8" => Ok(()),

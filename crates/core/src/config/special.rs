@@ -5,7 +5,7 @@ use super::setting::{Line, Origin, Setting, Shape, Text, only_word};
 use crate::base::notify::Notify;
 use crate::base::number::{format_f64, parse_f64, parse_i64, parse_memory};
 
-/// `rdbcompression`: a switch, which the names of Valkey's codecs also turn on.
+/// The value of `rdbcompression`: yes or no. The names of Valkey's compression codecs are accepted as yes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RdbCompression(pub bool);
 
@@ -85,14 +85,14 @@ impl Setting for SavePoints {
     }
 }
 
-/// Limits on what may wait to be sent to a client. Zero is no limit.
+/// Limits on the size of a client's output buffer. Zero means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputBufferLimit {
-    /// The client is closed as soon as this many bytes wait.
+    /// The client is disconnected as soon as its output buffer reaches this size.
     pub hard_bytes: u64,
-    /// The client is closed when this many bytes wait for `soft_seconds`.
+    /// The client is disconnected if its output buffer stays at or above this size for `soft_seconds`.
     pub soft_bytes: u64,
-    /// Seconds above `soft_bytes`.
+    /// How long the output buffer may stay above `soft_bytes`, in seconds.
     pub soft_seconds: i64,
 }
 
@@ -108,7 +108,8 @@ pub struct OutputBufferLimits {
 }
 
 impl OutputBufferLimits {
-    /// No limit for ordinary clients, 256 and 64 MB for replicas, 32 and 8 MB for subscribers, for a minute.
+    /// The defaults: no limit for normal clients; hard and soft limits of 256 and 64 MB for replicas, and of 32 and 8
+    /// MB for subscribers. The soft limits apply after one minute.
     pub const DEFAULT: OutputBufferLimits = OutputBufferLimits {
         normal: OutputBufferLimit { hard_bytes: 0, soft_bytes: 0, soft_seconds: 0 },
         replica: OutputBufferLimit { hard_bytes: 256 << 20, soft_bytes: 64 << 20, soft_seconds: 60 },
@@ -212,7 +213,7 @@ impl Setting for Addresses {
     }
 }
 
-/// `oom-score-adj-values`: for the master, a replica, a process that saves.
+/// `oom-score-adj-values`: the OOM score adjustments for a master, a replica and a background save process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OomScoreAdjValues(pub [i32; 3]);
 
@@ -243,7 +244,7 @@ impl Setting for OomScoreAdjValues {
 pub struct ErrorRate(pub f64);
 
 impl ErrorRate {
-    /// The rate of a number between 0 and 1, both excluded. A rate above 0.25 is lowered to that.
+    /// Accepts a rate strictly between 0 and 1. A rate above 0.25 is clamped to 0.25.
     pub fn new(rate: f64) -> Option<ErrorRate> {
         (rate > 0.0 && rate < 1.0).then_some(ErrorRate(rate.min(0.25)))
     }
@@ -267,7 +268,7 @@ impl Setting for ErrorRate {
 pub struct Percentiles(pub Vec<f64>);
 
 impl Percentiles {
-    /// More than this many are refused: INFO would print them for each command.
+    /// The maximum number of percentiles. It is limited because INFO prints them for each command.
     pub const COUNT_MAX: usize = 1024;
 }
 
@@ -320,14 +321,15 @@ impl Setting for Notify {
     }
 }
 
-/// `shutdown-on-sigint` and `-sigterm`: how a signal ends the server. All false is `default`.
+/// `shutdown-on-sigint` and `shutdown-on-sigterm`: how the server shuts down on that signal. No bits set means
+/// `default`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShutdownFlags(pub u8);
 
 impl ShutdownFlags {
     /// The flag names. The first has no bit; the name at index `i` has bit `i - 1`.
     const NAMES: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
-    /// Save even if no save point says so.
+    /// Save even if no save points are configured.
     pub const SAVE: ShutdownFlags = ShutdownFlags(1);
     /// Do not save.
     pub const NOSAVE: ShutdownFlags = ShutdownFlags(2);
@@ -335,7 +337,7 @@ impl ShutdownFlags {
     pub const NOW: ShutdownFlags = ShutdownFlags(4);
     /// Shut down even if saving fails.
     pub const FORCE: ShutdownFlags = ShutdownFlags(8);
-    /// Refuse when it would lose data.
+    /// Refuse to shut down if that would lose data.
     pub const SAFE: ShutdownFlags = ShutdownFlags(16);
     /// Fail over to a replica first.
     pub const FAILOVER: ShutdownFlags = ShutdownFlags(32);
@@ -372,7 +374,7 @@ impl Setting for ShutdownFlags {
     }
 }
 
-/// `replicaof`: the master's address; no host means to be a master.
+/// `replicaof`: the master's address. An empty host means that this server is a master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaOf {
     /// Name or address, empty for none.
@@ -447,7 +449,7 @@ impl Setting for MemoryOrPercent {
             }
             if percent == 0 { MemoryOrPercent::Bytes(0) } else { MemoryOrPercent::Percent(percent as u8) }
         } else {
-            // Redis reads no digits as zero here.
+            // Redis parses an empty value as zero here.
             let word = if word.is_empty() { b"0" } else { word };
             MemoryOrPercent::Bytes(parse_memory(word).ok().filter(|bytes| *bytes <= i64::MAX as u64).ok_or(REFUSED)?)
         };
@@ -476,13 +478,13 @@ impl Setting for MemoryOrPercent {
 pub enum ThreadCount {
     /// Chosen by the number of CPUs.
     Auto,
-    /// Including the main thread.
+    /// A fixed number of threads, including the main thread.
     Fixed(u16),
 }
 
 impl ThreadCount {
     /// The number of threads for a process that may use this many CPUs. `Auto` leaves one CPU to background threads and
-    /// the kernel. Beyond 16 threads the main thread is the limit.
+    /// the kernel. Beyond 16 threads, the main thread is the bottleneck.
     pub fn count(self, cpus: usize) -> usize {
         match self {
             ThreadCount::Auto if cpus < 4 => 1,

@@ -1,7 +1,9 @@
-//! Every directive, once. Adding a row here adds the field, the name in files, CONFIG GET, SET and REWRITE, and the
-//! samples. Defaults are those of Redis 8; names that only Valkey or older servers know are here too, so that their
-//! files load. What nothing here reads is UNUSED; what asks for something that this server does not have is ABSENT; a test holds
-//! both against the sources. Immutable ones among these are hidden: programs that set back all they got meet those of Redis only.
+//! The table that declares every directive. Adding a row here adds the `Config` field, the name in files, support in
+//! CONFIG GET, SET and REWRITE, and the entry in the sample files. Defaults are those of Redis 8. Directives of Valkey
+//! and of older servers are listed too, so that their files load. A directive that Russet never reads is `UNUSED`, and
+//! one that enables a feature that Russet lacks is `ABSENT`; a test checks both flags against the source code.
+//! Immutable directives that Redis lacks are hidden, so that tools which pass the result of CONFIG GET back to CONFIG
+//! SET encounter only Redis's immutable directives.
 
 use crate::base::notify::Notify;
 use crate::base::pinned::PinnedDatabases;

@@ -1,6 +1,6 @@
-//! The directives in TOML: top-level keys with the names of redis.conf. A string, number or boolean is one word, an
-//! array the words of one line. For directives that repeat (`save`, `user`, `include` and the like) each element of an
-//! array is a line: an array of words, or a string that is split like a line of redis.conf.
+//! The TOML configuration format: top-level keys with the names of redis.conf. A string, number or boolean is one word,
+//! an array the words of one line. For directives that repeat (`save`, `user`, `include` and the like) each element of
+//! an array is a line: an array of words, or a string that is split like a line of redis.conf.
 
 pub mod rewrite;
 
@@ -12,7 +12,7 @@ use super::words::split_words;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Reads a TOML document into the lines it stands for. Errors carry the line of the document.
+/// Parses a TOML document into the equivalent redis.conf lines. Errors include the line number in the document.
 pub fn parse(content: &[u8]) -> Result<Vec<Entry>, LoadError> {
     let mut entries = Vec::new();
     for pair in pairs(content)? {
@@ -55,8 +55,8 @@ fn pairs(content: &[u8]) -> Result<Vec<Pair>, LoadError> {
     Ok(pairs)
 }
 
-/// The TOML value for these redis.conf lines, each without its name. None if there are none, or if they hold what is
-/// not UTF-8 and has no form in TOML.
+/// Converts redis.conf lines, each without the directive's name, to a TOML value. None if there are no lines, or if
+/// they contain invalid UTF-8, which TOML cannot represent.
 pub(super) fn value_of(name: &str, lines: &[&[u8]]) -> Option<String> {
     let values: Option<Vec<String>> = lines.iter().map(|line| words_value(line)).collect();
     match values?.as_slice() {
@@ -125,7 +125,7 @@ fn lines_of(name: &str, value: &Spanned<DeValue<'_>>, at: &Entry) -> Result<Vec<
     elements.iter().map(line).collect()
 }
 
-/// A line of redis.conf without its name; the empty one is an empty word.
+/// Splits the arguments of a redis.conf line into words. An empty line yields one empty word.
 fn split_line(line: &[u8], at: &Entry) -> Result<Vec<Vec<u8>>, LoadError> {
     let words = split_words(line).map_err(|_| at.error("Unbalanced quotes in configuration line"))?;
     Ok(or_empty_word(words))
@@ -153,7 +153,7 @@ fn word_of(value: &Spanned<DeValue<'_>>, at: &Entry) -> Result<Vec<u8>, LoadErro
     Ok(word.into_bytes())
 }
 
-/// The line that holds the byte at `offset`, without words.
+/// Creates an `Entry`, without words, for the document line that contains the byte at `offset`.
 fn entry_at(content: &[u8], offset: usize) -> Entry {
     let before = &content[..offset.min(content.len())];
     let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |place| place + 1);

@@ -1,7 +1,7 @@
-//! Lines of a redis.conf into words and back: the quoting rules of configuration files, also used by inline commands.
+//! Splits redis.conf lines into words, and quotes words for writing. Inline commands use the same quoting rules.
 //!
-//! Words are separated by spaces. `"..."` knows `\xHH`, `\n` `\r` `\t` `\b` `\a` and `\` before any other byte;
-//! `'...'` knows only `\'`. A closing quote must be followed by a space or the end.
+//! Words are separated by spaces. `"..."` supports the escapes `\xHH`, `\n` `\r` `\t` `\b` `\a` and `\` before any
+//! other byte; `'...'` supports only `\'`. A closing quote must be followed by a space or the end.
 
 /// A quote that is not closed, or closed in the middle of a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, Unbalanced> {
     }
 }
 
-/// A word in double quotes with everything unprintable escaped: [`split_words`] gives it back.
+/// Puts a word in double quotes, escaping unprintable bytes. [`split_words`] reverses this.
 pub fn quote(word: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(word.len() + 2);
     out.push(b'"');
@@ -46,7 +46,7 @@ pub fn quote(word: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The word as it is where that is safe, else in quotes.
+/// Returns the word unchanged if it needs no quoting, and quoted otherwise.
 pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     let is_plain = |byte: &u8| matches!(byte, b'!'..=b'~') && !matches!(byte, b'"' | b'\'' | b'\\' | b'#');
     if !word.is_empty() && word.iter().all(is_plain) { word.to_vec() } else { quote(word) }

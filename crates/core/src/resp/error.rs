@@ -53,13 +53,13 @@ impl CommandError {
         CommandError::Coded(line.into())
     }
 
-    /// The answer to an unknown subcommand of a container.
+    /// The error for an unknown subcommand of a container command, such as CONFIG.
     pub fn unknown_subcommand(container: &str, given: &[u8]) -> CommandError {
         let name = shown(&given[..given.len().min(128)]);
         CommandError::Err(format!("unknown subcommand '{name}'. Try {} HELP.", container.to_ascii_uppercase()).into())
     }
 
-    /// The answer to a subcommand that exists but does not take these arguments.
+    /// The error for a known subcommand with invalid arguments.
     pub fn subcommand_syntax(container: &str, given: &[u8]) -> CommandError {
         let name = shown(&given[..given.len().min(128)]);
         CommandError::Err(

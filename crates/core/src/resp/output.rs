@@ -14,30 +14,32 @@ use std::sync::Arc;
 use crate::storage::{Shared, alloc};
 use spill::{Extent, Spill};
 
-/// Smaller buffers are not reused. Each message to a replica or subscriber allocates one, and they would fill the pool.
+/// The minimum size of a pooled buffer. Each message to a replica or subscriber allocates a smaller buffer, and such
+/// buffers would otherwise fill the pool.
 const LENT_MIN: usize = 1024;
 /// The maximum size of a buffer that is pooled and reused across clients.
 const LENT_MAX: usize = 16 * 1024;
-/// Once more than this much of a partly sent tail has been sent, the tail becomes a piece, which is freed when fully
-/// sent. Pending bytes are thus never moved.
+/// When more than this many bytes of the tail buffer have been sent, the buffer moves into the queue of pieces, and is
+/// freed once it is fully sent. Unsent bytes therefore never need to be shifted.
 const SENT_MAX: usize = 64 * 1024;
 /// A long output is a chain of chunks of this size. One buffer would need up to three times the memory while it doubles.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Up to this many bytes before a shared value are copied into a piece of their own.
+/// Up to this many bytes that precede a shared value are copied into a separate piece, so that the tail buffer can be
+/// reused.
 const HEADER_MAX: usize = 256;
 /// Above this many pieces, memory is estimated from their total length, to avoid iterating over them.
 const MEASURED_PIECES_MAX: usize = 64;
-/// From this size on a value is shared with its key instead of copied.
+/// Values of at least this size are sent from the key's own allocation instead of being copied.
 pub const SHARE_MIN: usize = 4 * 1024;
 
-/// A part of a reply that may be too long to be held, or to be written in one turn: it is written in slices, each when
-/// everything before it is sent.
+/// A part of a reply that may be too large to buffer, or to generate in one event loop iteration. It is generated in
+/// slices, each after all preceding output has been sent.
 pub trait LongReply: Debug {
     /// Writes the next slice, of about `SLICE_BYTES`.
     fn write(&mut self, out: &mut Output);
-    /// A lower bound on the remaining bytes; zero at the end.
+    /// A lower bound on the bytes that remain to be generated; zero at the end.
     fn left_bytes_min(&self) -> u64;
-    /// Bytes of memory that it holds on to.
+    /// The bytes of memory that this reply keeps alive.
     fn memory_bytes(&self) -> usize;
     /// The part of `memory_bytes` that it does not share with a key.
     fn owned_bytes(&self) -> usize {
@@ -45,7 +47,7 @@ pub trait LongReply: Debug {
     }
 }
 
-/// About how much of a long reply is written at a time.
+/// The approximate number of bytes of a long reply that are generated at a time.
 pub const SLICE_BYTES: usize = 16 * 1024;
 
 #[derive(Debug)]
@@ -89,7 +91,7 @@ impl Piece {
     }
 }
 
-/// A position in the output, where a header can still be put.
+/// A position in the output at which a header can be inserted later.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     piece: u64,
@@ -109,7 +111,7 @@ pub struct Output {
     queued: usize,
     /// The sum of `Piece::owned_bytes` over `pieces`.
     owned: usize,
-    /// Long replies among the pieces.
+    /// The number of long replies in `pieces`.
     long_replies: usize,
     /// Bytes sent since the beginning.
     sent_total: u64,
@@ -143,7 +145,7 @@ impl Output {
         self.len() == 0 && self.long_replies == 0
     }
 
-    /// At least this many bytes of long replies are still to be written.
+    /// A lower bound on the bytes of long replies that remain to be generated.
     #[inline]
     pub fn unwritten_bytes_min(&self) -> u64 {
         if self.long_replies == 0 { 0 } else { self.long_bytes_min() }
@@ -154,7 +156,8 @@ impl Output {
         self.long_pieces().map(|long| long.left_bytes_min()).fold(0, u64::saturating_add)
     }
 
-    /// Stops at the last long reply, which a long pipeline may follow.
+    /// Iterates over the queued long replies. Iteration stops after the last one, to avoid scanning the many pieces
+    /// that a pipeline may have queued after it.
     fn long_pieces(&self) -> impl Iterator<Item = &dyn LongReply> {
         let all =
             self.pieces.iter().filter_map(|piece| if let Piece::Long(long) = piece { Some(&**long) } else { None });
@@ -220,7 +223,7 @@ impl Output {
         self.memory_bytes() + self.tail.capacity().min(LENT_MAX)
     }
 
-    /// The memory that dropping this output would free, without shared strings.
+    /// The memory that dropping this output would free, excluding shared strings.
     #[inline]
     pub fn owned_bytes(&self) -> usize {
         let long = if self.long_replies == 0 { 0 } else { self.long_owned_bytes() };
@@ -233,7 +236,8 @@ impl Output {
         self.long_pieces().map(LongReply::owned_bytes).sum()
     }
 
-    /// Ends a chunk that direct writes to `tail` have filled. `Reply` needs no such call.
+    /// Moves the tail buffer into the queue if it has reached the chunk size. Call this after writing directly to
+    /// `tail`; `Reply` does not need it.
     #[inline]
     pub fn limit_tail(&mut self) {
         if self.tail.len() >= CHUNK_BYTES {
@@ -252,14 +256,15 @@ impl Output {
         if self.long_replies == 0 && self.len() <= LENT_MAX { 0 } else { self.len() }
     }
 
-    /// Lends an empty buffer, if this output has none, so that idle clients hold none.
+    /// Gives this output an empty pooled buffer if it has none. Buffers are pooled so that idle clients hold no memory.
     pub fn lend(&mut self, buffer: Vec<u8>) {
         if self.tail.capacity() == 0 {
             self.tail = buffer;
         }
     }
 
-    /// Takes the buffer back once everything is sent. Frees it instead if it is too small to be lent again.
+    /// Returns the buffer for the pool once everything is sent. A buffer that is too small for the pool is freed
+    /// instead.
     #[inline]
     pub fn reclaim(&mut self) -> Option<Vec<u8>> {
         if !self.is_empty() || self.tail.capacity() == 0 {
@@ -277,7 +282,7 @@ impl Output {
     /// Appends a long value without copying it.
     pub fn push_blob(&mut self, blob: Shared<Vec<u8>>) {
         if (1..=HEADER_MAX).contains(&self.tail.len()) {
-            // The tail's buffer stays for what follows, and returns to the pool.
+            // Copy the bytes, so that the tail buffer remains available for later output and can return to the pool.
             self.push_bytes(self.tail.clone());
             self.tail.clear();
         }
@@ -347,7 +352,7 @@ impl Output {
         slice.pieces.into_iter().rev().for_each(|piece| self.pieces.push_front(piece));
     }
 
-    /// Moves the tail into the queue, so that what follows starts a piece of its own.
+    /// Moves the tail buffer into the queue, so that later output starts a new piece.
     fn seal(&mut self) {
         if !self.tail.is_empty() {
             let mut tail = std::mem::take(&mut self.tail);
@@ -373,7 +378,7 @@ impl Output {
         *other = Output::default();
     }
 
-    /// The present end, where a header may be inserted later.
+    /// Marks the current end of the output, so that a header can be inserted there later.
     pub fn mark(&self) -> Mark {
         Mark { piece: self.first_piece + self.pieces.len() as u64, offset: self.tail.len() }
     }
@@ -393,7 +398,8 @@ impl Output {
             piece.reserve_exact(bytes.len());
             piece.splice(mark.offset..mark.offset, bytes.iter().copied());
         } else {
-            // The tail was empty at the mark, so another piece took its place: the header goes before it.
+            // The tail buffer was empty when the mark was taken, so the marked index holds a later piece. Insert the
+            // header before that piece.
             self.pieces.insert(index, Piece::Bytes(bytes.to_vec()));
         }
         self.owned += self.pieces[index].owned_bytes();
@@ -419,7 +425,7 @@ impl Output {
         self.tail.truncate(mark.offset);
     }
 
-    /// The first `len_max` of the waiting bytes as up to `N` slices, in order.
+    /// Returns the first `len_max` unsent bytes as up to `N` slices, in order.
     pub fn slices<const N: usize>(&self, len_max: usize) -> ([IoSlice<'_>; N], usize) {
         let mut slices = [IoSlice::new(&[]); N];
         let (mut count, mut left) = (0, len_max);

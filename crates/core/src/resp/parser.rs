@@ -48,9 +48,9 @@ impl fmt::Display for ProtocolError {
 /// The bounds of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestLimits {
-    /// Longest argument: proto-max-bulk-len.
+    /// The maximum length of an argument (`proto-max-bulk-len`).
     pub bulk_max: i64,
-    /// Has the client authenticated (or need not)? If not, requests must be small.
+    /// Whether the client is authenticated or needs no authentication. Otherwise, only small requests are accepted.
     pub authenticated: bool,
 }
 
@@ -77,8 +77,8 @@ pub enum Status {
     Nothing { consumed: usize },
     /// More bytes are needed.
     Incomplete,
-    /// All `consumed` bytes up to the argument's first are parsed; the argument of `len` bytes and its line end should
-    /// be collected in an allocation of its own. `Parser::big_done` continues from there.
+    /// A large argument follows. The `consumed` bytes before it are parsed. The caller should read the argument of
+    /// `len` bytes and its CRLF into a separate allocation, and then call `Parser::big_done`.
     Big { consumed: usize, len: usize },
 }
 
@@ -87,7 +87,7 @@ pub enum Status {
 pub struct Parser {
     /// The arguments found so far.
     pub args: Vec<ArgAt>,
-    /// Arguments still to come; zero before the header.
+    /// The number of arguments not parsed yet; zero before the array header is parsed.
     left: usize,
     /// The length of the argument whose header was read.
     bulk_len: Option<usize>,
@@ -115,8 +115,8 @@ impl Parser {
         self.pos
     }
 
-    /// Notes that the argument announced by `Status::Big` is complete. The buffer that follows is a new one, as the
-    /// argument was read past it: it begins with `kept` bytes of this request.
+    /// Records that the argument announced by `Status::Big` has been received. That argument bypassed the input buffer,
+    /// so parsing continues in a new buffer that starts with the bytes of this request retained so far.
     pub fn big_done(&mut self) {
         self.args.push(ArgAt::Big(self.bigs));
         self.bigs += 1;
@@ -162,7 +162,7 @@ impl Parser {
                         None => return Ok(Status::Incomplete),
                         Some(b'$') => {}
                         Some(&other) => {
-                            // Redis waits for the whole line before it complains.
+                            // Like Redis, wait for the whole line before reporting the protocol error.
                             return match line_end(b'\r', &buf[self.pos..]) {
                                 None if buf.len() - self.pos <= INLINE_MAX => Ok(Status::Incomplete),
                                 None => Err(ProtocolError::TooBigBulkCount),
@@ -198,9 +198,9 @@ impl Parser {
     }
 }
 
-/// Parses the request at `start` if it is a complete array, appends the offsets of its arguments to `args`, and returns its
-/// end. Anything else is left to `Parser`, and may leave some offsets behind. The caller enforces the limits, by the
-/// length of `buf`.
+/// Parses the request at `start` if it is a complete array, appends the offsets of its arguments to `args`, and returns
+/// its end. Returns None for any other input, which `Parser` must then handle; `args` may already have been extended.
+/// The caller enforces the request limits by limiting the length of `buf`.
 #[inline]
 pub fn parse_complete(buf: &[u8], start: usize, args: &mut Vec<Range<u32>>) -> Option<usize> {
     let (mut left @ 1.., mut pos) = header(buf, start, b'*')? else { return None };
@@ -229,8 +229,8 @@ fn header(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     }
 }
 
-/// The number from `at` to the line's end (None if it is no integer) and where the next line begins; None while
-/// the line has no end.
+/// Parses the number from `at` to the end of the line. Returns the number (None if it is not an integer) and the offset
+/// of the next line, or None if the line is incomplete.
 #[inline(always)]
 fn number_line(buf: &[u8], at: usize, too_big: ProtocolError) -> Result<Option<(Option<i64>, usize)>, ProtocolError> {
     let digit = |byte: u8| i64::from(byte - b'0');
@@ -329,7 +329,7 @@ pub fn split_args(line: &[u8]) -> Option<Vec<Vec<u8>>> {
             }
         }
         argv.push(word);
-        // A NUL ends a word as in C; step over it.
+        // As in C, a NUL terminates the word. Skip it.
         if line.get(at) == Some(&0) {
             at += 1;
         }

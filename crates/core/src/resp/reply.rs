@@ -55,7 +55,8 @@ impl<'a> Reply<'a> {
         self.out.is_empty()
     }
 
-    /// For the writer of one slice of a large reply: is the slice long enough?
+    /// Whether the output has reached the size of one slice. Generators of long replies use this to decide when to
+    /// stop.
     #[inline]
     pub fn is_slice_full(&self) -> bool {
         self.len() >= SLICE_BYTES
@@ -70,7 +71,7 @@ impl<'a> Reply<'a> {
         self.out
     }
 
-    /// Bytes that already are RESP.
+    /// Appends bytes that are already encoded as RESP.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len()).extend_from_slice(bytes);
@@ -170,14 +171,14 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
-    /// Bytes that already are RESP, and are shared instead of copied.
+    /// Appends bytes that are already encoded as RESP, sharing them instead of copying.
     pub fn raw_shared(&mut self, bytes: &Shared<Vec<u8>>) {
         if !bytes.is_empty() {
             self.out.push_blob(bytes.clone());
         }
     }
 
-    /// Elements that are written while they are sent.
+    /// Appends a long reply, whose elements are generated incrementally as the client reads them.
     pub fn long(&mut self, long: Box<dyn LongReply>) {
         self.out.push_long(long);
     }
@@ -229,7 +230,7 @@ impl<'a> Reply<'a> {
         });
     }
 
-    /// A number whose decimal text is given; RESP2: a bulk string.
+    /// Writes a double from its decimal text; in RESP2, as a bulk string.
     pub fn double_text(&mut self, text: &[u8]) {
         if !self.is_resp3() {
             return self.bulk(text);
@@ -251,7 +252,7 @@ impl<'a> Reply<'a> {
         tail.extend_from_slice(b"\r\n");
     }
 
-    /// A text with its kind (`txt`, `mkd`); RESP2: a bulk string.
+    /// Writes a verbatim string with its format (`txt`, `mkd`); in RESP2, as a bulk string.
     pub fn verbatim(&mut self, kind: &[u8; 3], text: &[u8]) {
         if !self.is_resp3() {
             return self.bulk(text);
@@ -296,7 +297,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Forgets everything written since the mark.
+    /// Discards everything written since the mark.
     pub fn truncate(&mut self, mark: Mark) {
         self.out.truncate(mark);
     }
@@ -326,9 +327,9 @@ fn write_bulk(tail: &mut Vec<u8>, bytes: &[u8]) {
     tail.extend_from_slice(b"\r\n");
 }
 
-/// Writes `kind` and a number with the end of their line.
+/// Writes a RESP header line: the type byte `kind`, a decimal number and CRLF.
 fn write_header(tail: &mut Vec<u8>, kind: u8, number: i64) {
-    // The kind, a sign and 19 digits, written backwards from the line end.
+    // The buffer holds the type byte, a sign and up to 19 digits. It is filled backward from the CRLF.
     const LINE_END: usize = 21;
     let mut line = [b'\r'; LINE_END + 2];
     line[LINE_END + 1] = b'\n';

@@ -6,7 +6,7 @@ pub enum ArgKind {
     String,
     Integer,
     Double,
-    /// A key, found by the key specification of this number.
+    /// A key, located by one of the command's key specifications.
     Key,
     Pattern,
     UnixTime,
@@ -40,7 +40,7 @@ pub struct Argument {
     pub kind: ArgKind,
     /// The keyword that precedes the argument.
     pub token: Option<&'static str>,
-    /// The key specification that finds it.
+    /// The index of the key specification that locates this argument.
     pub key_spec: Option<u8>,
     pub since: Option<&'static str>,
     pub deprecated_since: Option<&'static str>,

@@ -26,17 +26,18 @@ bits! {
 pub enum Begin {
     /// At this argument.
     Index(i64),
-    /// After this word, looked for from an argument on (negative: backwards from the end).
+    /// After this keyword, which is searched for from the given argument index. A negative index searches backward from
+    /// the end.
     Keyword(&'static str, i64),
     /// The start can be found only by command-specific code.
     Unknown,
 }
 
-/// Which of the arguments from there on are keys.
+/// How to identify the keys, starting at the position that `Begin` found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Find {
-    /// Up to `last` (relative to the beginning; negative: from the end of the request; -1 with `limit` n: only the
-    /// first 1/n of the rest), every `step`.
+    /// Every `step`th argument up to `last`, which is relative to the start position, or to the end of the request if
+    /// negative. If `last` is -1 and `limit` is n, only the first 1/n of the remaining arguments are keys.
     Range { last: i64, step: i64, limit: i64 },
     /// The argument at relative position `index` holds the number of keys, which start at relative position `first`.
     KeyNum { index: i64, first: i64, step: i64 },
@@ -98,7 +99,7 @@ impl KeySpec {
                 } else {
                     (1..(argc + from + 1).min(argc)).rev().find(is_word)
                 };
-                // A keyword that is absent names no keys.
+                // If the keyword is absent, this specification yields no keys.
                 match found {
                     Some(at) => at + 1,
                     None => return Some(Vec::new()),
@@ -139,7 +140,8 @@ pub(super) fn set_reads(argv: &[&[u8]]) -> bool {
     argv.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"get"))
 }
 
-/// May this BITFIELD write? It may unless it is made of complete GET and OVERFLOW alone.
+/// Whether this BITFIELD request may write. It is read-only if it consists only of complete GET and OVERFLOW
+/// subcommands.
 pub(super) fn bitfield_writes(argv: &[&[u8]]) -> bool {
     let mut rest = argv.get(2..).unwrap_or_default();
     while let [word, operands @ ..] = rest {
@@ -190,7 +192,8 @@ pub(super) fn store_of_georadius(argv: &[&[u8]]) -> Option<usize> {
     store
 }
 
-/// Where the keys of a MIGRATE with an empty key are: after the word KEYS. A password may be the same word.
+/// The positions of the keys that follow the KEYS option of MIGRATE. The options are parsed, because a password may
+/// also be `KEYS`.
 pub(super) fn keys_of_migrate(argv: &[&[u8]]) -> Range<usize> {
     let mut at = 6;
     while let Some(word) = argv.get(at) {
@@ -223,7 +226,8 @@ pub(super) fn streams_of_read(argv: &[&[u8]]) -> Option<Range<usize>> {
     }
 }
 
-/// See `CommandInfo::legacy_range`: the specs that are plain index ranges, joined when they follow one another.
+/// Computes `CommandInfo::legacy_range` from the key specifications that are plain index ranges, joining consecutive
+/// ranges.
 pub(super) fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut joined: Option<(i64, i64, i64)> = None;
     for spec in keys {

@@ -1,5 +1,5 @@
 //! Command metadata: arity, flags, categories, key positions and arguments. COMMAND, ACL and the cluster's redirects
-//! read it. Deliberately absent: what a command does (`commands`) and the table of names (`server`). The words are
+//! read it. Deliberately absent: what a command does (`commands`) and the table of names (`server`). The terms are
 //! those of COMMAND DOCS and COMMAND INFO: <https://redis.io/docs/latest/commands/command-docs/>.
 
 pub mod argument;
@@ -99,7 +99,7 @@ pub enum Group {
     Array,
     /// Leases and rate limits, which Redis does not have.
     Cache,
-    /// Commands that are a module's in Redis.
+    /// Commands that Redis provides through a module.
     Module,
 }
 
@@ -141,7 +141,7 @@ pub enum Arity {
 }
 
 impl Arity {
-    /// Is a request of `count` arguments long enough and not too long?
+    /// Whether a request with `count` arguments satisfies this arity.
     #[inline]
     pub const fn allows(self, count: usize) -> bool {
         match self {
@@ -178,13 +178,13 @@ pub struct CommandInfo {
     pub flags: Flags,
     /// ACL categories beyond those that follow from the flags (`all_categories`).
     pub categories: Categories,
-    /// Its key specifications.
+    /// The command's key specifications.
     pub keys: &'static [KeySpec],
-    /// Its arguments, for COMMAND DOCS.
+    /// The command's arguments, for COMMAND DOCS.
     pub arguments: &'static [Argument],
     /// Hints for clients and proxies.
     pub tips: &'static [&'static str],
-    /// Since when it is deprecated, and what to use instead.
+    /// The version that deprecated the command, and its replacement.
     pub deprecated: Option<(&'static str, &'static str)>,
     /// Is this a system command, meant for servers and tests instead of applications?
     pub is_internal: bool,
@@ -256,7 +256,7 @@ impl CommandInfo {
             "georadius" | "georadiusbymember" => {
                 found.extend(key::store_of_georadius(argv).map(|at| (at, OVERWRITE)));
             }
-            // The word may also be the name of a group or consumer.
+            // STREAMS may also be the name of a group or consumer, so the options must be parsed.
             "xread" | "xreadgroup" => found.extend(key::streams_of_read(argv)?.map(|at| (at, READ))),
             // If the key argument is empty, the keys follow the KEYS keyword.
             "migrate" if argv.get(3).is_some_and(|key| key.is_empty()) => {
@@ -271,7 +271,8 @@ impl CommandInfo {
         Some(found)
     }
 
-    /// First key, last key (negative: from the end) and step, as old clients know keys: from index-and-range specs.
+    /// The first key, last key (negative: from the end) and step, as COMMAND INFO reports them for old clients. They
+    /// are derived from the key specifications that are plain index ranges.
     pub fn legacy_range(&self) -> (i64, i64, i64) {
         key::legacy_range(self.keys)
     }

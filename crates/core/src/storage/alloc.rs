@@ -1,4 +1,4 @@
-//! The allocator: jemalloc, with the byte counts that `used_memory` is made of.
+//! The global allocator, jemalloc, and the byte counters from which `used_memory` is computed.
 //!
 //! jemalloc keeps, per thread, the bytes ever allocated and ever freed, in usable sizes. Reading the two numbers of
 //! one's own thread costs two loads, so `used_memory` is exact and free. The allocator itself publishes the balance
@@ -73,7 +73,8 @@ pub(super) mod ffi {
 pub struct Jemalloc;
 
 const PLAIN_ALIGN_MAX: usize = 8;
-/// Size classes that are multiples of this are aligned to it. Lua asks for it, and explicit alignments take twice the time.
+/// The largest alignment that is obtained by rounding up the size, since size classes that are multiples of it are
+/// aligned to it. Lua requests this alignment, and an explicit alignment flag would make allocation twice as slow.
 const ROUNDED_ALIGN: usize = 16;
 /// The page size for which jemalloc configures itself. On aarch64 Linux it is the largest that a kernel may use.
 const PAGE_BYTES: usize = match (cfg!(target_arch = "aarch64"), cfg!(target_vendor = "apple")) {
@@ -166,7 +167,8 @@ pub const fn good_size(size: usize) -> usize {
 thread_local! {
     static COUNTERS: Cell<Option<(*const u64, *const u64)>> = const { Cell::new(None) };
     static PUBLISHED: Cell<i64> = const { Cell::new(0) };
-    /// Is this the thread that calls `used_memory`? It reads its own counters and publishes nothing.
+    /// Whether this is the thread that calls `used_memory`. That thread reads its own counters directly, and does not
+    /// publish them.
     static IS_READER: Cell<bool> = const { Cell::new(false) };
     /// The part of this thread's net allocations that `used_memory` excludes.
     static ELSEWHERE: Cell<i64> = const { Cell::new(0) };
@@ -211,7 +213,8 @@ pub fn thread_balance() -> i64 {
     0
 }
 
-/// Makes jemalloc publish the balance of every thread but this one, whoever starts it. Call it once.
+/// Makes jemalloc publish the allocation balance of every other thread, including threads started by libraries. Call it
+/// once.
 #[cfg(not(any(miri, fuzzing)))]
 pub fn track_other_threads() {
     /// jemalloc's `user_hook_object_t`.
@@ -245,7 +248,8 @@ pub fn track_other_threads() {
 #[cfg(any(miri, fuzzing))]
 pub fn track_other_threads() {}
 
-/// Publishes this thread's balance now, where `used_memory` should be exact to the byte after a piece of work.
+/// Publishes this thread's allocation balance immediately. Call it after work whose effect on `used_memory` must be
+/// exact.
 pub fn publish_thread() {
     publish(thread_balance());
 }
@@ -283,8 +287,8 @@ pub fn measure<T>(work: impl FnOnce() -> T) -> (T, i64) {
     (result, thread_balance() - before)
 }
 
-/// Sets this thread's balance to `bytes` for `used_memory`. A simulator that runs several nodes on one thread restores
-/// each node's usage this way.
+/// Sets this thread's balance to `bytes` for `used_memory`. A simulator that runs several nodes on one thread uses this
+/// to restore each node's usage.
 pub fn count_from(bytes: i64) {
     IS_SIMULATOR.set(true);
     ELSEWHERE.set(thread_balance() - bytes);
@@ -351,7 +355,7 @@ pub struct Run {
     pub free: usize,
     /// The total number of regions; zero if the allocator does not know.
     pub places: usize,
-    /// Bytes of the run.
+    /// The size of the run, in bytes.
     pub bytes: usize,
 }
 
@@ -433,7 +437,7 @@ pub fn dirty_bytes() -> usize {
     stats.resident.saturating_sub(stats.active + read_statistic(c"stats.metadata"))
 }
 
-/// Without jemalloc there are none.
+/// Without jemalloc, no dirty pages are reported.
 #[cfg(any(miri, fuzzing))]
 pub fn dirty_bytes() -> usize {
     0
@@ -474,7 +478,7 @@ pub fn set_background_thread(_: bool) -> Result<(), std::io::Error> {
     Ok(())
 }
 
-/// Without jemalloc there is nothing to give back.
+/// Without jemalloc, purging does nothing.
 #[cfg(any(miri, fuzzing))]
 pub fn purge() {}
 

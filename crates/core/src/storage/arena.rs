@@ -1,4 +1,5 @@
-//! The allocator's arena that holds the data. It is the main thread's; other threads have their own for their buffers.
+//! The jemalloc arena that holds the dataset. The main thread allocates from it; other threads use their own arenas for
+//! their buffers.
 
 use std::ffi::{CStr, c_uint, c_void};
 use std::ptr::null_mut;
@@ -25,9 +26,10 @@ pub fn use_data_arena() {
     unsafe { control::<c_uint>(c"thread.arena", null_mut(), &mut 0) };
 }
 
-/// Chooses whether the arena returns unused pages within hours, or within seconds. `alloc::purge` still returns them.
+/// Sets whether the arena keeps unused pages for hours or only for seconds. `alloc::purge` returns them in either case.
 pub fn keep_unused_pages(keeps: bool) {
-    // With no decay at all, every freed page would wake the allocator's background thread.
+    // Use a long decay time instead of disabling decay, with which every freed page would wake the allocator's
+    // background thread.
     let mut decay_ms: isize = 6 * 3600 * 1000;
     // SAFETY: both controls have the type `ssize_t`.
     unsafe {
@@ -43,8 +45,8 @@ pub fn advance_decay() {
     unsafe { control::<()>(c"arena.0.decay", null_mut(), null_mut()) };
 }
 
-/// Returns the unused pages of all arenas that are due, unless the allocator's background thread does. Without that
-/// thread, an arena decays only while it is in use.
+/// Returns expired unused pages of all arenas to the system, unless jemalloc's background thread is running. Without
+/// that thread, an arena decays only while it is in use.
 pub fn decay_idle_arenas() {
     let mut has_thread = false;
     // SAFETY: the first control has the type `bool`, and the second has no value. 4096 is `MALLCTL_ARENAS_ALL`.
@@ -55,7 +57,7 @@ pub fn decay_idle_arenas() {
     }
 }
 
-/// Passes every further mapping of the data's arena to `advise`. False if the allocator refuses.
+/// Passes every future memory mapping of the data arena to `advise`. Returns false if the allocator rejects the hook.
 pub fn advise_data_arena(advise: fn(usize, usize)) -> bool {
     const NAME: &CStr = c"arena.0.extent_hooks";
     let mut defaults: *const Hooks = std::ptr::null();

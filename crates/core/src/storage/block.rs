@@ -5,8 +5,8 @@
 //! ```text
 //! | refs u32 | capacity u32 | content: capacity bytes, always initialised ... |
 //! ```
-//! The content may hold pointers to bytes out of line (see `large`). `Contents` is told when the bytes were copied and
-//! when they are about to be freed, so that it can count those pointers.
+//! The content may hold pointers to bytes out of line (see `large`). `Contents` is notified when the bytes were copied
+//! and when they are about to be freed, so that it can count those pointers.
 
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -19,9 +19,10 @@ use super::prefetch;
 
 /// Manages the allocations that a block owns through pointers in its bytes.
 pub trait Contents {
-    /// `bytes` is a fresh copy of another block's content: take a reference to all that it points to.
+    /// Called when `bytes` has been copied from another block. Must acquire a reference to every allocation that it
+    /// points to.
     fn copied(bytes: &[u8]);
-    /// `bytes` is about to be freed: release all that it points to.
+    /// Called before `bytes` is freed. Must release every allocation that it points to.
     fn freed(bytes: &mut [u8]);
 }
 
@@ -92,7 +93,7 @@ impl<C: Contents> Block<C> {
         Block { header, contents: PhantomData }
     }
 
-    /// The content, all of it: `capacity` bytes.
+    /// The block's entire content, which is `capacity` bytes long.
     #[inline]
     pub fn bytes(&self) -> &[u8] {
         // SAFETY: the content follows the header in the same live allocation, is `capacity` bytes long and always
@@ -113,7 +114,7 @@ impl<C: Contents> Block<C> {
     /// Whether this is the only reference to the block.
     #[inline]
     pub fn is_unique(&self) -> bool {
-        // Acquire: what former owners did to the bytes happened before we write them.
+        // Acquire ordering makes the accesses of former owners happen before this owner's writes.
         self.header().refs.load(Ordering::Acquire) == 1
     }
 
@@ -122,7 +123,7 @@ impl<C: Contents> Block<C> {
         if !self.is_unique() {
             return None;
         }
-        // SAFETY: sole owners are the only ones to point to the allocation, which has this layout.
+        // SAFETY: the block is unshared, so nothing else points to the allocation, which has this layout.
         self.header = unsafe { mover.relocate(self.header.cast(), Self::layout(self.capacity())) }.cast();
         Some(self.bytes_mut())
     }

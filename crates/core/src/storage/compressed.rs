@@ -18,7 +18,8 @@ use zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, z
 use super::alloc::good_size;
 use crate::base::account::Charge;
 
-/// The longest string that is compressed. Decompressing it takes about as long as a slice of background work.
+/// The maximum length of a string that is compressed. Decompressing that much takes about as long as a time slice of
+/// background work.
 pub const PLAIN_BYTES_MAX: usize = 256 * 1024;
 const LEVEL: i32 = 3;
 const HEADER_BYTES: usize = 11;
@@ -48,7 +49,8 @@ pub struct Encoder {
 
 struct Dictionary {
     tables: Option<DDict<'static>>,
-    /// The dictionary compressed with itself, which takes a few hundred bytes, and its length. zstd does not return it.
+    /// The dictionary's content, compressed with the dictionary itself to a few hundred bytes, and its original length.
+    /// It is kept because zstd cannot return the content.
     content: (Box<[u8]>, usize),
     totals: Arc<Totals>,
     _charge: Option<Charge>,
@@ -149,7 +151,8 @@ impl Encoder {
         Arc::strong_count(&self.dictionary) > 1
     }
 
-    /// None if the string is too long, or zstd lacks memory. The result may be longer than the string.
+    /// Compresses a string. None if the string is too long, or zstd runs out of memory. The result may be longer than
+    /// the string.
     pub fn compress(&self, plain: &[u8]) -> Option<Compressed> {
         if plain.len() > PLAIN_BYTES_MAX {
             return None;
@@ -161,7 +164,8 @@ impl Encoder {
 }
 
 fn tables_of(content: &[u8]) -> Option<CDict<'static>> {
-    // The next level differs only in its larger tables, without which the start of a long dictionary is never found.
+    // A larger dictionary uses the next compression level. That level differs only in its larger tables, without which
+    // matches at the start of a long dictionary are never found.
     const SHORT_BYTES_MAX: usize = 512 * 1024;
     CDict::try_create(content, LEVEL + i32::from(content.len() > SHORT_BYTES_MAX))
 }
@@ -195,7 +199,8 @@ impl Predecessor {
         self.dictionary.content.1
     }
 
-    /// The stored length of a string that compresses equally well.
+    /// Estimates the stored length of a string of `plain_len` bytes that compresses at the same ratio as the
+    /// predecessor.
     pub fn stored_len_for(&self, plain_len: usize) -> usize {
         (plain_len as u64 * u64::from(self.stored_len) / u64::from(self.plain_len.max(1))) as usize
     }
@@ -257,7 +262,7 @@ impl<'a> CompressedRef<'a> {
         self.0
     }
 
-    /// The bytes that it takes in an entry.
+    /// The number of bytes that the compressed string occupies in an entry.
     #[inline]
     pub fn stored_len(self) -> usize {
         self.0.len()
@@ -268,12 +273,13 @@ impl<'a> CompressedRef<'a> {
         u32::from_le_bytes([self.0[8], self.0[9], self.0[10], 0]) as usize
     }
 
-    /// Was it compressed with a trained dictionary?
+    /// Whether the string was compressed with a trained dictionary.
     pub fn has_dictionary(self) -> bool {
         self.dictionary().tables.is_some()
     }
 
-    /// Describes this value for the one that overwrites it. None unless it has a dictionary.
+    /// Records this value's dictionary and sizes, for compressing the value that overwrites it. None if it has no
+    /// trained dictionary.
     pub fn to_predecessor(self) -> Option<Predecessor> {
         self.has_dictionary().then(|| {
             self.acquire();
@@ -328,7 +334,8 @@ impl<'a> CompressedRef<'a> {
     }
 
     fn saved_bytes(self) -> usize {
-        /// A typical header, expiry and key. The real ones can change while the value stays.
+        /// The assumed size of an entry's header, expiry and key. A constant is used because the actual size can change
+        /// while the value stays the same.
         const ENTRY_BYTES: usize = 32;
         good_size(self.plain_len() + ENTRY_BYTES).saturating_sub(good_size(self.stored_len() + ENTRY_BYTES))
     }

@@ -1,5 +1,6 @@
-//! Copies of entries, one after the other in one buffer: how a snapshot carries entries to the thread that writes them. A small
-//! value is copied with its entry; a large one is a clone of its root, whose nodes stay shared with the original.
+//! Copies of entries, stored consecutively in one buffer. A snapshot uses them to pass entries to its writer thread. A
+//! small value is copied with its entry. For a large value only the root is cloned, and the nodes stay shared with the
+//! original.
 
 use std::ptr::NonNull;
 
@@ -45,12 +46,12 @@ impl EntryCopies {
         super::alloc::good_size(self.bytes.capacity())
     }
 
-    /// Bytes of the buffer.
+    /// The capacity of the buffer, in bytes.
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Frees the unused part of the buffer, if that is the greater part.
+    /// Shrinks the buffer if more than half of it is unused.
     pub fn trim(&mut self) {
         if self.bytes.len() < self.bytes.capacity() / 2 {
             self.bytes.shrink_to_fit();

@@ -1,5 +1,5 @@
-//! Which byte strings are integers: the one rule by which every packed encoding decides to store a string as a
-//! number. A string counts only if printing the number gives the same bytes back.
+//! The rule by which every packed encoding decides whether to store a string as an integer: formatting the integer must
+//! reproduce the same bytes.
 
 /// The value of `text` if it is the canonical decimal form of an `i64`: no sign but `-`, no leading zeros, no
 /// `-0`, no spaces.

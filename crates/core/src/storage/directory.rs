@@ -6,23 +6,25 @@
 //! map of 256 slots makes the node split in its parent instead, and the root grows a new root, so all segments have the
 //! same depth, as in a B-tree. Merging reverses these steps.
 //!
-//! Therefore cloning costs one reference count whatever the size, a later writer copies one node per level (256
-//! children at most) and the segment that it changes, and no step ever touches more than that: there is no rehash.
+//! Cloning therefore costs one reference count increment, regardless of size. A later write copies one node per level
+//! (at most 256 children) and the segment that it changes. No operation touches more than that, so there is no full
+//! rehash.
 //!
-//! Each node counts the elements below each child: picking the n-th element, and so a fair random one, is direct.
+//! Each node counts the elements below each child, so the n-th element, or a uniformly random one, is found in one
+//! descent.
 
 use super::mover::{Mover, TreePath};
 use super::shared::Shared;
 
 /// A bucket of elements that share the leading bits of their hashes.
 pub trait Segment: Clone {
-    /// Leading bits of the hash that a segment may cover at most.
+    /// The maximum length of a segment's hash prefix, in bits.
     const DEPTH_MAX: u32;
     /// The number of elements in the segment.
     fn count(&self) -> usize;
     /// Bytes of its allocations.
     fn memory_bytes(&self) -> usize;
-    /// Prefetches what cloning it will write: its reference count.
+    /// Prefetches the segment's reference count, which cloning writes.
     fn prefetch_refs(&self);
     /// Defragments the segment's allocations, unless they are shared.
     fn relocate(&mut self, mover: &mut Mover);
@@ -47,7 +49,7 @@ enum Child<S: Segment> {
 }
 
 struct Node<S: Segment> {
-    /// Leading bits of the hash that all elements below have in common.
+    /// The number of leading hash bits that all elements below this node share.
     depth: u32,
     /// The map has 2^bits slots.
     bits: u32,
@@ -173,8 +175,8 @@ impl<S: Segment> Directory<S> {
         }
     }
 
-    /// The segment that holds the element number `index` in an arbitrary but fixed order, and the element's index in
-    /// that segment.
+    /// Finds the element with this index in an arbitrary but fixed order. Returns its segment, and its index in that
+    /// segment.
     pub fn nth(&self, mut index: u64) -> Option<(&S, usize)> {
         if index >= self.len {
             return None;
@@ -230,14 +232,14 @@ impl<S: Segment> Directory<S> {
         (bytes as u128 * u128::from(self.len) / elements as u128) as usize
     }
 
-    /// Panics unless the structure is sound; `check(segment, hash, depth)` looks at each segment, which covers the
-    /// hashes that agree with `hash` in `depth` leading bits.
+    /// Panics if an invariant is violated. Calls `check(segment, hash, depth)` for each segment, which covers the
+    /// hashes that share their first `depth` bits with `hash`.
     pub fn check_invariants(&self, check: &mut dyn FnMut(&S, u64, u32)) {
         assert_eq!(self.root.check(0, 0, check).0, self.len);
     }
 }
 
-/// The first hash after the interval of `depth` leading bits that holds `hash`; none after the last.
+/// The first hash after the range that shares its first `depth` bits with `hash`. None if that range is the last.
 pub fn end_of(hash: u64, depth: u32) -> Option<u64> {
     if depth == 0 {
         return None;
@@ -328,7 +330,7 @@ impl<S: Segment> Node<S> {
         self.depth + self.bits - run.trailing_zeros()
     }
 
-    /// Gives `sibling` the upper half of the slots of child `index`, to which `hash` leads.
+    /// Assigns to `sibling` the upper half of the slots of child `index`, which is the child that covers `hash`.
     fn place(&mut self, index: usize, hash: u64, sibling: Child<S>) {
         if self.child_depth(index) == self.depth + self.bits {
             self.map = self.map.iter().flat_map(|&slot| [slot, slot]).collect();
@@ -342,8 +344,8 @@ impl<S: Segment> Node<S> {
         self.children.push(sibling);
     }
 
-    /// Keeps the lower half of the hashes covered and returns a node of the upper half. The map must be full, so that
-    /// no child lies in both.
+    /// Splits the node: keeps the lower half of its hash range, and returns a new node for the upper half. The map must
+    /// be full, so that no child spans both halves.
     fn halve(&mut self) -> Node<S> {
         let old = std::mem::replace(self, Node::empty());
         let mut children: Vec<Option<Child<S>>> = old.children.into_iter().map(Some).collect();
@@ -376,7 +378,8 @@ impl<S: Segment> Node<S> {
         (self.child_depth(neighbour) == depth).then_some(neighbour)
     }
 
-    /// Takes child `index` out and gives its slots to `heir`; returns it and the new index of `heir`.
+    /// Removes child `index` and assigns its slots to the child `heir`. Returns the removed child and the new index of
+    /// `heir`.
     fn take(&mut self, index: usize, heir: usize) -> (Child<S>, usize) {
         let last = self.children.len() - 1;
         let child = self.children.swap_remove(index);
@@ -396,7 +399,7 @@ impl<S: Segment> Node<S> {
         self.bits.max(other.bits) < BITS_MAX && self.children.len() + other.children.len() <= JOIN_CHILDREN_MAX
     }
 
-    /// Puts the children of `high`, the node of the next interval, into this one.
+    /// Merges the children of `high`, the node that covers the next hash range, into this node.
     fn join(&mut self, high: &Node<S>) {
         let bits = self.bits.max(high.bits);
         let shift = self.children.len();

@@ -1,6 +1,6 @@
 //! The type and the encoding of a value, which share the first byte of its entry.
 
-/// Declares an enum that an entry stores in four bits, with its decoder, so that no variant can be missing there.
+/// Declares an enum that an entry stores in four bits. The decoder is generated too, so it cannot miss a variant.
 macro_rules! nibble_enum {
     ($(#[$doc:meta])* pub enum $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $bits:literal,)* }) => {
         $(#[$doc])*
@@ -29,7 +29,7 @@ macro_rules! nibble_enum {
 }
 
 nibble_enum! {
-    /// The types of values, the core types with the numbers that Redis gives them.
+    /// The type of a value. The core types have the same numbers as in Redis.
     pub enum Type {
         String = 0,
         List = 1,
@@ -49,7 +49,7 @@ nibble_enum! {
 }
 
 impl Type {
-    /// The name that TYPE answers.
+    /// The type's name in the reply to TYPE.
     pub const fn name(self) -> &'static str {
         match self {
             Type::String => "string",
@@ -71,7 +71,7 @@ impl Type {
 }
 
 nibble_enum! {
-    /// How a value is stored. Several share a name in OBJECT ENCODING.
+    /// How a value is stored. OBJECT ENCODING reports the same name for several of these.
     pub enum Encoding {
         /// A string that is a 64-bit integer.
         Int = 0,
@@ -97,8 +97,8 @@ nibble_enum! {
         Stream = 10,
         /// An array.
         Array = 11,
-        /// A small hash whose field names are a template's, inline: the number of the template in two bytes, little endian, and the
-        /// values in the packed format.
+        /// A small inline hash whose field names are stored in a shared template. It holds the template's number (two
+        /// bytes, little endian), followed by the values in the packed format.
         Template = 12,
         /// A value of any module type.
         Module = 13,

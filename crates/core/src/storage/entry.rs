@@ -9,7 +9,7 @@
 //! 1 or 4     key length          key bytes
 //! value      an integer: 8 bytes | an object: a pointer | otherwise 1 or 4 bytes of length, then the bytes
 //! ```
-//! The allocation is always the size class of what is used, so its size follows from the content and is stored nowhere.
+//! The allocation's size is always the used size rounded up to a size class, so it need not be stored.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -88,7 +88,7 @@ impl NewValue<'_> {
     }
 }
 
-/// Bytes taken by an inline value of `len` bytes with its length.
+/// The size of an inline value of `len` bytes, including its length field.
 const fn inline_tail(len: usize) -> usize {
     if len < 256 { len + 1 } else { len + 4 }
 }
@@ -141,7 +141,8 @@ pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Optio
     entry
 }
 
-/// Writes the parts of an entry one after the other. Private to this file: every use sums up the same sizes first.
+/// Writes the parts of an entry sequentially, without bounds checks. It is private to this file, where every caller
+/// first allocates the total size of the parts.
 struct Writer {
     at: *mut u8,
 }
@@ -159,7 +160,7 @@ impl Writer {
         }
     }
 
-    /// Writes the value; true if its length took four bytes.
+    /// Writes the value. Returns true if its length field needed four bytes.
     fn value(&mut self, value: NewValue<'_>) -> bool {
         match value {
             NewValue::Int(number) => self.bytes(&number.to_le_bytes()),
@@ -194,7 +195,7 @@ pub(super) fn destroy(entry: RawEntry) {
     let reference = unsafe { EntryRef::from_raw(entry) };
     let used = reference.used();
     if reference.encoding().is_object() {
-        // SAFETY: the object's box is owned by this entry, which dies here.
+        // SAFETY: the object's box is owned by this entry, which is being freed.
         drop(unsafe { Box::from_raw(reference.object_ptr()) });
     } else if let Some(value) = reference.compressed() {
         // SAFETY: as above, for its reference to the dictionary.
@@ -209,7 +210,7 @@ pub(super) fn destroy(entry: RawEntry) {
 pub(super) fn relocate(entry: RawEntry) -> RawEntry {
     // SAFETY: the caller owns the live entry.
     let used = unsafe { EntryRef::from_raw(entry) }.used();
-    // SAFETY: entries are always allocated with the layout of their used size, and nothing in them points to themselves.
+    // SAFETY: entries are always allocated with the layout of their used size, and contain no pointers into themselves.
     unsafe { alloc::relocate(entry, layout(used)) }
 }
 
@@ -296,7 +297,7 @@ impl<'a> EntryRef<'a> {
     /// Frees the allocations that a copy made by `copy_to` points to.
     ///
     /// # Safety
-    /// The entry must be such a copy, and nobody may look at its object afterwards.
+    /// The entry must be such a copy, and its object must not be accessed afterwards.
     pub(super) unsafe fn drop_copied_object(self) {
         if self.encoding().is_object() {
             // SAFETY: the copy owns the box, as the caller promises.
@@ -310,7 +311,7 @@ impl<'a> EntryRef<'a> {
     /// The object owned by a copy from `copy_to`, borrowed for `'a`.
     ///
     /// # Safety
-    /// The entry must be such a copy of an object, and nobody else may look at its object meanwhile.
+    /// The entry must be such a copy of an object, and nothing else may access its object during the borrow.
     pub(super) unsafe fn copied_object_mut(&mut self) -> Option<&mut Object> {
         // SAFETY: the copy owns the box, and lends it to nobody else, as the caller promises.
         self.encoding().is_object().then(|| unsafe { &mut *self.object_ptr() })
@@ -326,7 +327,7 @@ impl<'a> EntryRef<'a> {
         self.at.as_ptr().addr()
     }
 
-    /// The key.
+    /// The entry's key.
     #[inline]
     pub fn key(self) -> &'a [u8] {
         let parts = self.parts();
@@ -356,13 +357,14 @@ impl<'a> EntryRef<'a> {
         self.flags() & HOT != 0
     }
 
-    /// Has this string been read since the flag was cleared? Only sampled reads count for a compressed string.
+    /// Whether this string has been read since the flag was last cleared. For a compressed string, only a sample of the
+    /// reads sets the flag.
     pub fn is_referenced(self) -> bool {
         self.flags() & REFERENCED != 0
     }
 
-    /// Was this entry copied by the snapshot ahead of the scan, or created after the snapshot began? The table
-    /// maintains this flag.
+    /// Whether the running snapshot must skip this entry, because it was copied ahead of the scan or created after the
+    /// snapshot began. The table maintains this flag.
     #[inline]
     pub(super) fn is_taken(self) -> bool {
         self.flags() & TAKEN != 0
@@ -374,7 +376,7 @@ impl<'a> EntryRef<'a> {
         self.flags() & LONG_VALUE == 0 && !self.encoding().is_object()
     }
 
-    /// The 24 bits of access information.
+    /// The 24 bits that hold the LRU clock or the LFU data.
     #[inline]
     pub fn lru(self) -> u32 {
         u32::from_le_bytes([self.byte(1), self.byte(2), self.byte(3), 0])
@@ -433,7 +435,8 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// Bytes of the entry's own allocation, and of a long string; other objects count their own.
+    /// The size of the entry's allocation, plus that of a long string value. Other objects report their size
+    /// separately.
     pub fn allocated_bytes(self) -> usize {
         good_size(self.used())
     }
@@ -480,7 +483,7 @@ impl<'a> EntryMut<'a> {
         self.read().value()
     }
 
-    /// Sets the 24 bits of access information.
+    /// Sets the 24 bits that hold the LRU clock or the LFU data.
     #[inline]
     pub fn set_lru(&mut self, lru: u32) {
         let bytes = lru.to_le_bytes();
@@ -488,7 +491,7 @@ impl<'a> EntryMut<'a> {
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.slot.as_ptr().add(1), 3) };
     }
 
-    /// Notes whether a snapshot has taken the entry. Only the table calls this.
+    /// Sets whether the running snapshot has already copied the entry. Only the table calls this.
     #[inline]
     pub(super) fn set_taken(&mut self, taken: bool) {
         self.set_flag(TAKEN, taken);
@@ -589,7 +592,8 @@ impl<'a> EntryMut<'a> {
         Some(unsafe { &mut *reference.object_ptr() })
     }
 
-    /// Defragments some nodes of a boxed value, and returns the next cursor; none at the end, or if there are none.
+    /// Defragments some nodes of a boxed value, and returns the next cursor. None if the value is finished or has no
+    /// nodes.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let reference = self.read();
         if !reference.encoding().is_object() {
@@ -630,8 +634,8 @@ fn splice_entry(slot: &mut RawEntry, used: usize, at: usize, remove: usize, inse
     let new_used = used - remove + insert;
     let tail = used - at - remove;
     if good_size(new_used) == good_size(used) {
-        // SAFETY: source and target lie inside the allocation, which holds both sizes. What the gap takes of bytes never
-        // used before is zeroed, so that no uninitialised byte is ever readable.
+        // SAFETY: source and target lie inside the allocation, which is large enough for both sizes. The part of the
+        // gap that was never written is zeroed, so that no uninitialised byte is ever readable.
         unsafe {
             let base = slot.as_ptr();
             std::ptr::copy(base.add(at + remove), base.add(at + insert), tail);

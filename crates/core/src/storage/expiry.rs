@@ -14,7 +14,7 @@ use super::prefetch::{prefetch, prefetch_slice};
 use leaves::{BATCH_MAX, FIRST, Key, Leaf, Leaves, Position};
 
 const LEAF_MAX: usize = 256;
-/// An index of fewer leaves is probably in the CPU cache.
+/// Below this number of leaves, the index is assumed to fit into the CPU cache.
 const UNCACHED_LEAVES_MIN: usize = if cfg!(test) { 2 } else { 512 };
 const SPAN_BITS: u32 = 24;
 const SPAN: i64 = 1 << SPAN_BITS;
@@ -30,7 +30,7 @@ pub struct ExpiryIndex {
     len: usize,
     /// The cached earliest expiry. Computing it requires a scan of the first leaf.
     first: Cell<Option<i64>>,
-    /// Indexes whose records belong here too, until `merge` has moved them.
+    /// Indexes adopted by `join`. Their records count as part of this index until `merge` has moved them.
     joined: Vec<ExpiryIndex>,
 }
 
@@ -84,12 +84,12 @@ impl ExpiryIndex {
         (at.abs_diff(base) >> SPAN_BITS == 0).then(|| (position, record(at, base, hash)))
     }
 
-    /// Notes that a key expires at `at`. `hash` holds 40 bits.
+    /// Adds a record for a key that expires at `at`. `hash` holds 40 bits of the key's hash.
     pub fn insert(&mut self, at: i64, hash: u64) {
         self.insert_at(self.leaves.find((at, hash)), at, hash);
     }
 
-    /// Inserts records in random order, faster than one by one.
+    /// Inserts a batch of unsorted records, faster than inserting them one by one.
     pub(crate) fn insert_all(&mut self, records: &[Key]) {
         self.settle();
         for batch in records.chunks(BATCH_MAX) {
@@ -120,7 +120,8 @@ impl ExpiryIndex {
     fn insert_with_new_leaf(&mut self, at: i64, hash: u64) {
         self.settle();
         let Some((position, packed)) = self.locate(at, hash) else {
-            // The leaf before may hold records up to the end of its span.
+            // The new leaf must start after the time span of the preceding leaf, which may hold records up to the end
+            // of that span.
             let before = self.leaves.find((at, hash));
             let base_min = before.map_or(i64::MIN, |before| self.leaves[before].key.0 + SPAN);
             let base = (at >> SPAN_BITS << SPAN_BITS).max(base_min);
@@ -137,7 +138,8 @@ impl ExpiryIndex {
         }
     }
 
-    /// Removes a record that exists. In a large index, several are collected, so that their cache misses overlap.
+    /// Removes a record, which must exist. In a large index, removals are deferred and batched, so that their cache
+    /// misses overlap.
     pub(crate) fn forget(&mut self, at: i64, hash: u64) {
         let may_wait = self.leaves.len() >= UNCACHED_LEAVES_MIN
             && self.joined.is_empty()
@@ -153,7 +155,8 @@ impl ExpiryIndex {
         }
     }
 
-    /// Completes `forget`. Must precede a split, and any removal from the first leaf.
+    /// Applies the removals that `forget` has deferred. Must be called before a leaf is split, and before any removal
+    /// from the first leaf.
     #[inline]
     fn settle(&mut self) {
         if self.forgotten.is_empty() {
@@ -217,7 +220,7 @@ impl ExpiryIndex {
         {
             return;
         }
-        // A removal moves only later leaves.
+        // Removing a leaf shifts only later leaves, so `position` stays valid.
         let (next, records) = (self.leaves.remove(next), &mut self.leaves[position].records);
         records.reserve_exact(next.records.len());
         records.extend(unpack_all(&next).map(|(at, hash)| record(at, base, hash)));
@@ -437,7 +440,7 @@ mod tests {
     fn leaves_never_overlap() {
         const BLOCK: i64 = 1 << SPAN_BITS;
         let mut index = ExpiryIndex::default();
-        // The second half of the first block gets a leaf of its own, which takes in the beginning of the next block, too.
+        // A split gives the second half of the first time block its own leaf, whose span extends into the next block.
         let times: Vec<i64> = (0..600).map(|n| n * (BLOCK / 600)).chain([BLOCK + 1, BLOCK * 2 - 1]).collect();
         times.iter().for_each(|&at| index.insert(at, 7));
         index.check_invariants();

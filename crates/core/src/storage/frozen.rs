@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 
 use super::Shared;
 
-/// Strings of these lengths can be frozen. Shorter ones are cheaper to copy, and the upper bound limits the pause of
-/// the first change.
+/// The range of lengths of the strings that can be frozen. Shorter strings are cheaper to copy, and the upper bound
+/// limits the pause at the first change.
 pub const FROZEN_BYTES_MIN: usize = 64 * 1024;
 const FROZEN_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A string is copied into sockets this many times before it is frozen. Replacing its pages costs about as much as one
@@ -18,7 +18,7 @@ const COPIED_SENDS: u8 = 8;
 
 static PAGER: OnceLock<Pager> = OnceLock::new();
 
-/// The operating system's part of freezing.
+/// The operating system interface that freezing strings requires.
 pub struct Pager {
     /// The size of a page.
     pub page_bytes: usize,

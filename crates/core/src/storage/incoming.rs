@@ -1,28 +1,31 @@
-//! `Incoming`: the allocation into which a long argument is read, and which then becomes the value. A very long one is
-//! allocated in full only after its first megabyte has arrived. Capacity that holds no bytes yet has no pages either, so it
-//! does not count as used memory.
+//! `Incoming`: the buffer into which a long argument is read, and which then becomes the stored value. A very long
+//! argument is allocated in full only after its first megabyte has arrived. Unfilled capacity is not resident yet, so
+//! it is excluded from `used_memory`.
 
 use super::{alloc, prefetch_spare_capacity};
 
-/// The first allocation of a longer argument.
+/// The maximum size of the initial allocation for an argument.
 const FIRST_MAX: usize = 1 << 20;
 /// The maximum size of one read.
 const SPACE_MAX: usize = 512 * 1024;
-/// Bytes after the argument that its last read may take: the line end, and usually the rest of the request.
+/// The maximum number of bytes that the last read may receive beyond the argument: the CRLF, and usually the rest of
+/// the request.
 const TRAILER_MAX: usize = 512;
 const LINE_END: usize = 2;
 
 /// A long argument that is being received.
 #[derive(Debug)]
 pub struct Incoming {
-    /// The argument so far. `read` leaves zeroed space behind it, so that it is cleared only once.
+    /// The bytes of the argument received so far. `read` keeps zeroed space after them, so that the space is zeroed
+    /// only once.
     bytes: Vec<u8>,
-    /// What followed the argument, kept apart so that the value's allocation has the exact size.
+    /// The bytes received after the argument. They are stored separately, so that the value's allocation has the exact
+    /// size.
     trailer: Vec<u8>,
     /// Bytes received, including the trailer.
     filled: usize,
     argument_len: usize,
-    /// Capacity that is not counted as used.
+    /// The unfilled capacity that is excluded from `used_memory`.
     aside: usize,
     is_prefetched: bool,
 }
@@ -52,14 +55,16 @@ impl Incoming {
         self.filled
     }
 
-    /// Bytes still to come.
+    /// The number of bytes not received yet.
     pub fn missing(&self) -> usize {
         (self.argument_len + LINE_END).saturating_sub(self.filled)
     }
 
-    /// Moves the bytes out. What remains serves only for `len` and `missing`, until it is replaced.
+    /// Moves the buffer out, for reading on another thread. Until it is put back, `self` is a placeholder that supports
+    /// only `len` and `missing`.
     pub fn lend(&mut self) -> Incoming {
-        // On another thread, new capacity would count as used for a moment, and could cause eviction.
+        // Reserve here: capacity allocated on another thread would briefly count as used memory, and could cause
+        // eviction.
         self.reserve();
         self.count_aside();
         let placeholder = Incoming { bytes: Vec::new(), trailer: Vec::new(), aside: 0, ..*self };
@@ -128,7 +133,7 @@ impl Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        // Freed first, so that the main thread never sees the empty capacity as used.
+        // Free the buffer first, so that the main thread never counts its unfilled capacity as used memory.
         self.bytes = Vec::new();
         alloc::set_aside(-(self.aside as i64));
     }

@@ -49,7 +49,7 @@ pub fn random(set: &[u8], rng: &mut Rng) -> Option<i64> {
 /// The index of `value`, or the index at which it would be inserted.
 ///
 /// # Errors
-/// The place where `value` belongs, if it is not a member.
+/// The index at which `value` would be inserted, if it is not a member.
 pub fn find(set: &[u8], value: i64) -> Result<usize, usize> {
     let width = width(set);
     let (mut low, mut high) = (0, len(set));
@@ -186,7 +186,7 @@ fn write_len(set: &mut [u8], members: usize) {
     set[4..8].copy_from_slice(&members.to_le_bytes());
 }
 
-/// Gives every member `to` bytes.
+/// Re-encodes all members with a width of `to` bytes.
 fn widen<R: ByteRegion>(region: &mut R, to: usize) {
     let (from, members) = (width(region.bytes()), len(region.bytes()));
     let end = region.bytes().len();

@@ -8,7 +8,7 @@ use std::ptr::NonNull;
 use super::mover::Mover;
 use super::shared::Shared;
 
-/// Bytes of a pointer in packed bytes.
+/// The size of a pointer to an out-of-line entry, as stored in a segment.
 pub const LARGE_POINTER_BYTES: usize = size_of::<NonNull<u8>>();
 
 /// A long entry: a field (or member) and its value, in one run of bytes.
@@ -55,8 +55,8 @@ pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
 /// The entry whose pointer `put` wrote at the start of `at`.
 ///
 /// # Safety
-/// The bytes at the start of `at` were written by `put`, or moved from there by a byte copy, and their
-/// reference has not been given back.
+/// The bytes at the start of `at` were written by `put`, or moved from there by a byte copy, and their reference has
+/// not been released.
 pub unsafe fn at(at: &[u8]) -> &LargeEntry {
     // SAFETY: the entry lives as long as the bytes that own its reference, and the result no longer than they.
     unsafe { Shared::peek(pointer(at)) }

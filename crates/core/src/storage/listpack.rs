@@ -14,7 +14,7 @@
 //!           set, so that it can be read backwards
 //! ```
 //!
-//! Readers take `&[u8]`, writers any [`ByteRegion`]. Elements are named by the offset of their entry. All functions
+//! Readers take `&[u8]`, writers any [`ByteRegion`]. Elements are addressed by the offset of their entry. All functions
 //! but [`validate`] assume a valid listpack; on any other bytes they may panic, but read nothing out of bounds.
 
 mod entry;
@@ -86,7 +86,8 @@ impl<'a> Needle<'a> {
         Needle { text, int: parse_canonical(text) }
     }
 
-    /// Is `element` this text? A payload from elsewhere may hold an integer as a string, so both forms count.
+    /// Whether `element` equals this text. A listpack from another server may store an integer as a string, so both
+    /// forms are compared.
     #[inline]
     pub fn matches(&self, element: Element<'_>) -> bool {
         match element {
@@ -96,7 +97,7 @@ impl<'a> Needle<'a> {
     }
 }
 
-/// The number of elements; O(1) up to 65534, else a walk.
+/// The number of elements. Takes O(1) time up to 65534 elements, and a full traversal beyond that.
 pub fn count(lp: &[u8]) -> usize {
     match header_count(lp) {
         COUNT_UNKNOWN => iter(lp).count(),
@@ -329,7 +330,8 @@ pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
     removed
 }
 
-/// Removes up to `n` elements that are `needle`, counted from the front or from the back; returns how many. One pass, however many match.
+/// Removes up to `n` elements that equal `needle`, starting at the front or the back, in a single pass. Returns the
+/// number removed.
 pub fn remove_matches<R: ByteRegion>(region: &mut R, needle: &Needle<'_>, n: usize, order: Order) -> usize {
     let lp = region.bytes();
     let mut gaps: Vec<(usize, usize)> = Vec::new();
@@ -372,7 +374,7 @@ pub fn remove_matches<R: ByteRegion>(region: &mut R, needle: &Needle<'_>, n: usi
     gaps.len()
 }
 
-/// Which end a walk begins at.
+/// The direction of iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// From the first element to the last.

@@ -1,4 +1,4 @@
-//! The error of every check of bytes that come from outside: a payload of RESTORE, an RDB file, a peer.
+//! The error type for validating untrusted bytes: RESTORE payloads, RDB files and data from peers.
 
 use std::fmt;
 

@@ -9,7 +9,7 @@ use std::any::Any;
 use super::mover::{Mover, NodePlace};
 use super::paged::PagedBytes;
 
-/// The error of a value that exceeds the memory that its reader may allocate.
+/// The error message for a value that needs more memory than the loader may allocate.
 pub const TOO_LARGE: &str = "a value that exceeds the available memory";
 
 /// A value of a module type.
@@ -23,7 +23,7 @@ pub trait ModuleValue: Any + Send + Sync {
     /// Roughly how many allocations it has, which decides whether another thread frees it.
     fn free_effort(&self) -> usize;
 
-    /// Defragments a few tens of KiB from `cursor` on. Returns the next cursor, or None at the end.
+    /// Defragments a few tens of KiB of the value, starting at `cursor`. Returns the next cursor, or None at the end.
     fn defragment(&mut self, cursor: NodePlace, mover: &mut Mover) -> Option<NodePlace>;
 
     /// Passes the parts of each element to `visit`, for DEBUG DIGEST. The order of parts matters, that of elements does not.
@@ -43,7 +43,7 @@ pub trait ModuleValue: Any + Send + Sync {
 pub enum Fidelity {
     /// With all state that later writes depend on: for a reader that continues with the AOF or the replication stream.
     Exact,
-    /// As Redis would save it.
+    /// The value is written as Redis would save it, with its buffered input merged.
     Settled,
 }
 
@@ -53,7 +53,7 @@ impl Clone for Box<dyn ModuleValue> {
     }
 }
 
-/// Takes the fields of a serialized module value.
+/// Receives the fields of a module value during serialization.
 pub trait FieldWriter {
     /// An unsigned integer.
     fn number(&mut self, value: u64);
@@ -64,10 +64,10 @@ pub trait FieldWriter {
     /// A string, which may be compressed.
     fn string(&mut self, bytes: &[u8]);
 
-    /// A string that would not compress.
+    /// Writes a string without attempting to compress it.
     fn incompressible(&mut self, bytes: &[u8]);
 
-    /// A string of any size, which is streamed and released extent by extent.
+    /// Writes a string of any size, which is streamed and freed one extent at a time.
     fn paged(&mut self, bytes: PagedBytes);
 
     /// Lets the writer flush its buffer. A large value calls this after each element.
@@ -83,6 +83,6 @@ pub trait FieldReader {
     /// A string of any size, without a contiguous copy. Fails with `TOO_LARGE` before it exceeds the memory limit.
     fn paged(&mut self) -> Result<PagedBytes, &'static str>;
 
-    /// Replaces the content of `buffer` by the next string.
+    /// Reads the next string into `buffer`, replacing its content.
     fn string<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], &'static str>;
 }

@@ -1,7 +1,8 @@
 //! Defragmentation: moves allocations out of sparsely used pages, so that whole pages become free.
 //!
-//! The allocator keeps allocations of one size in runs of pages, and places a new one in the oldest run that has room. An
-//! allocation moves if its run is emptier than those of its size are on the average: the oldest runs fill up, the others empty.
+//! The allocator groups allocations of one size class in runs of pages, and places a new allocation in the oldest run
+//! with free space. An allocation is moved if its run's utilization is below the average for its size class. The oldest
+//! runs thus fill up, and the others become empty.
 //!
 //! **Shared allocations never move**: a node that a snapshot or a reply also holds has more than one pointer to it.
 //! Deliberately absent: time, and table traversal (`table::defrag`).
@@ -25,15 +26,15 @@ pub struct Mover {
     full: [u32; SIZES],
     /// Whether to move every allocation, regardless of fragmentation.
     of_everything: bool,
-    /// Allocations that were moved.
+    /// The number of allocations that were moved.
     pub moved: u64,
     /// The total size of the moved allocations.
     pub moved_bytes: u64,
-    /// Allocations that stayed where they were.
+    /// The number of allocations that were not moved.
     pub stayed: u64,
-    /// Keys with at least one moved allocation.
+    /// The number of keys with at least one moved allocation.
     pub keys_moved: u64,
-    /// Keys without a moved allocation.
+    /// The number of keys without a moved allocation.
     pub keys_stayed: u64,
 }
 
@@ -132,7 +133,8 @@ impl Mover {
     }
 }
 
-/// The index of a size's average. There are four size classes per doubling, and fewer below 64 bytes.
+/// The index of the moving average for an allocation of this size. There are four size classes per doubling, and fewer
+/// below 64 bytes.
 fn place_of(bytes: usize) -> usize {
     let last = bytes.max(8) - 1;
     let doubling = last.ilog2() as usize;
@@ -167,7 +169,7 @@ impl TreePath {
     }
 }
 
-/// A defragmentation cursor within a value: a tree, and a path in that tree.
+/// A defragmentation cursor within a value. It selects one of the value's trees, and a path in that tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodePlace {
     pub(super) tree: u32,

@@ -77,7 +77,7 @@ impl Object {
         }
     }
 
-    /// Roughly how many allocations freeing this value takes: what decides whether another thread frees it.
+    /// The approximate number of allocations in this value, which decides whether a background thread frees it.
     pub fn free_effort(&self) -> usize {
         match self {
             Object::Blob(_) => 1,

@@ -1,5 +1,5 @@
-//! `OrderedMap`: keys in order with their values, as a B+tree of shared nodes. What streams are made of: their nodes by first
-//! ID, pending entries by ID and by time, groups and consumers by name.
+//! `OrderedMap`: a sorted map, implemented as a B+tree of shared nodes. Streams use it for their nodes (by first ID),
+//! pending entries (by ID and by time), and groups and consumers (by name).
 //!
 //! Cloning takes one reference to the root; a later writer copies one branch per level and the leaf that it changes.
 //! Inserting keys in ascending order fills the leaves completely.
@@ -10,7 +10,8 @@ use std::ops::Bound;
 use super::mover::{Mover, TreePath};
 use super::shared::Shared;
 
-/// The most items of a leaf and children of a branch. Tests make deep trees of few items.
+/// The maximum number of items in a leaf, and of children in a branch. Tests use a small value to get deep trees from
+/// few items.
 const FANOUT: usize = if cfg!(test) { 8 } else { 128 };
 /// A node with fewer items is merged with a neighbour when both fit into one.
 const FANOUT_MIN: usize = FANOUT / 4;
@@ -45,7 +46,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         self.len
     }
 
-    /// Has it no keys?
+    /// Whether the map has no keys.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -171,7 +172,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         Iter { map: self, run: self.run_from(from) }
     }
 
-    /// The items up to a key, the last first.
+    /// Iterates backward over the items, starting at the bound `to`.
     pub fn iter_back_from<Q: Ord + ?Sized>(&self, to: Bound<&Q>) -> IterBack<'_, K, V>
     where
         K: Borrow<Q>,
@@ -248,8 +249,8 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         }
     }
 
-    /// Moves the nodes on this path that are met for the first time, and passes up to `values` values of its leaf to
-    /// `value`, which moves their allocations. Returns the path to the next values, if there are any.
+    /// Defragments the nodes on this path that have not been visited yet. Passes up to `values` values of the leaf to
+    /// `value`, which defragments their allocations. Returns the path to the next values, if any.
     pub(super) fn move_nodes(
         &mut self,
         path: TreePath,
@@ -260,7 +261,8 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         move_nodes(self.root.as_mut()?, path, 0, values, mover, value)
     }
 
-    /// Bytes of the nodes, without what keys and values hold out of line: exact for some leaves, an estimate beyond.
+    /// The memory of the nodes, excluding allocations owned by keys and values. It is exact for a map with few leaves,
+    /// and estimated otherwise.
     pub fn memory_bytes(&self) -> usize {
         let (mut bytes, mut items, mut leaves) = (0, 0, 0);
         let mut run = self.run_from(Bound::Unbounded::<&K>);
@@ -276,7 +278,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         if items == self.len { bytes } else { (bytes as u128 * self.len as u128 / items.max(1) as u128) as usize }
     }
 
-    /// Roughly how many allocations freeing the map takes.
+    /// The approximate number of allocations that dropping the map frees.
     pub fn free_effort(&self) -> usize {
         self.len / (FANOUT / 2) + 1
     }
@@ -326,7 +328,7 @@ fn move_nodes<K, V>(
     }
 }
 
-/// The child that holds this key if any does.
+/// The index of the child whose range covers this key.
 #[inline]
 fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
     children.partition_point(|child| child.0.borrow() <= key).saturating_sub(1)
@@ -340,7 +342,7 @@ fn reserve<T>(items: &mut Vec<T>) {
     }
 }
 
-/// Inserts an item. On overflow, returns the items for a new right sibling.
+/// Inserts an item. If the node overflows, splits it and returns the items for a new right sibling.
 fn place<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
     if items.len() < FANOUT {
         reserve(items);
@@ -362,7 +364,7 @@ fn place<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
 }
 
 impl<K: Ord + Clone, V: Clone> Node<K, V> {
-    /// The least key that may be below.
+    /// A lower bound on the keys in this subtree.
     fn least(&self) -> &K {
         match self {
             Node::Leaf(items) => &items[0].0,
@@ -448,7 +450,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Returns the height.
+    /// Checks the subtree's invariants, and returns its height.
     fn check(&self, low: Option<&K>, high: Option<&K>) -> usize {
         assert!((1..=FANOUT).contains(&self.len()));
         match self {

@@ -14,7 +14,7 @@ impl OwnedEntry {
         OwnedEntry(entry::create(key, value, type_, expire, lru))
     }
 
-    /// The same key with the same value. The nodes of a large one are shared until they change.
+    /// Copies an entry with its key and value. The nodes of a large value are shared, with copy-on-write.
     pub fn copy_of(entry: EntryRef<'_>) -> OwnedEntry {
         let value = match entry.value() {
             Value::Int(number) => NewValue::Int(number),
@@ -47,7 +47,7 @@ impl OwnedEntry {
     }
 
     /// # Safety
-    /// `raw` must be a live entry that nobody else owns or looks at.
+    /// `raw` must be a live entry that nothing else owns or references.
     pub(super) unsafe fn from_raw(raw: RawEntry) -> OwnedEntry {
         OwnedEntry(raw)
     }
@@ -75,7 +75,7 @@ impl OwnedEntry {
         })
     }
 
-    /// The same value, expiry and access information under another key.
+    /// Returns an entry with the same value, expiry and access bits under another key.
     pub fn with_key(self, key: &[u8]) -> OwnedEntry {
         let (type_, expire, lru, raw) =
             (self.read().type_(), self.read().expire_at(), self.read().lru(), self.read().is_raw());

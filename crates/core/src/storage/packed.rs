@@ -1,5 +1,5 @@
-//! The packed sequence: our own form of small hashes, sets and sorted sets, usually inline in the key's entry. It
-//! never leaves the process, so it spends nothing on walking backwards or on its own length:
+//! The packed sequence: Russet's own encoding of small hashes, sets and sorted sets, usually stored inline in the key's
+//! entry. It never leaves the process, so unlike a listpack it stores neither back-lengths nor its total size:
 //!
 //! ```text
 //! [number of items: 7 bits a byte, low bits first, top bit = more] item*
@@ -13,7 +13,7 @@
 //!
 //! Every value has exactly one encoding, so that a search only compares bytes. Items form groups of a `stride`: 1 for
 //! the members of a set, 2 for field and value or member and score, 3 for field, value and expiry in milliseconds (0
-//! for none). Items are named by their offset; readers take `&[u8]`, writers any [`ByteRegion`].
+//! for none). Items are addressed by their offset; readers take `&[u8]`, writers any [`ByteRegion`].
 
 use super::decimal::parse_canonical;
 use super::listpack::Element;
@@ -46,14 +46,14 @@ const NUMBER_BYTES: [u8; 64] = {
 const _: () = assert!(FLOAT as usize + NUMBER_BYTES.len() == 256);
 const _: () = assert!(SMALL_ZERO as i64 + SMALL_MIN == INT_BASE as i64 + 9);
 
-/// One item.
+/// One item of a packed sequence.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Item<'a> {
     /// A number; as text, its decimal form.
     Int(i64),
     /// A number that is not an integer of 64 bits, or is -0.0.
     Float(f64),
-    /// Any bytes but a canonical integer.
+    /// A string that is not a canonical integer.
     Str(&'a [u8]),
 }
 
@@ -70,8 +70,8 @@ impl<'a> Item<'a> {
     /// The item that stores `number`, exactly.
     #[inline]
     pub fn from_f64(number: f64) -> Item<'static> {
-        // The cast saturates and drops fractions: equal bits after the round trip mean that nothing was lost. 2^63
-        // itself would saturate to 2^63 - 1 and round up again, so the range is open above.
+        // The cast saturates and truncates, so equal bits after the round trip mean that the conversion is exact. The
+        // exception is 2^63, which saturates to 2^63 - 1 and rounds back up, so `i64::MAX` is excluded.
         let int = number as i64;
         if (int as f64).to_bits() == number.to_bits() && int != i64::MAX { Item::Int(int) } else { Item::Float(number) }
     }
@@ -101,7 +101,7 @@ impl<'a> From<Element<'a>> for Item<'a> {
     fn from(element: Element<'a>) -> Item<'a> {
         match element {
             Element::Int(value) => Item::Int(value),
-            // A listpack from elsewhere may hold an integer as a string.
+            // A listpack from another server may store an integer as a string.
             Element::Str(text) => Item::from_text(text),
         }
     }
@@ -269,8 +269,8 @@ pub fn clear<R: ByteRegion>(region: &mut R) {
     region.bytes_mut().copy_from_slice(&EMPTY);
 }
 
-/// Inserts `items` before the item at `at`, which may be the end. Returns the offset of the first of them: `at`,
-/// unless the count has outgrown its bytes.
+/// Inserts `items` before the item at `at`, which may be the end. Returns the offset of the first inserted item, which
+/// is `at` unless the count in the header now needs more bytes.
 pub fn insert_at<R: ByteRegion>(region: &mut R, at: usize, items: &[Item<'_>]) -> usize {
     let bytes: usize = items.iter().map(|&item| item_bytes(item)).sum();
     region.splice(at, 0, bytes);
@@ -300,8 +300,8 @@ pub fn replace<R: ByteRegion>(region: &mut R, at: usize, item: Item<'_>) {
     write_item(&mut region.bytes_mut()[at..at + new], item);
 }
 
-/// Removes up to `n` items from offset `at` (an item's or the end) on. Returns the offset of what followed them: `at`,
-/// unless the count takes fewer bytes than before.
+/// Removes up to `n` items, starting at offset `at` (an item's or the end). Returns the new offset of the following
+/// item, which is `at` unless the count in the header now needs fewer bytes.
 pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
     let packed = region.bytes();
     let (mut to, mut removed) = (at, 0);
@@ -382,7 +382,7 @@ fn int_bytes(value: i64) -> usize {
     (64 - magnitude.leading_zeros() as usize) / 8 + 1
 }
 
-/// Writes all of `item` but the bytes of a string into `out`; returns how many bytes those are.
+/// Writes the encoding of `item` into `out`, except for a string's content. Returns the number of bytes written.
 #[inline]
 fn write_head(out: &mut [u8], item: Item<'_>) -> usize {
     match item {
@@ -430,7 +430,7 @@ fn write_item(out: &mut [u8], item: Item<'_>) {
     }
 }
 
-/// Writes the number of items; returns by how much the items moved.
+/// Writes the item count into the header. Returns the change in the header's size, by which all items have shifted.
 #[inline]
 fn write_count<R: ByteRegion>(region: &mut R, count: usize) -> isize {
     let old = start(region.bytes());

@@ -11,15 +11,16 @@ use super::Shared;
 use super::mover::Mover;
 use super::prefetch::prefetch;
 
-/// Bytes of an extent. An array of 1 GiB takes 1,024 allocations to create and as many reference counts to clone.
+/// The size of an extent. A 1 GiB array needs 1,024 allocations, and cloning it increments as many reference counts.
 pub const EXTENT_BYTES: usize = 1 << 20;
 /// An array of at most this size is one allocation, which a clone copies.
 const SMALL_BYTES_MAX: usize = 16 * 1024;
-/// Bytes that `from_chunks` requests and `chunks` yields at a time.
+/// The number of bytes that `from_chunks` requests and `chunks` yields at a time.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Bytes of an extent that share one list of patches.
+/// The size of a page: the part of an extent that shares one list of patches.
 const PAGE_BYTES: usize = 4096;
-/// A longer write is part of a bulk change, and copies a shared extent at once.
+/// The maximum size of a write that is recorded as patches. A longer write is assumed to be part of a bulk change, and
+/// copies a shared extent immediately.
 const PATCHED_WRITE_BYTES_MAX: usize = 8;
 
 const _: () = assert!(EXTENT_BYTES.is_multiple_of(CHUNK_BYTES) && CHUNK_BYTES.is_multiple_of(PAGE_BYTES));
@@ -53,7 +54,8 @@ struct Extent {
 #[derive(Clone)]
 struct Patches {
     count: usize,
-    /// For each page its patches, sorted: the offset in the extent, above the new byte in the lowest eight bits.
+    /// The sorted patches of each page. A patch holds the offset within the extent in its upper bits, and the new byte
+    /// in its lowest eight bits.
     pages: Vec<Vec<u32>>,
 }
 

@@ -1,7 +1,7 @@
 //! A byte buffer that can grow and shrink at any offset. The packed encodings operate on it, so that the same code
 //! handles inline values and separately allocated ones.
 
-/// Bytes with a splice. Implemented by `Vec<u8>` and by the inline value of an entry.
+/// A byte buffer that supports splicing. Implemented by `Vec<u8>` and by the inline value of an entry.
 pub trait ByteRegion {
     /// All bytes of the region.
     fn bytes(&self) -> &[u8];
@@ -22,7 +22,7 @@ pub struct Behind<'r, R> {
 }
 
 impl<R: ByteRegion> Behind<'_, R> {
-    /// The region behind its first `start` bytes.
+    /// Creates a view of `region` that skips its first `start` bytes.
     pub fn new(region: &mut R, start: usize) -> Behind<'_, R> {
         assert!(start <= region.bytes().len());
         Behind { region, start }

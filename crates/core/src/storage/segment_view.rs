@@ -1,9 +1,9 @@
-//! What the packed segments of a `Dict` and the leaves of a `ScoreTree` have in common: the head of their blocks.
+//! The block header that the packed segments of a `Dict` and the leaves of a `ScoreTree` share.
 //!
 //! ```text
 //! | count u16 | slots u16 | end u16 | two bytes of the layout's own | slots ... | packed elements: end bytes | slack |
 //! ```
-//! There is room for as many elements as there are slots; `count` of them are used, and the packed elements take `end` bytes.
+//! `slots` is the capacity in elements, `count` is the number in use, and the packed elements take `end` bytes.
 
 use std::marker::PhantomData;
 
@@ -11,7 +11,7 @@ use super::block::{Block, Contents};
 use super::large;
 use super::mover::Mover;
 
-/// Bytes of the head.
+/// The size of the header, in bytes.
 pub const HEAD: usize = 8;
 
 /// A read-only view of the packed bytes. `C` is the layout after the head; its module adds the layout-specific methods.
@@ -31,7 +31,7 @@ impl<C> Clone for View<'_, C> {
 impl<C> Copy for View<'_, C> {}
 
 impl<'a, C> View<'a, C> {
-    /// Reads these bytes.
+    /// Creates a view of these bytes.
     #[inline]
     pub fn of(bytes: &'a [u8]) -> View<'a, C> {
         View { bytes, layout: PhantomData }

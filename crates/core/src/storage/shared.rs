@@ -1,6 +1,6 @@
-//! `Shared`: a reference-counted pointer without weak references, for the nodes of large collections.
-//! A snapshot clones the root of a collection; a later writer copies only the node that it touches (`make_mut`).
-//! Against `std::sync::Arc` it saves a word per node and a read-modify-write per `make_mut`.
+//! `Shared`: a reference-counted pointer without weak references, for the nodes of large collections. A snapshot clones
+//! the root of a collection; a later writer copies only the node that it touches (`make_mut`). Compared with
+//! `std::sync::Arc`, it saves a word per node and a read-modify-write per `make_mut`.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -135,7 +135,7 @@ impl<T: Clone> Shared<T> {
         if !self.is_unique() {
             *self = Shared::new(self.inner().value.clone());
         }
-        // SAFETY: unique, by the test or because it was just made.
+        // SAFETY: the value is unshared: either the check above found it so, or it has just been copied.
         unsafe { &mut self.inner.as_mut().value }
     }
 }

@@ -1,23 +1,24 @@
 //! The table of keys: extendible hashing over segments of 64-byte buckets.
 //!
 //! A bucket is one cache line: seven entry pointers, seven one-byte tags (seven bits of the hash, and whether the entry
-//! is away from the bucket where it belongs; 0 is empty) and a byte with the parity bit and a count of the entries that
-//! found this bucket full and overflowed into a later one. A segment is a line of header and up to 63 buckets: one
-//! page. A directory, indexed by the top bits of the hash, points to the segments; the pointer's low six bits hold the
-//! segment's number of buckets, so that a lookup touches the directory, one bucket (rarely a second) and the entry, and
-//! never the header. In a cluster the hash begins with the slot, and each slot has a directory of its own (`directories`):
-//! its keys are counted, and are contiguous in the table's order.
+//! is displaced from its home bucket; 0 is empty) and a byte with the parity bit and a count of the entries that found
+//! this bucket full and overflowed into a later one. A segment is one cache line of header and up to 63 buckets, so it
+//! fits into one page. A directory, indexed by the top bits of the hash, points to the segments; the pointer's low six
+//! bits hold the segment's number of buckets, so that a lookup touches the directory, one bucket (rarely a second) and
+//! the entry, and never the header. In a cluster the hash begins with the slot, and each slot has a directory of its
+//! own (`directories`): its keys are counted, and are contiguous in the table's order.
 //!
 //! Within a segment a bucket is chosen by the hash bits below the segment's prefix, in order. **So the buckets of the
 //! whole table are in hash order**, and a SCAN cursor is a position in that order: splitting, growing, shrinking or
 //! merging segments never changes which side of the cursor an entry is on. Unlike in a table that doubles, no step is
-//! ever larger than one segment (some 400 entries), no second table lives during growth, and memory grows smoothly.
+//! ever larger than one segment (some 400 entries), no second table exists during growth, and memory grows smoothly.
 //!
-//! **An entry is away from its home only as long as all buckets in between are full.** A deletion from a bucket that
-//! entries have overflowed moves one of them back, and repeats that for the new gap. So past deletions never degrade
-//! the table.
+//! **An entry is displaced from its home bucket only while all buckets in between are full.** A deletion from a bucket
+//! that entries have overflowed moves one of them back, and repeats that for the new gap. So past deletions never
+//! degrade the table.
 //!
-//! Deliberately absent: expiry (the keyspace looks at it) and the bookkeeping of a snapshot beyond the bits of buckets (`snapshot`).
+//! Deliberately absent: expiry (the keyspace checks it) and the bookkeeping of a snapshot beyond the bits of buckets
+//! (`snapshot`).
 
 pub mod defrag;
 mod directories;
@@ -41,21 +42,21 @@ use walk::hash_after;
 
 const PREFIX_HASH_BITS: u32 = 40;
 
-/// The answer of `Table::lookup`.
+/// The result of `Table::lookup`.
 pub enum Lookup<'t> {
     /// The key's entry.
     Found(EntryMut<'t>),
-    /// The key has an entry that was not accepted.
+    /// The key exists, but the `judge` callback rejected its entry.
     Refused(&'t mut Table),
     /// The key has no entry.
     Absent(&'t mut Table),
 }
 
-/// A table of entries. See the head of this file.
+/// A hash table of entries. See the module documentation.
 pub struct Table {
     directories: Directories,
     len: usize,
-    /// Segments, and buckets of all of them.
+    /// The number of segments, and their total number of buckets.
     segment_count: usize,
     bucket_count: usize,
     hasher: KeyHasher,
@@ -63,8 +64,8 @@ pub struct Table {
     pinned_slot: Option<Slot>,
     /// May segments shrink and merge? (DEBUG DICT-RESIZING)
     pub resizing: bool,
-    /// The parity bit of buckets that have been walked: it changes with each snapshot. A segment that is rebuilt or
-    /// split keeps its parity.
+    /// The parity bit of the buckets that the current snapshot has scanned. It flips with each snapshot. A segment that
+    /// is rebuilt or split keeps its parity.
     parity: u8,
     /// Is a snapshot running?
     snapshotting: bool,
@@ -101,12 +102,12 @@ impl Table {
         self.len
     }
 
-    /// Has it no entries?
+    /// Whether the table has no entries.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The hash that this table places `key` by.
+    /// The hash that determines the position of `key` in this table.
     #[inline]
     pub fn hash(&self, key: &[u8]) -> u64 {
         let hash = self.hasher.hash(key);
@@ -262,8 +263,8 @@ impl Table {
 
     /// The entry whose hash begins with these 40 bits (32 at the top, 8 for the tag) and that satisfies `is_it`.
     pub fn find_by_prefix(&self, prefix: u64, mut is_it: impl FnMut(EntryRef<'_>) -> bool) -> Option<EntryRef<'_>> {
-        // The bits between the prefix and the tag are unknown: the home bucket is between those for all zeros and for
-        // all ones. That is one bucket or two, and more in a slot with millions of keys.
+        // The hash bits between the prefix and the tag are unknown, so search all home buckets from the one for all
+        // zeros to the one for all ones. That is one or two buckets, or more in a slot with millions of keys.
         let mut is_it = |entry: EntryRef<'_>| {
             prefix_of_hash(self.hasher.hash_near(hash_of_prefix(prefix), entry.key())) == prefix && is_it(entry)
         };
@@ -341,8 +342,8 @@ impl Table {
         Some(raw)
     }
 
-    /// Fills this free slot with an entry that overflowed its bucket, and repeats that for each slot that this frees.
-    /// `near` is the hash of an entry of the segment.
+    /// Fills this free slot with an entry that was displaced past it, and repeats that for each slot that becomes free.
+    /// `near` is the hash of any entry of the segment.
     fn close_gap(&mut self, near: u64, mut gap: Position) {
         let segment = gap.segment;
         loop {
@@ -352,7 +353,7 @@ impl Table {
                 return;
             }
             let Some((from, home)) = self.find_passed(near, gap) else {
-                // The overflow count had saturated, and none of the entries that it counted is left.
+                // The overflow count had saturated and no displaced entry remains, so reset it.
                 bucket.meta &= PARITY;
                 return;
             };
@@ -411,7 +412,7 @@ impl Table {
         Some(entry)
     }
 
-    /// Gives a removed entry back to the table under its own key.
+    /// Reinserts a removed entry under its own key.
     pub fn reinsert(&mut self, entry: OwnedEntry) {
         let hash = self.hash(entry.read().key());
         debug_assert!(self.get(hash, entry.read().key()).is_none());
@@ -424,7 +425,7 @@ impl Table {
         self.place(hash, entry.into_raw());
     }
 
-    /// Slots in all segments, and bytes of segments and directory.
+    /// The total number of entry slots in all segments, and the memory of the segments and the directory in bytes.
     pub fn capacity(&self) -> (usize, usize) {
         (
             self.bucket_count * SLOTS,
@@ -432,7 +433,7 @@ impl Table {
         )
     }
 
-    /// Panics unless every entry can be found, counts agree and the directory is whole.
+    /// Panics unless every entry can be found, the counts are correct and the directory is consistent.
     pub fn check_invariants(&self) {
         // SAFETY: all segments of the directories are live.
         let header = |segment: SegmentPtr| unsafe { segment.header().as_ref() };
@@ -500,7 +501,8 @@ impl Drop for Table {
     }
 }
 
-/// The 40 bits of a hash by which an index outside the table finds an entry again: 32 at the top, and 8 with the tag.
+/// The 40 bits of a hash with which an external index can find an entry: the top 32 bits, and the 8 bits that contain
+/// the tag.
 pub fn prefix_of_hash(hash: u64) -> u64 {
     const _: () = assert!(PREFIX_HASH_BITS == 32 + 8);
     (hash >> 32) << 8 | hash & 0xff

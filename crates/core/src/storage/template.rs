@@ -1,8 +1,9 @@
-//! Templates: the field names that many small hashes share. Such a hash holds the number of its template and its values alone.
+//! Templates: lists of field names that many small hashes share. Such a hash stores only its template's number and its
+//! values.
 //!
 //! Templates belong to the process and are never freed, so that an entry can be copied and read on any thread without
-//! reference counting. Their number and size are bounded: where the bound is reached, further hashes hold their names
-//! themselves.
+//! reference counting. Their number and size are bounded: once the limit is reached, further hashes store their own
+//! field names.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use xxhash_rust::xxh3::xxh3_64;
 
 const TEMPLATES_MAX: usize = 4096;
-/// Bytes of the names of all templates.
+/// The maximum total size of the field names in all templates.
 const BYTES_MAX: usize = 16 << 20;
 /// How many loaded hashes must share their field names before those become a template.
 const SEEN_MIN: u32 = 64;
@@ -21,7 +22,7 @@ const CANDIDATES_MAX: usize = 4096;
 static TEMPLATES: [OnceLock<Template>; TEMPLATES_MAX] = [const { OnceLock::new() }; TEMPLATES_MAX];
 static KNOWN: Mutex<Option<Known>> = Mutex::new(None);
 
-/// The names of the fields of some hashes, the shortest first, and those of one length in order of their bytes.
+/// The field names that a group of hashes share, sorted by length and then bytewise.
 #[derive(Debug)]
 pub struct Template {
     number: u16,
@@ -45,7 +46,7 @@ impl Template {
     /// The template of this number.
     ///
     /// # Panics
-    /// If there is none: numbers come from templates.
+    /// If no template has this number. Numbers must come from `Template::number`.
     #[inline]
     pub fn of(number: u16) -> &'static Template {
         TEMPLATES[usize::from(number)].get().expect("a number comes from its template")

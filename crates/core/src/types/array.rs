@@ -45,8 +45,8 @@ pub fn next_index(array: &Array) -> Option<u64> {
     }
 }
 
-/// The indexes of the last `count` elements that were added, the latest first: back from the cursor, and from index 0 on to the
-/// end of the array.
+/// The indexes of the `count` most recently added elements, newest first. They descend from `from`, and wrap around
+/// from index 0 to the end of the array.
 pub fn latest_indexes(array: &Array, from: u64, count: u64) -> impl Iterator<Item = u64> {
     let end = array.len();
     let wrap = move |index: &u64| Some(index.checked_sub(1).unwrap_or(end - 1));

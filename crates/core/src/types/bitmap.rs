@@ -9,7 +9,7 @@ use super::string::INLINE_MAX;
 
 /// The maximum spare capacity of a growing string, in bytes.
 const SPARE_MAX: usize = 1 << 20;
-/// Up to this length a string grows only from one size class of the allocator to the next.
+/// Up to this length, a growing string gets no spare capacity beyond its allocator size class.
 const SPARE_FROM: usize = 16 * 1024;
 
 /// The unit of a range's bounds.
@@ -24,7 +24,7 @@ pub fn new_bytes(bytes: &[u8]) -> NewValue<'_> {
     super::string::new_bytes(bytes, None)
 }
 
-/// Changes the bytes of a string in place, grown with zeros to at least `len_min` first.
+/// Modifies the bytes of a string in place, after zero-extending it to at least `len_min` bytes.
 pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOnce(&mut [u8]) -> R) -> R {
     if let Value::Int(number) = entry.value() {
         let mut digits = itoa::Buffer::new();
@@ -90,7 +90,7 @@ pub fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
     u64::from((bytes[first] & head).count_ones()) + inner + rest + u64::from((bytes[last] & tail).count_ones())
 }
 
-/// The first bit of a range that is `wanted`.
+/// The position of the first bit in the range that equals `wanted`.
 pub fn position(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
     let skip = if wanted { 0 } else { 0xff };
     let mut at = bits.start;
@@ -123,7 +123,7 @@ pub enum Operation {
     Diff1,
     /// The bits that are set in the first source and in at least one other.
     AndOr,
-    /// Bits set in exactly one.
+    /// The bits that are set in exactly one source.
     One,
 }
 
@@ -149,7 +149,7 @@ impl Operation {
     }
 }
 
-/// Combines strings; shorter ones are taken to be followed by zeros. At least one must be given.
+/// Applies a bitwise operation to one or more strings. Shorter strings are padded with zeros.
 pub fn combine(operation: Operation, strings: &[Vec<u8>]) -> Vec<u8> {
     let len = strings.iter().map(Vec::len).max().unwrap_or(0);
     let mut result = strings[0].clone();
@@ -158,7 +158,8 @@ pub fn combine(operation: Operation, strings: &[Vec<u8>]) -> Vec<u8> {
         result.iter_mut().for_each(|byte| *byte = !*byte);
         return result;
     }
-    // Bits seen in any of the others, and (for ONE) in more than one of all.
+    // `others` collects the bits set in any source but the first. For ONE, `twice` collects the bits set in more than
+    // one source.
     let mut others = vec![0u8; len];
     let mut twice = vec![0u8; len];
     for string in &strings[1..] {
@@ -204,7 +205,7 @@ pub struct Field {
 }
 
 impl Field {
-    /// `i16`, `u8` and the like.
+    /// Parses a BITFIELD type such as `i16` or `u8`.
     pub fn parse(text: &[u8]) -> Option<Field> {
         let (kind, digits) = text.split_first()?;
         let is_signed = match kind {

@@ -19,14 +19,14 @@ const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its dictionary.
 const DICTIONARIES_MAX: usize = 128;
 const OLDER_ENCODERS_MAX: usize = 16;
-/// The maximum size of a dictionary with templates. Together, such dictionaries may take three times as much, and this
-/// fraction of the saved memory.
+/// The maximum size of a dictionary that is extended with templates. All such dictionaries together may use three times
+/// this size, plus 1/`EXTENDED_DIVISOR` of the memory that compression saves.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
 const EXTENDED_DIVISOR: usize = 64;
-/// This fraction of the samples tests a new dictionary instead of training it.
+/// One sample in this many is held out of training, to evaluate the new dictionary.
 const HELD_OUT: usize = 8;
-/// A class also retrains at doubling intervals between these numbers of windows, in case its content has changed without
-/// lowering the ratio. A new dictionary restarts the intervals.
+/// A class also retrains periodically, in case its content has changed without lowering the compression ratio. The
+/// interval, counted in measurement windows, doubles from the minimum to the maximum. A new dictionary resets it.
 const WINDOWS_MIN: u32 = 8;
 const WINDOWS_MAX: u32 = 512;
 
@@ -46,7 +46,7 @@ pub struct Codec {
     ledger: Ledger,
     /// Counts the dictionaries with templates, which zstd allocates outside the server's accounts.
     extended: Ledger,
-    /// None until a class gets a value.
+    /// The state of each compression class; None until the class receives a value.
     classes: [Mutex<Option<Class>>; CLASSES],
     older: Mutex<OlderEncoders>,
     has_samples: AtomicBool,
@@ -57,11 +57,11 @@ struct Class {
     encoder: Encoder,
     /// Training samples, present while the next dictionary is being prepared.
     samples: Option<Samples>,
-    /// Plain and stored bytes since the ratio was last checked.
+    /// The uncompressed and compressed bytes in the current measurement window, since the ratio was last checked.
     window: (usize, usize),
-    /// The ratio of the first window after training.
+    /// The compression ratio of the first measurement window after training.
     trained_ratio: Option<f64>,
-    /// Windows since training, and the number at which it is repeated.
+    /// The number of measurement windows since the last training, and the number after which the class retrains.
     windows: u32,
     windows_max: u32,
     is_idle: bool,
@@ -127,8 +127,9 @@ impl Codec {
 
     /// Compresses a string whose key has this `prefix_hash`. None unless that saves an eighth.
     ///
-    /// If the string compresses worse than the value that it has overwritten, that value's dictionary is tried too.
-    /// At the limit of dictionaries it must compress as well as before, so that changed content frees some.
+    /// If the string compresses worse than the value that it overwrote, that value's dictionary is tried too. At the
+    /// limit on the number of dictionaries, the older dictionary is used only if it still achieves its previous ratio,
+    /// so that outdated dictionaries are eventually freed.
     pub fn compress(&self, prefix_hash: u8, plain: &[u8], predecessor: Option<&Predecessor>) -> Option<Compressed> {
         let slot = self.class_of(prefix_hash, plain);
         let encoder = {
@@ -153,7 +154,7 @@ impl Codec {
                 compressed = other;
             }
         }
-        // A string that an older dictionary still suits is no reason to train another.
+        // A string that an older dictionary still compresses well must not trigger retraining.
         if !has_kept_ratio && let Some(class) = &mut *lock(slot) {
             self.observe(class, plain, stored_len);
         }
@@ -191,7 +192,7 @@ impl Codec {
             let Some(class) = &mut *lock(slot) else { continue };
             (class.window, class.trained_ratio, class.windows) = ((0, 0), None, 0);
             class.windows_max = (class.windows_max * 2).clamp(WINDOWS_MIN, WINDOWS_MAX);
-            // These samples may have missed some templates.
+            // These samples may have missed some templates, so collect another batch.
             if extended.is_some() && self.may_retrain() {
                 class.samples = Some(self.new_samples());
             }
@@ -202,7 +203,7 @@ impl Codec {
         }
     }
 
-    /// Has a class got a new dictionary since the last call?
+    /// Whether any class has received a new dictionary since the last call.
     pub fn take_new_dictionary(&self) -> bool {
         self.has_new_dictionary.swap(false, Relaxed)
     }
@@ -214,8 +215,8 @@ impl Codec {
         }
     }
 
-    /// Frees the samples of each class that has got no value since the last call, and its dictionary if that is unused.
-    /// The older encoders are freed too, and rebuilt on demand.
+    /// Frees the samples of each class that has received no value since the last call, and its dictionary if that is
+    /// unused. The older encoders are freed too, and rebuilt on demand.
     pub fn free_idle_classes(&self) {
         lock(&self.older).encoders.clear();
         for slot in &self.classes {
@@ -309,7 +310,8 @@ impl Codec {
         (new_bytes <= old_bytes - old_bytes / 20).then_some(candidate)
     }
 
-    /// An encoder whose dictionary also holds the templates of the samples, if it lacks many.
+    /// Returns an encoder whose dictionary is extended with the recurring passages (templates) of the samples. None
+    /// unless the dictionary lacks many of them and the extension improves compression.
     fn extend(&self, encoder: &Encoder, samples: &Samples) -> Option<Encoder> {
         let _search =
             self.ledger.charge(Account::Compression, templates::MEMORY_BYTES + encoder.dictionary_bytes() / 4 * 5);
@@ -349,8 +351,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A hash of the first word of a key that has only letters, such as `session` in `:1:session:7f3a`. The last word is
-/// usually an identifier, and does not count.
+/// A hash of the key's first purely alphabetic word, such as `session` in `:1:session:7f3a`. The last word is usually
+/// an identifier, and is ignored.
 pub fn prefix_hash(key: &[u8]) -> u8 {
     let mut words = key[..key.len().min(32)].split(|byte| !byte.is_ascii_alphanumeric());
     words.next_back();
@@ -358,7 +360,7 @@ pub fn prefix_hash(key: &[u8]) -> u8 {
     words.find(is_name).map_or(0, |word| xxhash_rust::xxh3::xxh3_64(word) as u8)
 }
 
-/// Separates JSON, and the serializations of Python, Java and Ruby, from each other and from the rest.
+/// Classifies a value by its first byte as JSON, a Python, Java or Ruby serialization, or other data.
 fn format_of(plain: &[u8]) -> u8 {
     match plain {
         [b'{', b'"', ..] | [b'[', b'{' | b'"', ..] => 1,
@@ -369,8 +371,8 @@ fn format_of(plain: &[u8]) -> u8 {
     }
 }
 
-/// Is a string of at least 100 bytes probably compressed or encrypted already? Of 64 random bytes about 57 differ, and of
-/// Base64 about 41.
+/// Whether a string of at least 100 bytes is probably compressed or encrypted already. A 64-byte sample has about 57
+/// distinct values for random data, and about 41 for Base64.
 fn looks_random(plain: &[u8]) -> bool {
     let mut is_seen = [0u8; 256];
     for part in 1..=4 {

@@ -1,5 +1,5 @@
 //! DEBUG DIGEST: a SHA-1 of the dataset that is independent of encodings and of the order within unordered collections.
-//! Two servers with the same data answer the same, whichever of them is Redis.
+//! Russet and Redis compute the same digest for the same data.
 
 use sha1::{Digest as _, Sha1};
 
@@ -10,7 +10,7 @@ use crate::storage::{Encoding, EntryRef, Object, Type, Value, intset, listpack};
 use super::hash::HashRef;
 use super::{array, module, stream, string};
 
-/// Twenty bytes into which parts are mixed.
+/// A 20-byte SHA-1 accumulator into which parts of the dataset are mixed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest([u8; 20]);
 
@@ -131,7 +131,8 @@ fn mix_stream(digest: &mut Digest, entry: EntryRef<'_>) {
     }
 }
 
-/// Missing elements count one by one, as in Redis, as long as that does not take long.
+/// Mixes an array into a digest. As in Redis, each missing element is mixed in individually, but only up to a limit;
+/// beyond it, a gap is mixed in as its length.
 fn mix_array(digest: &mut Digest, entry: EntryRef<'_>) {
     const MISSING_MAX: u64 = 1_000_000;
     let Some(array) = array::read(entry) else { return };

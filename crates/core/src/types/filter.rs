@@ -2,7 +2,7 @@
 //! of elements.
 //!
 //! An expression becomes a list of steps in postfix order, so that neither parsing nor evaluation recurses. An
-//! attribute is looked for in the first level of the JSON object, without parsing the rest. Where it is missing, or an
+//! attribute is searched for at the top level of the JSON object, without parsing the rest. If it is missing or is an
 //! object, the whole expression is false.
 
 use std::borrow::Cow;
@@ -99,7 +99,7 @@ impl Filter {
     /// Reads an expression.
     ///
     /// # Errors
-    /// The rest of the expression from where it cannot be read; all of it if its parts do not fit together.
+    /// The remaining text from the position of the syntax error, or the whole text if the error has no single position.
     pub fn parse(text: &[u8]) -> Result<Filter, &[u8]> {
         let mut parser = Parser { left: text, steps: Vec::new(), waiting: Vec::new(), has_value: false };
         match parser.run() {

@@ -12,7 +12,8 @@ pub const LONGITUDE_MAX: f64 = 180.0;
 pub const LATITUDE_MAX: f64 = 85.051_128_78;
 
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
-/// Half the circumference as the projection has it: what one cell of the coarsest grid spans.
+/// Half the Earth's circumference in the Mercator projection, in metres. This is the span of one cell in the coarsest
+/// grid.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
 /// Bits of a coordinate in a score.
 const STEP_MAX: u32 = 26;
@@ -37,7 +38,7 @@ pub enum Shape {
     Box(f64, f64),
 }
 
-/// A cell of the grid of `step` bits a coordinate.
+/// A cell of the grid that has `step` bits per coordinate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cell {
     longitude: u32,
@@ -67,8 +68,8 @@ impl Point {
         }
     }
 
-    /// The geohash in the letters of <http://geohash.org>, which counts latitude from pole to pole; the last letter would need
-    /// bits that a score does not have, and is always `0`.
+    /// The standard geohash string (<http://geohash.org>), whose latitude range is from pole to pole. The last
+    /// character would need more bits than a score has, and is always `0`.
     pub fn hash_text(self) -> [u8; HASH_CHARS] {
         let bits = self.cell(STEP_MAX, 90.0).bits();
         let mut text = [b'0'; HASH_CHARS];
@@ -161,7 +162,7 @@ impl Shape {
         let moves = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let cells = moves.into_iter().filter(|&(east, north)| is_needed(east, north));
         let mut ranges: Vec<Range<u64>> = cells.map(|(east, north)| cell.moved(east, north).scores()).collect();
-        // Neighbouring cells can coincide when they wrap around the globe.
+        // Remove duplicates: neighbouring cells can coincide when they wrap around the globe.
         ranges.dedup();
         ranges
     }
@@ -206,7 +207,7 @@ fn latitude_distance(a: f64, b: f64) -> f64 {
     EARTH_RADIUS_M * (b.to_radians() - a.to_radians()).abs()
 }
 
-/// The finest grid whose cells are surely as large as `reach`.
+/// The `step` of the finest grid whose cells are at least `reach` metres wide.
 fn estimate_step(reach: f64, latitude: f64) -> u32 {
     if reach == 0.0 {
         return STEP_MAX;
@@ -216,13 +217,14 @@ fn estimate_step(reach: f64, latitude: f64) -> u32 {
         reach *= 2.0;
         step += 1;
     }
-    // The radius must fit wherever the centre is in its cell, and cells narrow towards the poles.
+    // Use a coarser grid, because the radius must fit wherever the centre is in its cell, and cells narrow towards the
+    // poles.
     step -= 2;
     step -= i32::from(latitude.abs() > 66.0) + i32::from(latitude.abs() > 80.0);
     step.clamp(1, STEP_MAX as i32) as u32
 }
 
-/// Puts a zero before each bit.
+/// Interleaves the bits with zeros: bit `i` moves to bit `2 * i`.
 fn spread(bits: u32) -> u64 {
     let mut x = u64::from(bits);
     for (shift, mask) in [
@@ -237,7 +239,7 @@ fn spread(bits: u32) -> u64 {
     x
 }
 
-/// Every second bit, from the lowest on.
+/// Extracts the even-numbered bits. The inverse of `spread`.
 fn squash(bits: u64) -> u32 {
     let mut x = bits & 0x5555_5555_5555_5555;
     for (shift, mask) in [

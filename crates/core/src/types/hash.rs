@@ -44,11 +44,11 @@ pub enum Stride {
 /// One field.
 #[derive(Clone, Copy, Debug)]
 pub struct Field<'a> {
-    /// Its name.
+    /// The field's name.
     pub name: Element<'a>,
-    /// Its value.
+    /// The field's value.
     pub value: Element<'a>,
-    /// When it expires, in milliseconds since the epoch.
+    /// When the field expires, in milliseconds since the epoch.
     pub expire_at: Option<i64>,
 }
 
@@ -69,7 +69,7 @@ pub enum FieldTtl {
     At(i64),
 }
 
-/// Bytes of the number of a template before the values.
+/// The size of the template number that precedes the values.
 const TEMPLATE_BYTES: usize = size_of::<u16>();
 
 /// An empty hash, for `set` to add fields to.
@@ -102,7 +102,7 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// Has it no fields?
+    /// Whether the hash has no fields.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }

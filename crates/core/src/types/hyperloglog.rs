@@ -49,7 +49,7 @@ pub fn new() -> Vec<u8> {
 /// How its registers are stored.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog.
+/// If the bytes are not a HyperLogLog.
 pub fn layout(bytes: &[u8]) -> Result<Layout, Invalid> {
     if bytes.len() < HEADER || &bytes[..4] != MAGIC {
         return Err(Invalid::NotHyperLogLog);
@@ -61,7 +61,7 @@ pub fn layout(bytes: &[u8]) -> Result<Layout, Invalid> {
     }
 }
 
-/// The register of an element and the least value it must hold.
+/// The index of an element's register, and the value to which the element raises that register.
 pub fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
     let index = hash as usize & (REGISTERS - 1);
@@ -214,7 +214,7 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
     Ok(true)
 }
 
-/// Joins neighbouring runs of the same value, near the place that changed.
+/// Merges adjacent runs of equal value near the modified offset `at`.
 fn merge_runs(bytes: &mut Vec<u8>, mut at: usize) {
     for _ in 0..5 {
         let Some(run) = run_at(bytes, at) else { return };
@@ -225,7 +225,7 @@ fn merge_runs(bytes: &mut Vec<u8>, mut at: usize) {
         {
             bytes[at] = 0x80 | (run.value - 1) << 2 | (run.len + next.len - 1) as u8;
             bytes.remove(at + 1);
-            // The joined run may take in its next neighbour too.
+            // The merged run may also merge with the next one.
             continue;
         }
         at += run.bytes;

@@ -1,4 +1,4 @@
-//! Lists: a listpack inline in the entry while it is small, a quicklist above.
+//! Lists. A small list is a listpack stored inline in the entry, and a larger one is a quicklist.
 //!
 //! A listpack that would grow beyond the limits of a node becomes a quicklist. A quicklist that has shrunk to one node
 //! of at most half these limits becomes a listpack again, so that a list near the limit is not converted at every
@@ -61,7 +61,7 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    /// Has it no elements?
+    /// Whether the list has no elements.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
@@ -114,7 +114,8 @@ pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
 /// The empty list, for a key about to be added.
 pub const EMPTY: NewValue<'static> = NewValue::Bytes(Encoding::Listpack, &listpack::EMPTY);
 
-/// Prepares for `count` elements of `bytes` in all to be added: a listpack that cannot take them becomes a quicklist.
+/// Prepares for adding `count` elements with a total size of `bytes`. Converts a listpack to a quicklist if they would
+/// not fit.
 #[inline]
 pub fn reserve(entry: &mut EntryMut<'_>, bytes: usize, count: usize, limits: NodeLimits) {
     if let (Encoding::Listpack, Value::Bytes(lp)) = (entry.encoding(), entry.value())
@@ -125,7 +126,7 @@ pub fn reserve(entry: &mut EntryMut<'_>, bytes: usize, count: usize, limits: Nod
     }
 }
 
-/// Makes a quicklist that has shrunk enough a listpack again.
+/// Converts a quicklist back to a listpack if it has become small enough.
 pub fn shrink(entry: &mut EntryMut<'_>, limits: NodeLimits) {
     let Value::Object(Object::List(list)) = entry.value() else { return };
     let Some(lp) = list.single_node_listpack() else { return };

@@ -29,11 +29,12 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits that two directives set. An element longer than a megabyte is never packed.
+    /// Creates the limits from an encoding's `max-listpack-entries` and `max-listpack-value` directives. An element
+    /// longer than a megabyte is never packed.
     pub fn new(entries: u64, bytes: u64) -> Limits {
         Limits { entries: usize::try_from(entries).unwrap_or(usize::MAX), bytes: bytes.min(1 << 20) as usize }
     }
 }
 
-/// No packed collection grows beyond this many bytes, whatever the limits say.
+/// The maximum size of a packed collection, regardless of the configured limits.
 const PACKED_BYTES_MAX: usize = 1 << 30;

@@ -13,7 +13,8 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 /// The lowest bits of an RDB id hold the encoding version.
 const VERSION_BITS: u32 = 10;
 
-/// Deserializes a value. The numbers are its encoding version, and a secret for seeding hashes.
+/// A function that deserializes a value. Its two integer arguments are the encoding version and a secret for seeding
+/// hashes.
 type Load = fn(&mut dyn FieldReader, u64, u64) -> Result<Box<dyn ModuleValue>, &'static str>;
 
 /// How RDB files identify a module type, and how its values are loaded.
@@ -26,7 +27,7 @@ pub struct ModuleType {
 }
 
 impl ModuleType {
-    /// None for Redis's core types.
+    /// The registry entry of a module type. None for Redis's core types.
     pub fn of(type_: Type) -> Option<ModuleType> {
         match type_ {
             Type::VectorSet => Some(vectors::MODULE_TYPE),
@@ -40,7 +41,8 @@ impl ModuleType {
         }
     }
 
-    /// The type with this id's name, unless the id's encoding version is newer than the type's.
+    /// Finds the type that an RDB module ID names. None if the name is unknown, or the ID's encoding version is too
+    /// new.
     pub fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
         let reads = |known: &ModuleType| {
             known.rdb_id >> VERSION_BITS == rdb_id >> VERSION_BITS && version_of(rdb_id) <= known.version_max

@@ -55,7 +55,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// Has it no members?
+    /// Whether the set has no members.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }

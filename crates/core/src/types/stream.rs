@@ -6,7 +6,7 @@ use crate::storage::{EntryMut, EntryRef, NewValue, Object, Value};
 
 /// The maximum length of an ID in text form.
 const ID_BYTES_MAX: usize = 127;
-/// A node never grows beyond this many bytes, nor does an entry.
+/// The maximum size of a node, and of a single entry.
 pub const NODE_BYTES_MAX: usize = 1 << 30;
 
 /// The stream that an entry holds; None if it holds another type.
@@ -30,7 +30,7 @@ pub fn new_value(stream: Stream) -> NewValue<'static> {
     NewValue::Object(crate::storage::Encoding::Stream, Box::new(Object::Stream(Box::new(stream))))
 }
 
-/// The limits that two directives set (0: none).
+/// The node limits from `stream-node-max-bytes` and `stream-node-max-entries`. Zero means no limit.
 pub fn node_limits(bytes: u64, entries: i64) -> NodeLimits {
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     let bytes = if bytes == 0 || bytes > NODE_BYTES_MAX { NODE_BYTES_MAX } else { bytes };
@@ -48,7 +48,7 @@ pub fn has_extras(stream: &Stream) -> bool {
         || stream.groups().any(|(_, group)| group.given_back().next().is_some())
 }
 
-/// Parses an ID. `seq` is the sequence number if the text has none.
+/// Parses a stream ID. `seq` is the default sequence number if the text has none.
 pub fn parse_id(text: &[u8], seq: u64) -> Option<StreamId> {
     if text.len() > ID_BYTES_MAX {
         return None;
@@ -76,7 +76,7 @@ pub fn parse_id_or_end(text: &[u8], seq: u64) -> Option<StreamId> {
     }
 }
 
-/// Was an entry between these IDs deleted, as far as that is known?
+/// Whether an entry between these IDs may have been deleted, judging by the stream's greatest deleted ID.
 pub fn has_tombstones(stream: &Stream, from: StreamId, to: StreamId) -> bool {
     let deleted = stream.max_deleted_id;
     !stream.is_empty() && deleted != StreamId::MIN && from <= deleted && deleted <= to
@@ -124,8 +124,8 @@ pub fn lag(stream: &Stream, group: &ConsumerGroup) -> Option<i64> {
     read.map(|read| added.wrapping_sub(read) as i64)
 }
 
-/// A group's read count after it is delivered `id`, the entry after `last`. The count can only be incremented from an
-/// entry that still exists.
+/// A group's `entries-read` counter after the entry `id` is delivered; `last` is the previously delivered ID. The
+/// counter is simply incremented only if no entry from `last` on has been deleted or trimmed.
 pub fn count_read(stream: &Stream, last: StreamId, entries_read: Option<u64>, id: StreamId) -> Option<u64> {
     match entries_read {
         Some(read)
@@ -144,9 +144,10 @@ pub fn radix_nodes(mut keys: impl Iterator<Item = StreamId>) -> usize {
     const KEY_BYTES: usize = 16;
     let Some(first) = keys.next() else { return 1 };
     let (mut last, mut nodes) = (first.to_bytes(), 0);
-    // Depths of the branches on the way to the last key, the lowest last.
+    // The depths of the branching nodes on the path to the previous key, deepest last.
     let mut branches: Vec<usize> = Vec::new();
-    // An edge of more than one byte is a node: it ends at `to`, and begins behind a byte of the branch at `from`.
+    // An edge longer than one byte counts as a node. The edge starts one byte after the branch at depth `from`, and
+    // ends at depth `to`.
     let edge = |from: Option<usize>, to: usize| usize::from(to > from.map_or(0, |from| from + 1));
     for key in keys {
         let key = key.to_bytes();

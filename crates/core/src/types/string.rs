@@ -7,11 +7,11 @@ use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Type, Value, 
 
 /// Strings up to this length are stored inline in their entry. Replies share longer ones instead of copying them.
 pub const INLINE_MAX: usize = 4 * 1024 - 1;
-/// Up to this length OBJECT ENCODING says `embstr`.
+/// Up to this length, OBJECT ENCODING reports `embstr`.
 const EMBSTR_MAX: usize = 44;
 
-/// How a value is best stored: as an integer if it is one, inline if short. `shared` is the value in an allocation of its
-/// own, if there is one already.
+/// Chooses the encoding of a string: integer if possible, otherwise inline if it is short. `shared` is an existing
+/// allocation that holds the value, which a long string reuses.
 #[inline]
 pub fn new_value<'a>(value: &'a [u8], shared: Option<Shared<Vec<u8>>>) -> NewValue<'a> {
     if value.len() <= 20
@@ -39,7 +39,8 @@ fn copy_to_blob(value: &[u8]) -> Shared<Vec<u8>> {
     Shared::new(bytes)
 }
 
-/// The bytes of a string, integers in decimal. Empty for other types: callers have looked at the type.
+/// The bytes of a string value; an integer is formatted in decimal. Empty for other types, so callers must check the
+/// type first.
 pub fn bytes<'a>(entry: EntryRef<'a>) -> Cow<'a, [u8]> {
     match entry.value() {
         Value::Int(number) => Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec()),
@@ -71,7 +72,7 @@ pub fn len(entry: EntryRef<'_>) -> usize {
     }
 }
 
-/// Bytes of a digest.
+/// The length of a digest, in hexadecimal digits.
 pub const DIGEST_LEN: usize = 16;
 
 /// The XXH3 hash of a string, in hexadecimal.

@@ -61,7 +61,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// Has it no members?
+    /// Whether the sorted set has no members.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
@@ -77,7 +77,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// How many members come before this one, and its score.
+    /// The member's zero-based rank and its score.
     pub fn rank(self, member: &[u8]) -> Option<(usize, f64)> {
         match self {
             ZsetRef::Packed(bytes) => {
@@ -108,7 +108,8 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The ranks of the members between the bounds in byte order; means something only while all scores are equal.
+    /// The ranks of the members between the bounds in byte order; the result is meaningful only if all scores are
+    /// equal.
     pub fn lex_range(self, min: LexBound<'_>, max: LexBound<'_>) -> Range<usize> {
         let below = |member: &[u8]| match min {
             LexBound::Min => false,
@@ -132,7 +133,8 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The ranks from the first member that is not `below` to the first after that that is not `within`.
+    /// The range of ranks that starts at the first member for which `below` is false, and ends before the next member
+    /// for which `within` is false.
     fn packed_range(self, below: impl Fn(&[u8], f64) -> bool, within: impl Fn(&[u8], f64) -> bool) -> Range<usize> {
         let (mut start, mut end) = (0, 0);
         let mut digits = itoa::Buffer::new();
@@ -301,11 +303,11 @@ pub fn compare(a: (f64, &[u8]), b: (f64, &[u8])) -> Ordering {
     a.0.partial_cmp(&b.0).unwrap_or(Ordering::Equal).then_with(|| a.1.cmp(b.1))
 }
 
-/// `None`, and nothing done, if the member does not fit.
+/// Inserts into a packed sorted set. Returns `None`, and changes nothing, if the member does not fit.
 #[inline]
 fn insert_packed<R: ByteRegion>(region: &mut R, member: &[u8], score: f64, limits: Limits) -> Option<Change> {
     let mut change = Change::Added;
-    // A packed zero has no sign.
+    // Adding zero converts -0 to 0, because a packed sorted set stores zero without a sign.
     let score = score + 0.0;
     let bytes = region.bytes();
     if let Some(at) = packed::find(bytes, STRIDE, member) {

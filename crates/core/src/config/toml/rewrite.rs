@@ -13,7 +13,7 @@ use crate::config::{Config, DIRECTIVES, Origin};
 /// The new content of the file whose content is `old` (empty if there is none).
 ///
 /// # Errors
-/// The file is not what a server could have loaded, or a value has no form in TOML.
+/// If the old content is not a valid configuration, or TOML cannot represent a value.
 pub fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent) -> Result<Vec<u8>, String> {
     let pairs = pairs(old).map_err(|error| match error {
         LoadError::Line { number, message, .. } => format!("line {}: {message}", number.unwrap_or_default()),

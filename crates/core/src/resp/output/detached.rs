@@ -11,7 +11,7 @@ use crate::storage::{Shared, alloc};
 pub struct Detached {
     pub copied: Vec<u8>,
     pub chunks: Vec<Chunk>,
-    /// Where the buffers of chunks are charged.
+    /// The ledger to which the chunks' buffers are charged.
     pub ledger: Ledger,
 }
 
@@ -24,14 +24,15 @@ pub struct Chunk {
 
 #[derive(Debug, Default)]
 enum Source {
-    /// `Detached::copied`.
+    /// The bytes are in the shared buffer `Detached::copied`.
     #[default]
     Copied,
     Owned(Buffer),
     Blob(Shared<Vec<u8>>),
 }
 
-/// A buffer that is working memory until it is freed, however much of it has been written, and even if its client is gone.
+/// A buffer that is charged as working memory until it is freed, even if it has been partly sent or its client has
+/// disconnected.
 #[derive(Debug)]
 struct Buffer {
     bytes: Vec<u8>,
@@ -45,7 +46,8 @@ impl Buffer {
 }
 
 impl Drop for Buffer {
-    /// The allocator's total must fall before the account does, or the difference would evict keys.
+    /// Frees the bytes before releasing the charge. In the other order, they would briefly count as data and could
+    /// trigger eviction.
     fn drop(&mut self) {
         self.bytes = Vec::new();
         alloc::publish_thread();
@@ -53,7 +55,7 @@ impl Drop for Buffer {
 }
 
 impl Chunk {
-    /// `copied` is the buffer of the `Detached` that holds this chunk.
+    /// The chunk's remaining bytes. `copied` must be the buffer of the `Detached` that holds this chunk.
     pub fn bytes<'a>(&'a self, copied: &'a [u8]) -> &'a [u8] {
         let source = match &self.source {
             Source::Copied => copied,
@@ -72,14 +74,15 @@ impl Chunk {
         self.range.is_empty()
     }
 
-    /// Drops up to `count` bytes from the front, and returns how many of them were beyond the end.
+    /// Consumes up to `count` bytes from the front. Returns the part of `count` that exceeds the chunk's length.
     pub fn advance(&mut self, count: usize) -> usize {
         let dropped = count.min(self.range.len());
         self.range.start += dropped;
         count - dropped
     }
 
-    /// Moves the remaining bytes into a chunk that can outlive its `Detached`, whose buffer and ledger these are.
+    /// Moves the remaining bytes into a chunk that can outlive its `Detached`. `copied` and `ledger` must belong to
+    /// that `Detached`.
     pub fn take(&mut self, copied: &[u8], ledger: &Ledger) -> Chunk {
         let Source::Copied = self.source else { return std::mem::take(self) };
         Chunk { source: Source::Owned(Buffer::new(ledger, self.bytes(copied).to_vec())), range: 0..self.range.len() }
@@ -92,8 +95,8 @@ impl Chunk {
 }
 
 impl Output {
-    /// Moves waiting bytes to `to` and counts them as sent: at most `sendable`, and no further piece once there are `enough`.
-    /// Stops at a long reply. Returns the number of bytes.
+    /// Moves unsent bytes to `to`, counts them as sent, and returns their number. Moves at most `sendable` bytes. Stops
+    /// after the piece that reaches `enough` bytes, or at a long reply.
     pub fn detach(&mut self, sendable: usize, enough: usize, to: &mut Detached) -> usize {
         let (mut total, first) = (0, to.chunks.len());
         while total < sendable.min(enough) && !self.awaits_writing() {

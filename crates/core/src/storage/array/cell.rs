@@ -24,21 +24,22 @@ const KIND: usize = 3;
 const INT: usize = 1;
 const SHORT: usize = 2;
 const FLOAT: usize = 3;
-/// The longest text that needs no allocation.
+/// The maximum length of a string that is stored inline in a cell.
 const SHORT_MAX: usize = 7;
 /// The range of integers that a cell holds.
 const INT_LIMIT: i64 = 1 << 61;
 /// The maximum length of a text that can round-trip through a double.
 const FLOAT_TEXT_MAX: usize = 24;
-/// Non-integers are stored as doubles only in this range of magnitudes, where all readers of the files format them
-/// alike.
+/// Non-integers are stored as doubles only in this range of magnitudes, in which all servers that read RDB files format
+/// them identically.
 const FRACTIONS: std::ops::Range<f64> = 0.001..1e15;
 const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
-/// The longest text of an element.
+/// The maximum length of an element, in bytes.
 pub const TEXT_BYTES_MAX: usize = u32::MAX as usize - 64;
 
-/// The header of a heap-allocated string, which its bytes follow. From `LONG` bytes on, the length precedes them.
+/// The header of a heap-allocated string, followed by the string's bytes. For a string of at least `LONG` bytes, a
+/// four-byte length lies between them.
 #[repr(C)]
 struct Head {
     refs: AtomicU16,
@@ -47,7 +48,7 @@ struct Head {
 
 /// A string of at least this many bytes stores its length in four extra bytes.
 const LONG: usize = u16::MAX as usize;
-/// The most cells that share one text. A further clone gets its own copy.
+/// The maximum number of cells that share one string. Cloning beyond that copies the string.
 const REFS_MAX: u16 = u16::MAX / 2;
 /// The alignment of texts, which leaves the two lowest bits of a pointer free.
 const ALIGN: usize = 8;

@@ -1,6 +1,6 @@
-//! `Array`: elements by index, up to 2^64 - 1 of them, most of which may be missing. The indexes are cut into slices of
-//! a fixed size. A slice with few elements stores them with their offsets; the others have a window of eight bytes for
-//! each index.
+//! `Array`: a sparse array with up to 2^64 - 1 indexes. The index range is divided into slices of a fixed size. A
+//! sparse slice stores its few elements with their offsets. A dense slice stores a contiguous window of cells, with
+//! eight bytes per index.
 //!
 //! Slices are shared nodes in an ordered map: cloning an array takes one reference, and a later writer copies the slice
 //! that it changes. Deliberately absent: command semantics (`types::array`).
@@ -36,11 +36,11 @@ pub enum Order {
 /// An array.
 #[derive(Clone)]
 pub struct Array {
-    /// Slices by their number. None is empty.
+    /// The slices, by slice number. Empty slices are removed.
     slices: OrderedMap<u64, Shared<Slice>>,
     slice_size: u32,
     count: u64,
-    /// Long texts, and the bytes of their allocations.
+    /// The number of heap-allocated strings, and the total size of their allocations.
     long: u64,
     long_bytes: u64,
     /// The index of the last element that ARINSERT or ARRING appended, or the position that ARSEEK set.
@@ -52,7 +52,7 @@ pub struct Array {
 pub struct Form {
     pub dense: u64,
     pub sparse: u64,
-    /// Indexes that the windows of dense slices cover, and elements in them.
+    /// The total capacity of the dense slices, and the number of elements in them.
     pub dense_room: u64,
     pub dense_used: u64,
     /// The total capacity of the sparse slices, in elements.
@@ -71,7 +71,7 @@ impl Array {
         self.count
     }
 
-    /// Has it no elements?
+    /// Whether the array has no elements.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -278,12 +278,12 @@ impl Array {
         place.after(next, 1)
     }
 
-    /// Roughly how many allocations freeing the array takes.
+    /// The approximate number of allocations that dropping the array frees.
     pub fn free_effort(&self) -> usize {
         self.slices.len() * 2 + self.long as usize
     }
 
-    /// Bytes of all allocations: exact for few slices, an estimate beyond.
+    /// The total size of all allocations. It is exact for an array with few slices, and estimated otherwise.
     pub fn memory_bytes(&self) -> usize {
         let shown = self.slices.iter().take(MEMORY_SAMPLES);
         let slices: usize = shown.map(|(_, slice)| slice.memory_bytes() + size_of::<Slice>() + 8).sum();

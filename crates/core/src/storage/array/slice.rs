@@ -16,7 +16,7 @@ pub struct SliceLimits {
 
 /// The capacity of a new sparse slice.
 const SPARSE_ROOM: usize = 4;
-/// The cells of the smallest window.
+/// The minimum number of cells in a dense slice's window.
 const WINDOW_MIN: usize = 8;
 
 #[derive(Clone)]
@@ -196,7 +196,8 @@ impl Slice {
         *self = Slice::Sparse(items);
     }
 
-    /// Doubles the window towards `place` until it covers that offset. The other end stays fixed.
+    /// Doubles the dense window toward the offset `place` until it covers that offset. The window's other end stays
+    /// fixed.
     fn widen(&mut self, place: usize, size: usize) {
         let Slice::Dense { start, cells, .. } = self else { return };
         let (mut first, mut window) = (*start, cells.len());

@@ -25,9 +25,9 @@ pub(crate) const KIND_LARGE: u8 = 3;
 pub struct FieldRef<'a> {
     /// The field, or the member of a set.
     pub field: &'a [u8],
-    /// Its value; empty for the members of a set.
+    /// The field's value; empty for the members of a set.
     pub value: &'a [u8],
-    /// When it expires, in milliseconds since the epoch.
+    /// When the field expires, in milliseconds since the epoch.
     pub expire_at: Option<i64>,
 }
 
@@ -95,7 +95,8 @@ impl Parts<'_> {
 /// The field of a packed entry, which may have more bytes after it.
 ///
 /// # Safety
-/// `entry` begins with what `Parts::write` wrote, or a byte copy of it, whose reference (kind 3) is not given back.
+/// `entry` begins with what `Parts::write` wrote, or a byte copy of it, whose reference (for an entry of kind 3) has
+/// not been released.
 #[inline]
 pub(crate) unsafe fn unpack_field(entry: &[u8]) -> &[u8] {
     if entry[0] & 3 == KIND_LARGE {

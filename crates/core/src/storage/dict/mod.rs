@@ -1,7 +1,7 @@
 //! `Dict`: a large set or hash. Extendible hashing (`directory`) over packed segments (`segment`).
 //!
-//! Cloning it costs a few reference counts, whatever its size; a later writer copies the nodes on the way to the
-//! segment that it changes, and that segment. No step rehashes more than one segment of 64 entries.
+//! Cloning costs a few reference count increments, regardless of size. A later write copies the nodes on the path to
+//! the segment that it changes, and that segment. No step rehashes more than one segment of 64 entries.
 //!
 //! Fields that expire are also listed in order of time, in a tree of (expiry, hash) that exists only while there are any.
 
@@ -19,7 +19,8 @@ pub use entry::FieldRef;
 
 /// The maximum number of empty segments that one call of `scan` skips, in addition to the requested count.
 const SCAN_EMPTY_MAX: usize = 16;
-/// The earliest expiry kept as given; earlier ones become this. Segments reserve the next lower number for "no expiry".
+/// The earliest expiry time that can be stored; earlier times are clamped to it. Segments reserve the next lower number
+/// for "no expiry".
 const EXPIRY_MIN: i64 = i64::MIN + 1;
 const POSITION_SHIFT: u32 = 64 - DEPTH_MAX;
 
@@ -28,7 +29,7 @@ const POSITION_SHIFT: u32 = 64 - DEPTH_MAX;
 pub struct Dict {
     directory: Directory<DictSegment>,
     seed: HashSeed,
-    /// (expiry, hash) of each field that expires.
+    /// An index of the fields that expire, as (expiry, hash) pairs.
     due: Option<Box<ScoreTree>>,
 }
 
@@ -41,7 +42,7 @@ pub struct DictCursor {
 }
 
 impl Dict {
-    /// An empty dictionary whose order and placement follow from `seed`.
+    /// Creates an empty dictionary that hashes its fields with `seed`.
     pub fn new(seed: HashSeed) -> Dict {
         Dict { directory: Directory::new(DictSegment::new()), seed, due: None }
     }
@@ -162,7 +163,7 @@ impl Dict {
         }
     }
 
-    /// Visits all fields, releasing them along the way: see `Directory::consume`.
+    /// Visits all fields, and frees them during the traversal: see `Directory::consume`.
     pub fn consume(self, mut visit: impl FnMut(FieldRef<'_>)) {
         drop(self.due);
         self.directory.consume(&mut |segment| segment.iter().for_each(&mut visit));
@@ -185,7 +186,7 @@ impl Dict {
             order.extend(places.filter(|place| place.0 >= position));
             order.sort_unstable();
             for (at, &(place, index)) in order.iter().enumerate() {
-                // Fields of one position are visited together.
+                // Fields with the same cursor position must be visited in the same call.
                 if visited >= count && order[at - 1].0 != place {
                     return place;
                 }
@@ -275,7 +276,7 @@ impl Dict {
         size_of::<Dict>() + self.directory.memory_bytes() + self.due.as_ref().map_or(0, |due| due.memory_bytes())
     }
 
-    /// Panics unless the structure is sound.
+    /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         let mut expiring = 0;
         self.directory.check_invariants(&mut |segment, prefix, depth| {
@@ -527,7 +528,7 @@ mod tests {
         for _ in 0..picks {
             *counts.entry(dict.random(&mut rng).unwrap().field.to_vec()).or_insert(0) += 1;
         }
-        // The sum of squared deviations of a fair choice has mean fields - 1 and variance 2 (fields - 1).
+        // For a uniform choice, this chi-squared statistic has mean fields - 1 and variance 2 (fields - 1).
         let mean = f64::from(picks) / f64::from(fields);
         let present: f64 = counts.values().map(|&n: &i32| (f64::from(n) - mean).powi(2) / mean).sum();
         let deviation = present + (f64::from(fields) - counts.len() as f64) * mean;

@@ -28,7 +28,8 @@ pub const ENTRIES_MAX: usize = 64;
 pub const INLINE_MAX: usize = 512;
 
 const BYTES_MAX: usize = 4096 - 8;
-/// Tags are read sixteen at a time: with this many slots the last read ends within the offsets.
+/// The minimum number of slots. Tags are read sixteen bytes at a time, and with this many slots the last read stays
+/// within the offsets that follow the tags.
 const SLOTS_MIN: usize = 6;
 /// The spare capacity of a new allocation, in quarters of its content.
 const SLACK: usize = 1;
@@ -147,8 +148,8 @@ impl DictSegment {
         (0..self.count()).map(|index| self.entry(index))
     }
 
-    /// Adds the field or gives it this value and expiry. A segment that is `deepest` cannot be split, and takes more
-    /// entries than others do.
+    /// Inserts the field, or replaces its value and expiry. A segment at the maximum depth (`deepest`) cannot be split,
+    /// so it accepts more entries than usual.
     pub fn upsert(&mut self, hash: u64, field: &[u8], value: &[u8], expire_at: Option<i64>, deepest: bool) -> Upsert {
         let is_large = deepest || field.len() + value.len() > INLINE_MAX;
         let new = Parts { field, value, expire_at, is_large };
@@ -263,7 +264,7 @@ impl DictSegment {
         high
     }
 
-    /// Puts all entries of `other`, which has none of this one's fields, into this segment.
+    /// Moves all entries of `other` into this segment. The two segments must have no field in common.
     pub fn absorb(&mut self, mut other: DictSegment) {
         other.block.bytes_mut();
         let view = other.view();

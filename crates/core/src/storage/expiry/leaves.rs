@@ -1,5 +1,5 @@
-//! The leaves of the expiry index in order: a sorted list of sorted groups. The list stays in the CPU cache and a group is
-//! prefetched whole, so a search waits for memory once.
+//! The leaves of the expiry index in order: a sorted list of sorted groups. The list stays in the CPU cache and a group
+//! is prefetched whole, so a search incurs only one cache miss delay.
 
 use std::ops::{Index, IndexMut};
 
@@ -13,7 +13,7 @@ pub(super) type Key = (i64, u64);
 
 #[derive(Debug)]
 pub(super) struct Leaf {
-    /// The start of its interval.
+    /// The lower bound of the leaf's key range.
     pub(super) key: Key,
     pub(super) records: Vec<u64>,
 }
@@ -56,7 +56,8 @@ impl Leaves {
 
     /// As `find` for up to `BATCH_MAX` keys, whose cache misses overlap. `found` can prefetch a part of each leaf.
     pub(super) fn find_all(&self, keys: &[Key], found: impl Fn(&[u64])) -> [Option<Position>; BATCH_MAX] {
-        // Each step of a binary search waits for the one before, so the searches advance together.
+        // Each step of a binary search depends on the previous load, so the searches are interleaved to overlap their
+        // cache misses.
         let (mut groups, mut width) = ([0; BATCH_MAX], self.firsts.len());
         while width > 1 {
             let half = width / 2;

@@ -1,5 +1,5 @@
-//! One entry of a listpack: its body, its backlen, and steps from entry to entry. The picture is at the top of the
-//! parent module.
+//! The encoding of one listpack entry (body and backlen), and navigation between entries. The parent module's
+//! documentation has the format diagram.
 
 use super::Element;
 
@@ -28,7 +28,7 @@ pub(super) fn decode(lp: &[u8], at: usize) -> (Element<'_>, usize) {
     match b {
         0..=0x7f => int(1, i64::from(b)),
         0x80..=0xbf => {
-            // At most 64 bytes, so the backlen is one.
+            // The body has at most 64 bytes, so the backlen takes one byte.
             let body = 1 + usize::from(b & 0x3f);
             (Element::Str(&lp[at + 1..at + body]), at + body + 1)
         }
@@ -74,7 +74,7 @@ pub(super) fn entry_before(lp: &[u8], end: usize) -> usize {
     at - body
 }
 
-/// The length of the body that `rest` begins with, if it is of a known kind and `rest` holds its head.
+/// The length of the entry body at the start of `rest`. None if its encoding is unknown, or its header is truncated.
 pub(super) fn checked_body_bytes(rest: &[u8]) -> Option<usize> {
     let b = *rest.first()?;
     Some(match b {
@@ -110,8 +110,8 @@ fn body_bytes(element: Element<'_>) -> usize {
     }
 }
 
-/// The size of a backlen. The thresholds match Redis: from the second on, each is one less than 7-bit groups could
-/// hold.
+/// The size of the backlen field for a body of this length. The thresholds match Redis, where all except the first are
+/// one lower than 7-bit groups would allow.
 #[inline]
 pub(super) fn backlen_bytes(body: usize) -> usize {
     match body {

@@ -1,5 +1,5 @@
-//! Walking a quicklist, by element or by node. Each node is found from the root again: that costs far less than the
-//! node's elements do.
+//! Iterators over a quicklist's elements and nodes. Each node is looked up from the root, which is cheap compared with
+//! iterating over its elements.
 
 use super::node::Node;
 use super::{Entry, NodeRef, Quicklist};
@@ -13,7 +13,8 @@ pub struct Iter<'a> {
     list: &'a Quicklist,
     order: Order,
     run: Run<'a>,
-    /// Forward: the index of the first element after the run. Backward: the index of the run's first element.
+    /// When iterating forward, the index of the first element after the current node. When iterating backward, the
+    /// index of the node's first element.
     border: usize,
 }
 

@@ -43,8 +43,8 @@ pub(super) fn replace(slots: &mut Vec<Slot>, at: usize, offset: usize, value: &[
     }
 }
 
-/// Removes up to `left` elements from number `offset` of the node at `at` on, to the end of the leaf at most; returns
-/// how many.
+/// Removes up to `left` elements, starting at element `offset` of the node at `at` and stopping at the end of the leaf.
+/// Returns the number removed.
 pub(super) fn remove(slots: &mut Vec<Slot>, at: usize, offset: usize, left: usize, limits: NodeLimits) -> usize {
     let mut removed = 0;
     let mut next = at;
@@ -69,7 +69,8 @@ pub(super) fn remove(slots: &mut Vec<Slot>, at: usize, offset: usize, left: usiz
     removed
 }
 
-/// Removes up to `left` elements that are `needle` from the node at `at`, which has one; returns how many.
+/// Removes up to `left` elements that equal `needle` from the node at `at`, which must contain a match. Returns the
+/// number removed.
 pub(super) fn remove_matches(
     slots: &mut Vec<Slot>,
     at: usize,

@@ -8,8 +8,8 @@
 //! fills up moves into the spine, one that runs empty is replaced from it. Cloning copies three pointers, whatever the
 //! length; a later writer copies the node that it changes and the branches above it.
 //!
-//! Elements are named by their number, from 0. Deliberately absent: negative indexes, replies, the choice between
-//! this and a lone listpack (`types` makes it).
+//! Elements are addressed by zero-based index. Deliberately absent: negative indexes, replies, the choice between this
+//! and a lone listpack (`types` makes it).
 
 mod iter;
 mod leaf;
@@ -29,9 +29,11 @@ pub use iter::{Iter, Nodes};
 /// QUICKLIST-PACKED-THRESHOLD sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
-    /// From -1 to -5: at most 4, 8, 16, 32 or 64 KiB. Positive: this many elements, in at most 8 KiB. 0 counts as 1.
+    /// The node size limit. From -1 to -5, it means at most 4, 8, 16, 32 or 64 KiB. A positive value is a number of
+    /// elements, within at most 8 KiB. 0 is treated as 1.
     pub fill: i32,
-    /// If set, an element of at least this many bytes gets a plain node; else one that exceeds the node size does.
+    /// If set, elements of at least this many bytes are stored in plain nodes. Otherwise, only elements that exceed the
+    /// node size limit are.
     pub packed_threshold: Option<u32>,
 }
 
@@ -100,7 +102,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Is this element the text of `needle`?
+    /// Whether this element equals `needle`.
     #[inline]
     pub fn is(self, needle: &Needle<'_>) -> bool {
         match self {
@@ -119,7 +121,7 @@ pub enum NodeRef<'a> {
     Plain(&'a Shared<Vec<u8>>),
 }
 
-/// A list; see the top of the file.
+/// A list of any length. See the module documentation.
 #[derive(Clone, Debug, Default)]
 pub struct Quicklist {
     head: Option<Shared<Node>>,
@@ -321,7 +323,7 @@ impl Quicklist {
         self.remove_range(0, start, limits);
     }
 
-    /// Removes up to `count` elements that are `value`, from the first or from the last on; returns how many.
+    /// Removes up to `count` elements that equal `value`, starting at the head or the tail. Returns the number removed.
     pub fn remove_values(&mut self, value: &[u8], count: usize, order: Order, limits: NodeLimits) -> usize {
         let needle = Needle::new(value);
         let mut removed = 0;
@@ -333,7 +335,7 @@ impl Quicklist {
                 Order::Backward => self.len - 1 - passed,
             };
             let (node, offset) = self.locate(index);
-            // A node that was merged may reach into the visited elements; there is no match left in that part.
+            // After a merge, a node may include elements that were already visited. That part contains no more matches.
             let ahead = match order {
                 Order::Forward => node.count() - offset,
                 Order::Backward => offset + 1,

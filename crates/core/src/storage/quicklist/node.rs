@@ -9,7 +9,8 @@ use crate::storage::shared::Shared;
 /// A node. Cloning copies a listpack and shares a plain element.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
-    /// A listpack and the number of its elements, which is its header's count wherever that is known.
+    /// A listpack and its number of elements. The number equals the count in the listpack's header, unless the header
+    /// marks it as unknown.
     Packed { bytes: NodeBytes, count: u32 },
     /// One element, shared with the replies that send it.
     Plain(Shared<Vec<u8>>),
@@ -65,7 +66,7 @@ impl Node {
         Entry::Packed(listpack::get(lp, at))
     }
 
-    /// May an element of `len` bytes join this node?
+    /// Whether an element of `len` bytes fits into this node.
     #[inline]
     pub(super) fn accepts(&self, len: usize, limits: NodeLimits) -> bool {
         match self {
@@ -151,7 +152,7 @@ impl Node {
         removed
     }
 
-    /// Removes up to `n` elements that are `needle`; returns how many. The node may end up empty.
+    /// Removes up to `n` elements that equal `needle`; returns how many. The node may end up empty.
     pub(super) fn remove_matches(&mut self, needle: &Needle<'_>, n: usize, order: Order) -> usize {
         let Node::Packed { bytes, count } = self else { unreachable!("a plain node is removed whole") };
         let removed = listpack::remove_matches(bytes, needle, n, order);
@@ -159,7 +160,7 @@ impl Node {
         removed
     }
 
-    /// Is any element of this node `needle`?
+    /// Whether any element of this node equals `needle`.
     pub(super) fn contains(&self, needle: &Needle<'_>) -> bool {
         match self {
             Node::Packed { bytes, .. } => listpack::find(bytes.bytes(), listpack::HEADER, needle, 0).is_some(),
@@ -198,7 +199,7 @@ impl Node {
         }
     }
 
-    /// Asserts what must hold within a node.
+    /// Asserts the node's invariants.
     pub(super) fn check_invariants(&self) {
         if let Node::Packed { bytes, count } = self {
             assert_eq!(listpack::validate(bytes.bytes()), Ok(*count as usize));
@@ -214,7 +215,7 @@ const ENTRY_OVERHEAD: usize = 8;
 /// Buffers up to this size are never shrunk.
 const SMALL: usize = 128;
 
-/// The offset of element number `index` of a node that has it.
+/// The byte offset of the element with this index, which must exist.
 fn seek(lp: &[u8], index: usize) -> usize {
     listpack::seek(lp, index).unwrap_or_else(|| listpack::end(lp))
 }
@@ -307,8 +308,8 @@ impl ByteRegion for NodeBytes {
     }
 }
 
-/// `len` rounded up to an eighth of the next power of two: the allocator's size classes, so that no byte of a class
-/// goes unused, and growth is amortised.
+/// Rounds `len` up to a multiple of an eighth of the next power of two. These are the allocator's size classes, so no
+/// allocated byte is wasted, and growth is amortised.
 #[inline]
 fn capacity_for(len: usize) -> usize {
     len.next_multiple_of((len.next_power_of_two() / 8).max(16))

@@ -1,16 +1,16 @@
-//! The spine of a quicklist: a counted B+tree of nodes behind shared pointers. Cloning it is cloning one pointer; a
-//! writer then copies the branches on its way to one leaf. Elements are found by number through the counts.
+//! The spine of a quicklist: a counted B+tree of shared nodes. Cloning copies one pointer, and a later write copies the
+//! branches on the path to one leaf. The counts allow finding an element by index.
 
 use super::node::Node;
 use crate::storage::mover::{Mover, TreePath};
 use crate::storage::shared::Shared;
 
-/// The most slots or children of a branch. At 64 a leaf is scanned in 1 KiB, and 16 M nodes make four levels. Tests
-/// make deep trees of few nodes.
+/// The maximum number of slots or children in a branch. With 64, a leaf occupies 1 KiB, and 16 million nodes need four
+/// levels. Tests use a small value to get deep trees from few nodes.
 const FANOUT: usize = if cfg!(test) { 8 } else { 64 };
 /// A branch with fewer children is merged with a neighbour when both fit into one.
 const FANOUT_MIN: usize = FANOUT / 4;
-/// The most slots that one edit may add to a leaf.
+/// The maximum number of slots that one edit may add to a leaf.
 const EDIT_GROWTH_MAX: usize = 3;
 
 /// A sequence of nodes.
@@ -140,7 +140,7 @@ impl Spine {
         }
     }
 
-    /// Bytes of the heap held by the branches, taking the leaves to be full.
+    /// The heap memory of the branches, assuming that the leaves are full.
     pub(super) fn branch_bytes(&self) -> usize {
         self.nodes() * (size_of::<Slot>() + size_of::<Child>() / FANOUT)
     }
@@ -177,7 +177,7 @@ impl Child {
         next.or_else(|| path.next(level, branch.len()))
     }
 
-    /// Returns the height.
+    /// Checks the subtree's invariants, and returns its height.
     fn check(&self) -> usize {
         assert_eq!(self.elements, self.branch.elements());
         assert!((1..=FANOUT).contains(&self.branch.len()));
@@ -262,8 +262,8 @@ pub(super) fn relocate_node(node: &mut Shared<Node>, mover: &mut Mover) {
     }
 }
 
-/// Which of `items` holds element number `index`, and its number within that item. An index at the end belongs to
-/// no item; callers stay below it.
+/// Returns the index of the item that contains element `index`, and the element's index within that item. `index` must
+/// be less than the total number of elements.
 #[inline]
 fn position<T>(items: &[T], index: usize, elements: impl Fn(&T) -> usize) -> (usize, usize) {
     let mut rest = index;

@@ -15,7 +15,8 @@ fn check_against(list: &Quicklist, model: &Model) {
     assert!(list.iter().map(text).eq(model.iter().cloned()));
 }
 
-/// Short texts, few of them, so that values repeat; sometimes longer ones.
+/// Returns a random value, usually from a small set of short strings so that values repeat, and occasionally a longer
+/// one.
 fn random_value(rng: &mut Rng) -> Vec<u8> {
     match rng.below(8) {
         0..=5 => rng.below(20).to_string().into_bytes(),

@@ -7,7 +7,7 @@ use super::{Name, StreamId};
 use crate::storage::ordered::OrderedMap;
 use crate::storage::shared::Shared;
 
-/// The most expired records of another producer that one sweep drops.
+/// The maximum number of expired records that one sweep removes from a producer.
 const SWEEP_MAX: usize = 16;
 
 /// The idempotency records of all producers.
@@ -113,7 +113,7 @@ impl Additions {
         })
     }
 
-    /// Roughly how many allocations freeing this takes.
+    /// The approximate number of allocations that dropping the records frees.
     pub fn free_effort(&self) -> usize {
         self.producers.iter().map(|(_, producer)| 2 * producer.by_id.len() + 2).sum()
     }

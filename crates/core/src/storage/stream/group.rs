@@ -20,12 +20,12 @@ const MOVED_EFFORT_MAX: usize = 250;
 pub struct Name(Shared<Box<[u8]>>);
 
 impl Name {
-    /// This name.
+    /// Creates a name from these bytes.
     pub fn new(name: &[u8]) -> Name {
         Name(Shared::new(name.into()))
     }
 
-    /// Its bytes.
+    /// The name's bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -62,15 +62,15 @@ impl Borrow<[u8]> for Name {
 pub struct Pending {
     /// The owner; None if its consumer has released it (XNACK).
     pub consumer: Option<Name>,
-    /// The last delivery time, in milliseconds since the epoch. For a released entry, its position in the queue of
-    /// released entries, which sorts before all times.
+    /// The last delivery time, in milliseconds since the epoch. For an entry released by XNACK, it is instead the
+    /// entry's position in the queue of released entries, which sorts before all real times.
     pub time: i64,
     /// How often it was delivered.
     pub deliveries: u64,
 }
 
 impl Pending {
-    /// When it was delivered last; 0 if it was released.
+    /// The time of the entry's last delivery; 0 if it was released by XNACK.
     pub fn delivered_at(&self) -> i64 {
         if self.consumer.is_some() { self.time } else { 0 }
     }
@@ -98,7 +98,7 @@ impl Consumer {
 pub struct ConsumerGroup {
     /// The last ID that was delivered.
     pub last_id: StreamId,
-    /// How many entries it has read; None if that cannot be determined.
+    /// The number of stream entries that the group has read; None if that cannot be determined.
     pub entries_read: Option<u64>,
     pending: OrderedMap<StreamId, Pending>,
     by_time: OrderedMap<(i64, StreamId), ()>,
@@ -214,7 +214,7 @@ impl ConsumerGroup {
         self.by_time.iter().map(|((time, id), ())| (*time, *id)).take_while(|(time, _)| *time < 0).map(|(_, id)| id)
     }
 
-    /// Forgets a pending entry; false if there is none.
+    /// Removes a pending entry; false if it does not exist.
     pub fn remove(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
         self.by_time.remove(&(pending.time, id));
@@ -230,7 +230,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Moves all nodes of a group with few pending entries and consumers.
+    /// Defragments all nodes of the group, if it has few pending entries and consumers.
     pub(super) fn move_nodes(&mut self, mover: &mut Mover) {
         if self.free_effort() > MOVED_EFFORT_MAX {
             return;
@@ -244,7 +244,7 @@ impl ConsumerGroup {
         });
     }
 
-    /// Roughly how many allocations freeing the group takes.
+    /// The approximate number of allocations that dropping the group frees.
     pub fn free_effort(&self) -> usize {
         3 * self.pending.free_effort() + 2 * self.consumers.len()
     }
@@ -276,7 +276,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Moves all nodes of a map, and what its values hold.
+/// Defragments all nodes of a map, and the allocations of its values.
 fn move_all<K: Ord + Clone, V: Clone>(
     map: &mut OrderedMap<K, V>,
     mover: &mut Mover,

@@ -17,12 +17,12 @@ impl StreamId {
     /// The greatest ID.
     pub const MAX: StreamId = StreamId { ms: u64::MAX, seq: u64::MAX };
 
-    /// The ID of these parts.
+    /// Creates an ID from its time and sequence number.
     pub const fn new(ms: u64, seq: u64) -> StreamId {
         StreamId { ms, seq }
     }
 
-    /// The next greater ID; None behind the greatest.
+    /// The next greater ID; None if this is the maximum.
     pub fn next(self) -> Option<StreamId> {
         match (self.seq.checked_add(1), self.ms.checked_add(1)) {
             (Some(seq), _) => Some(StreamId { ms: self.ms, seq }),
@@ -31,7 +31,7 @@ impl StreamId {
         }
     }
 
-    /// The next lesser ID; None before the least.
+    /// The next smaller ID; None if this is the minimum.
     pub fn previous(self) -> Option<StreamId> {
         match (self.seq.checked_sub(1), self.ms.checked_sub(1)) {
             (Some(seq), _) => Some(StreamId { ms: self.ms, seq }),
@@ -45,7 +45,7 @@ impl StreamId {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
 
-    /// The ID of such bytes.
+    /// Decodes an ID from the result of `to_bytes`.
     pub fn from_bytes(bytes: [u8; 16]) -> StreamId {
         let both = u128::from_be_bytes(bytes);
         StreamId { ms: (both >> 64) as u64, seq: both as u64 }

@@ -1,9 +1,10 @@
-//! Streams: entries with growing IDs, in nodes that are the listpacks of RDB files, and the groups that read them.
+//! Streams: entries with increasing IDs, and the consumer groups that read them. Entries are stored in listpack nodes,
+//! in the same format as in RDB files.
 //!
-//! Nodes, groups, consumers and pending entries are stored in `OrderedMap`s, so that a clone is a few references
-//! whatever the length, and a later writer copies the node and the branches that it touches. No entry and no pending
-//! entry has an allocation of its own. Deliberately absent: which IDs are allowed, what a group's lag is, replies
-//! (`types`, `commands`).
+//! Nodes, groups, consumers and pending entries are stored in `OrderedMap`s, so cloning increments only a few reference
+//! counts regardless of length, and a later write copies the node and the branches that it touches. No entry and no
+//! pending entry has an allocation of its own. Deliberately absent: which IDs are allowed, what a group's lag is,
+//! replies (`types`, `commands`).
 
 mod additions;
 mod group;
@@ -33,7 +34,7 @@ pub struct Stream {
     len: u64,
     /// The greatest ID that was ever given to an entry.
     pub last_id: StreamId,
-    /// The greatest ID of the entries that were deleted one by one.
+    /// The greatest ID among the entries that were deleted individually, as by XDEL.
     pub max_deleted_id: StreamId,
     /// How many entries were ever added.
     pub entries_added: u64,
@@ -96,7 +97,7 @@ impl Stream {
         self.len
     }
 
-    /// Has it no entries?
+    /// Whether the stream has no entries.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -235,8 +236,8 @@ impl Stream {
                 Threshold::MinId(id) if first >= id => break,
                 Threshold::MinId(id) => node.entries(first).next_back().is_none_or(|last| last.id < id),
             };
-            // If pending entries matter, each entry is examined anyway, so only the limit distinguishes this from exact
-            // trimming.
+            // If references from pending entries matter, each entry is examined individually anyway. Approximate
+            // trimming then differs from exact trimming only by its limit.
             if let Some(limit) = trim.approximate
                 && ((!goes_whole && trim.references == References::Keep) || (limit > 0 && trimmed + count > limit))
             {
@@ -284,7 +285,7 @@ impl Stream {
         places.len() as u64
     }
 
-    /// Deletes entries of a node, and the node with its last one.
+    /// Deletes the entries at these offsets of a node. Removes the node if no entry remains.
     fn delete_places(&mut self, first: StreamId, places: &[usize]) {
         if self.nodes.get_mut(&first).map(|node| node.delete(places)) == Some(0) {
             self.nodes.remove(&first);
@@ -330,13 +331,14 @@ impl Stream {
         Some(removed)
     }
 
-    /// Roughly how many allocations freeing the stream takes.
+    /// The approximate number of allocations that dropping the stream frees.
     pub fn free_effort(&self) -> usize {
         let additions = self.additions.as_ref().map_or(0, |additions| additions.free_effort());
         self.nodes.len() + additions + self.groups().map(|(_, group)| group.free_effort()).sum::<usize>()
     }
 
-    /// Bytes of all allocations: exact up to some nodes, and otherwise extrapolated from a sample.
+    /// The total size of all allocations. It is exact for a stream with few nodes, and otherwise extrapolated from a
+    /// sample.
     pub fn memory_bytes(&self) -> usize {
         // Sample both ends, because new entries may be longer than old ones.
         let all = self.nodes.len();

@@ -30,7 +30,7 @@ pub struct NodeLimits {
     pub entries: usize,
 }
 
-/// The bytes of a node hold no pointers.
+/// The `Contents` of a stream node, whose bytes contain no pointers to manage.
 struct Plain;
 
 impl Contents for Plain {
@@ -41,7 +41,7 @@ impl Contents for Plain {
 /// A node. Cloning shares its bytes; a writer then copies them.
 #[derive(Clone)]
 pub struct Node {
-    /// Begins with the listpack, whose header says how long it is.
+    /// The node's bytes, which start with the listpack. The listpack's header holds its length.
     block: Block<Plain>,
 }
 
@@ -111,14 +111,14 @@ impl Node {
         Cursor { lp: self.listpack(), at: listpack::HEADER }.int() as u64
     }
 
-    /// May an entry of this many bytes of fields and values be added?
+    /// Whether an entry whose fields and values have this total size fits into the node.
     pub(super) fn accepts(&self, bytes: usize, limits: NodeLimits) -> bool {
         let mut cursor = Cursor { lp: self.listpack(), at: listpack::HEADER };
         let all = (cursor.int() + cursor.int()) as usize;
         cursor.lp.len() + bytes < limits.bytes && (limits.entries == 0 || all < limits.entries)
     }
 
-    /// Adds an entry whose ID is greater than all; `id` is the node's.
+    /// Appends an entry with the ID `entry`, which must exceed all IDs in the node. `id` is the node's own ID.
     pub(super) fn push(&mut self, id: StreamId, entry: StreamId, pairs: &[&[u8]]) {
         let head = self.head();
         let is_same = head.fields == pairs.len() / 2 && {
@@ -146,7 +146,7 @@ impl Node {
         (head.count - gone) as u64
     }
 
-    /// All entries, deleted ones included; `id` is the node's.
+    /// Iterates over all entries, including deleted ones. `id` is the node's own ID.
     pub fn entries(&self, id: StreamId) -> Entries<'_> {
         let (lp, head) = (self.listpack(), self.head());
         Entries { lp, id, head, front: head.entries_at, back: listpack::end(lp) }
@@ -187,7 +187,7 @@ impl<'a> Cursor<'a> {
         element
     }
 
-    /// An element that is a number.
+    /// Reads the next element as an integer.
     #[inline]
     fn int(&mut self) -> i64 {
         match self.element() {
@@ -205,13 +205,13 @@ impl<'a> Cursor<'a> {
 /// One entry.
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
-    /// Its ID.
+    /// The entry's ID.
     pub id: StreamId,
-    /// Is it marked as deleted?
+    /// Whether the entry is marked as deleted.
     pub is_deleted: bool,
     /// Number of its fields.
     pub field_count: usize,
-    /// Where it begins in its node.
+    /// The entry's byte offset in its node.
     pub(super) at: usize,
     /// A cursor at the first field name, if the entry shares the field names in the node's header.
     names: Option<Cursor<'a>>,
@@ -219,7 +219,7 @@ pub struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Its fields and values.
+    /// The entry's fields and values.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = (Element<'a>, Element<'a>)> + use<'a> {
         let (mut names, mut content) = (self.names, self.content);
@@ -287,8 +287,8 @@ impl<'a> DoubleEndedIterator for Entries<'a> {
     }
 }
 
-/// Checks that a valid listpack is a node with this ID: every step of `Entries` from either end finds what it looks for, the
-/// counts are right, the IDs go up. Returns the number of entries.
+/// Checks that a valid listpack is a well-formed node with this ID: `Entries` can traverse it from either end, the
+/// counts are correct, and the IDs increase. Returns the number of entries.
 fn check(id: StreamId, lp: &[u8]) -> Result<u64, Malformed> {
     let mut elements = listpack::iter(lp);
     let fail = |offset, what| Malformed { offset, what };

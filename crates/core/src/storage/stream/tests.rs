@@ -27,7 +27,7 @@ fn check_against(stream: &Stream, model: &Model) {
     assert!(stream.range_back(StreamId::MIN, StreamId::MAX).map(content).eq(all().rev()));
 }
 
-/// Fields and values: mostly of the same names, sometimes others.
+/// Returns random field-value pairs. The field names are usually the same, and occasionally differ.
 fn random_pairs(rng: &mut Rng) -> Vec<Vec<u8>> {
     let names: &[&str] = match rng.below(5) {
         0 => &["other"],

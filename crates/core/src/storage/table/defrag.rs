@@ -44,7 +44,7 @@ impl Table {
         self.cursor_behind(hash, segment, depth, index)
     }
 
-    /// Continues moving the nodes of a large value. Returns what is left of it, if anything.
+    /// Continues defragmenting a large value. Returns the position to resume from, or None if the value is finished.
     pub fn move_nodes(&mut self, unfinished: Unfinished, mover: &mut Mover) -> Option<Unfinished> {
         let hash = unfinished.hash;
         let place = self.get_mut_by_hash(hash)?.move_nodes(unfinished.place, mover)?;

@@ -1,9 +1,9 @@
 //! The directories that map the leading bits of a hash to a table's segment.
 //!
-//! A table has one directory, or one for each hash slot of a cluster, where the slot leads the hash. One directory for
-//! all slots would not do: it is as deep as its deepest segment, and a hash tag can bring a million keys into one slot.
-//! A slot with few keys has a single segment and no directory. All slots without keys share one segment that is never
-//! written to, so that lookups need not check whether there is a segment.
+//! A table has one directory, or one for each hash slot of a cluster, where the slot number forms the leading bits of
+//! the hash. A single directory for all slots could become huge: it is as deep as its deepest segment, and a hash tag
+//! can put a million keys into one slot. A slot with few keys has a single segment and no directory. All slots without
+//! keys share one segment that is never written to, so that lookups need not check whether there is a segment.
 
 use super::super::prefetch::prefetch;
 use super::{SIZES, SegmentPtr};
@@ -32,18 +32,18 @@ pub(super) struct Directory {
 pub(super) struct Slots {
     /// Indexed by slot. Empty until the first key is inserted.
     parts: Vec<Part>,
-    /// Keys of each slot, and of each `BLOCK` slots.
+    /// The number of keys in each slot, and in each block of `BLOCK` slots.
     counts: Vec<usize>,
     block_counts: Vec<usize>,
-    /// The segment of all slots without keys.
+    /// The empty segment that all slots without keys share.
     vacant: SegmentPtr,
-    /// Buckets of a slot's first segment.
+    /// The number of buckets in the first segment that is allocated for a slot.
     first_buckets: u8,
     /// Bytes of the slots' directories.
     directory_bytes: usize,
 }
 
-/// The hashes that begin with the same `common` bits.
+/// A range of hashes that share their first `common` bits.
 pub(super) struct Area {
     first: u64,
     common: u32,
@@ -68,7 +68,7 @@ impl Directories {
         }
     }
 
-    /// Points to `new` for all hashes that share their first `depth` bits with this one.
+    /// Points the directory entries of all hashes that share their first `depth` bits with `hash` to the segment `new`.
     pub(super) fn replace(&mut self, hash: u64, depth: u32, new: SegmentPtr) {
         match self {
             Directories::Whole(directory) => directory.replace::<0>(hash, depth, new),
@@ -76,7 +76,7 @@ impl Directories {
         }
     }
 
-    /// Gives each half of this hash's segment its own directory entries.
+    /// Ensures that each half of this hash's segment has its own directory entries, in preparation for a split.
     pub(super) fn part(&mut self, hash: u64) {
         let (segment, depth) = self.find(hash);
         match self {
@@ -86,7 +86,8 @@ impl Directories {
         }
     }
 
-    /// After segments joined: halves a directory that has become large for `len` keys in the whole table.
+    /// Halves the directory of this hash if it is oversized for its number of keys. Called after segments merge. `len`
+    /// is the number of keys in the whole table.
     pub(super) fn halve(&mut self, hash: u64, len: usize) {
         match self {
             Directories::Whole(directory) => directory.halve(len),
@@ -118,7 +119,7 @@ impl Directories {
         }
     }
 
-    /// Counts removed keys. True if the last one of a slot was among them.
+    /// Subtracts removed keys from the counts. Returns true if the slot has become empty.
     #[inline]
     pub(super) fn count_out(&mut self, hash: u64, keys: usize) -> bool {
         let Directories::BySlot(slots) = self else { return false };
@@ -128,7 +129,7 @@ impl Directories {
         *count == 0 && keys > 0
     }
 
-    /// If the slot of this hash has no keys, the number of buckets with which its first segment is to begin.
+    /// The number of buckets for the first segment of this hash's slot. None if the slot already has keys.
     pub(super) fn first_buckets(&self, hash: u64) -> Option<u8> {
         let Directories::BySlot(slots) = self else { return None };
         (self.find(hash).0 == slots.vacant).then_some(slots.first_buckets)
@@ -281,7 +282,8 @@ impl Area {
 }
 
 impl Slots {
-    /// No keys in any slot. `vacant` is a full segment without entries, which the caller frees.
+    /// Creates the state with all slots empty. `vacant` is an empty segment that is marked as full; the caller frees
+    /// it.
     pub(super) fn new(vacant: SegmentPtr) -> Slots {
         Slots {
             parts: Vec::new(),
@@ -392,7 +394,7 @@ impl Directory {
     fn find<const COMMON: u32>(&self, hash: u64) -> (SegmentPtr, u32) {
         let index = self.index::<COMMON>(hash);
         debug_assert!(index < self.depths.len());
-        // SAFETY: the directory has 2^bits entries in both, and the index has that many bits.
+        // SAFETY: `segments` and `depths` both have 2^bits entries, and the index has only that many bits.
         unsafe { (*self.segments.get_unchecked(index), u32::from(*self.depths.get_unchecked(index))) }
     }
 

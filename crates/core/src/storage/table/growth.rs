@@ -1,4 +1,4 @@
-//! How a table grows and shrinks: a segment at a time, which gets more buckets or fewer, splits, or merges with its neighbour.
+//! Growing and shrinking a table, one segment at a time. A segment is resized, split, or merged with its neighbour.
 
 use super::super::entry::EntryRef;
 use super::super::prefetch::prefetch;
@@ -8,7 +8,8 @@ use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::slot::SLOTS as HASH_SLOTS;
 
 const DEPTH_MAX: u32 = 40;
-/// Entries for which `reserve` makes one segment, at most, and the most segments that it makes: 2^20 take 4 GiB.
+/// The maximum number of entries per segment that `reserve` plans for, and the maximum number of segments that it
+/// creates (2^20 segments take 4 GiB).
 const RESERVE_PER_SEGMENT: usize = 256;
 const RESERVE_DEPTH_MAX: u32 = 20;
 
@@ -18,7 +19,8 @@ impl Table {
         if self.len > 0 || self.snapshotting || count <= RESERVE_PER_SEGMENT {
             return;
         }
-        // Most segments get no more than the mean plus its square root; the others grow by one size.
+        // Size segments for the mean number of entries plus its square root, which suffices for most. The others grow
+        // by one size later.
         let size_for_mean = |mean: usize| {
             let is_enough = |size: &u8| usize::from(*size) * SLOTS * 9 / 10 > mean + mean.isqrt();
             SIZES.iter().copied().find(is_enough).unwrap_or(SIZES[SIZES.len() - 1])
@@ -56,8 +58,8 @@ impl Table {
     /// Gives a slot without keys its first segment.
     fn begin_slot(&mut self, hash: u64, buckets: u8) {
         let new = SegmentPtr::allocate(buckets, SLOT_BITS);
-        // A running snapshot needs nothing here: the slot was empty when it began, or its keys were copied before their
-        // deletion.
+        // A running snapshot need not scan the new segment: the slot was empty when the snapshot began, or its keys
+        // were copied before their deletion.
         mark_parity(new, self.parity);
         self.directories.replace(hash, SLOT_BITS, new);
         self.segment_count += 1;
@@ -85,8 +87,9 @@ impl Table {
         old.free();
     }
 
-    /// Moves every entry of `old`, the segment of `near`, to the one that `target` names for its hash. Returns the parity bit of the segment, which
-    /// is the same in all its buckets: a snapshot walks segments whole.
+    /// Moves every entry of `old` to the segment that `target` returns for its hash. `near` is any hash that belongs to
+    /// `old`. Returns the parity bit of `old`, which is the same in all its buckets, because a snapshot scans whole
+    /// segments.
     fn rehash_into(&self, near: u64, old: SegmentPtr, mut target: impl FnMut(u64) -> SegmentPtr) -> u8 {
         let mut parity = 0;
         let buckets = usize::from(old.buckets());
@@ -158,7 +161,7 @@ impl Table {
                 self.merge(hash, segment, buddy, depth);
                 return;
             }
-            // A segment that came from a split keeps a minimum size, so that the next write does not grow it again.
+            // A segment that resulted from a split keeps a minimum size, so that the next write does not grow it again.
             return self.shrink_to_fit(hash, segment, count, 16);
         }
         self.shrink_to_fit(hash, segment, count, 1);

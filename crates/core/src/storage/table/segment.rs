@@ -1,6 +1,6 @@
-//! A segment of a table: a line of header, up to 63 buckets of 64 bytes, and the placement of entries in them (see
-//! `table`). Deliberately absent: which segment a hash belongs to (`directories`), and when segments change their size
-//! (`growth`).
+//! A segment of a table: one cache line of header, up to 63 buckets of 64 bytes, and the placement of entries in them
+//! (see `table`). Deliberately absent: which segment a hash belongs to (`directories`), and when segments change their
+//! size (`growth`).
 
 use std::alloc::Layout;
 use std::ptr::NonNull;
@@ -149,7 +149,7 @@ pub(super) fn size_for(count: usize) -> u8 {
     SIZES.iter().copied().find(roomy).unwrap_or(SIZES[SIZES.len() - 1])
 }
 
-/// Sets or keeps clear the parity bit of every bucket of a new segment.
+/// Applies the given parity bit to every bucket of a new segment.
 pub(super) fn mark_parity(segment: SegmentPtr, parity: u8) {
     for index in 0..usize::from(segment.buckets()) {
         // SAFETY: the segment is new: live, and reachable only by the caller.
@@ -171,7 +171,7 @@ pub(super) fn lower_overflow(segment: SegmentPtr, home: usize, bucket: usize) {
     }
 }
 
-/// Puts an entry into the first free slot from its home on. The segment must have one.
+/// Puts an entry into the first free slot at or after its home bucket. The segment must have a free slot.
 pub(super) fn put(segment: SegmentPtr, depth: u32, hash: u64, entry: RawEntry) -> Position {
     let buckets = usize::from(segment.buckets());
     let mut index = segment.home(hash, depth);

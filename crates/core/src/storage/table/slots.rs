@@ -29,9 +29,9 @@ impl Table {
         table
     }
 
-    /// Takes over all keys of a slot in which this table has none. The time that takes depends on the slot's segments at most,
-    /// never on its keys. `other` must not be in a snapshot. A snapshot running here treats the keys as newer than its
-    /// beginning.
+    /// Moves all keys of a slot from `other` to this table, where the slot must be empty. The time depends at most on
+    /// the slot's number of segments, not on its keys. No snapshot may be running on `other`. A snapshot running on
+    /// this table treats the keys as created after it began.
     pub fn adopt_slot(&mut self, other: &mut Table, slot: Slot) {
         assert!(!other.snapshotting, "a snapshot shows all keys of its table");
         let (keys, segments) = other.directories.move_slot(slot, &mut self.directories);
@@ -47,8 +47,9 @@ impl Table {
         }
     }
 
-    /// Visits the entries of the segment of this hash, each with its own hash, until `visit` returns false. Returns the
-    /// first hash of the slot's next segment, or none after the last; this hash again if `visit` returned false.
+    /// Visits the entries of the segment that covers `hash`, each with its own hash, until `visit` returns false.
+    /// Returns the first hash of the slot's next segment, or None after the last. If `visit` returned false, returns
+    /// `hash` again.
     pub fn visit_segment(&self, hash: u64, mut visit: impl FnMut(u64, EntryRef<'_>) -> bool) -> Option<u64> {
         let (segment, depth) = self.directories.find(hash);
         let buckets = usize::from(segment.buckets());
@@ -72,7 +73,7 @@ impl Table {
         hash_after(hash, depth).filter(|next| next >> (64 - SLOT_BITS) == hash >> (64 - SLOT_BITS))
     }
 
-    /// Visits all entries of exactly this hash: hardly ever more than one.
+    /// Visits all entries whose key has exactly this hash. There is almost never more than one.
     pub fn visit_hash(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) {
         let (segment, home) = self.home_of(hash);
         self.find_from(segment, home, tag_of(hash), |entry| {

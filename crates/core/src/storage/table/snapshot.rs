@@ -13,7 +13,7 @@ use super::{
 
 /// The prefetch distance, in buckets.
 const AHEAD: usize = 3;
-/// The CPU prefetches the rest of a longer entry by itself.
+/// The maximum number of bytes to prefetch per entry. The CPU prefetches the rest of a longer entry by itself.
 const PREFETCHED_MAX: usize = 512;
 /// A segment with more bytes of entries than this is scanned in several steps: copying it at once would take too long.
 const STEP_BYTES: usize = 256 * 1024;
@@ -21,14 +21,14 @@ const STEP_BYTES: usize = 256 * 1024;
 const STEP_BUCKETS: usize = 32;
 
 impl Table {
-    /// Begins a snapshot: nothing has been taken.
+    /// Begins a snapshot, which marks all existing entries as not yet copied.
     pub fn begin_snapshot(&mut self) {
         assert!(!self.snapshotting, "a snapshot ends before the next begins");
         self.parity ^= PARITY;
         self.snapshotting = true;
     }
 
-    /// Ends a snapshot in which everything was taken.
+    /// Ends a snapshot that has copied all entries.
     pub fn end_snapshot(&mut self) {
         self.snapshotting = false;
     }
@@ -77,8 +77,8 @@ impl Table {
         }
     }
 
-    /// Visits the untaken entries that a write to this hash may change: those with the same tag, which means the key's
-    /// entry, if it exists, and rarely another.
+    /// Visits the entries that a write to this hash may change and that the snapshot has not copied yet. These are the
+    /// entries with the same tag: the key's own entry, if it exists, and rarely another.
     #[inline]
     pub fn take_before_change(&mut self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) {
         let (segment, mut index) = self.home_of(hash);
@@ -110,7 +110,7 @@ impl Table {
         }
     }
 
-    /// Does this key exist, and has the running snapshot already taken it or no need for it?
+    /// Whether this key exists, and the running snapshot has either copied it already or does not need it.
     pub fn is_taken(&self, hash: u64, key: &[u8]) -> bool {
         let (segment, index) = self.home_of(hash);
         // SAFETY: the segment is live, and `index` is one of its buckets.
@@ -118,7 +118,7 @@ impl Table {
         self.get(hash, key).is_some_and(|entry| is_walked || entry.is_taken())
     }
 
-    /// Marks the entry that was inserted here during a snapshot.
+    /// Marks an entry that was inserted during a snapshot, so that the snapshot skips it.
     #[cold]
     pub(super) fn mark_born(&mut self, position: Position) {
         // SAFETY: as in walk_bucket.
@@ -159,7 +159,8 @@ impl Table {
                         has_long_entries |= bytes > super::SLOTS * 64;
                         if shown >= STEP_BYTES && behind + 1 < buckets {
                             self.walk_back(segment, behind + 1);
-                            // A segment spans many cursors.
+                            // Zero means finished, so set the lowest bit. The cursor stays in the same segment, which
+                            // spans many cursor values.
                             return cursor | 1;
                         }
                     }
@@ -265,7 +266,7 @@ mod tests {
         table.begin_snapshot();
         let (mut seen, mut cursor) = (Vec::new(), 0);
         loop {
-            // Some are replaced, and as many are new to the table: segments grow and split under the walk.
+            // Replace some keys and add as many new ones, so that segments grow and split during the scan.
             for _ in 0..4 {
                 let n = rng.below(keys);
                 let key = format!("key:{n}").into_bytes();

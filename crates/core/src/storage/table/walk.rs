@@ -91,7 +91,7 @@ impl Table {
         self.cursor_behind(hash, segment, depth, home)
     }
 
-    /// The cursor of the bucket that follows this one, of the segment of this hash (0 at the end).
+    /// The cursor of the bucket after `home` in the segment that covers `hash`, or 0 at the end of the table.
     pub(super) fn cursor_behind(&self, hash: u64, segment: SegmentPtr, depth: u32, home: usize) -> u64 {
         let buckets = usize::from(segment.buckets());
         // The first hash of the next bucket: home + 1 buckets into the segment's interval, rounded up.
@@ -102,13 +102,14 @@ impl Table {
             (((home as u128 + 1) << 32).div_ceil(buckets as u128) << 32) >> depth
         };
         let next = u128::from(prefix) + into;
-        // Rounded up to the cursor's 48 bits this still lies in the next bucket, which is visited whole: even at the
-        // greatest depth a bucket spans more than 2^16 hashes.
+        // Even after rounding up to the cursor's 48 bits, this position is still in the next bucket, because a bucket
+        // spans more than 2^16 hashes at any depth. That bucket is visited in full.
         let next = next.div_ceil(1 << 16) as u64;
         if next >> 48 != 0 { 0 } else { self.cursor_from(next << 16) }
     }
 
-    /// The cursor of the first bucket from this hash on whose slot has keys, if slots are kept apart; 0 if there is none.
+    /// The cursor for this hash. In a table ordered by slot, empty slots are skipped, and 0 is returned if no later
+    /// slot has keys.
     #[inline]
     pub(super) fn cursor_from(&self, hash: u64) -> u64 {
         self.directories.skip_vacant(hash).map_or(0, |hash| hash >> 16)
@@ -181,15 +182,15 @@ impl Table {
         }
     }
 
-    /// Visits about `count` entries from any hash on, each with a hash of its slot (see `KeyHasher::hash_near`). All
-    /// buckets and then all entries are prefetched, so that their cache misses overlap.
+    /// Visits about `count` entries, starting at `hash`. Each is passed with a hash that identifies its slot (see
+    /// `KeyHasher::hash_near`). All buckets and then all entries are prefetched, so that their cache misses overlap.
     pub fn sample_batch(&self, mut hash: u64, count: usize, mut visit: impl FnMut(u64, EntryRef<'_>)) {
         const BUCKETS_MAX: usize = 64;
         let wanted = (count * self.bucket_count).div_ceil(self.len.max(1)).min(self.bucket_count).min(BUCKETS_MAX);
         let mut buckets = SmallVec::<[_; BUCKETS_MAX]>::new();
         while buckets.len() < wanted {
             let (segment, depth) = self.directories.find(hash);
-            // Removing an entry changes the header.
+            // Prefetch the segment's header too, because removing an entry changes it.
             prefetch(segment.header().as_ptr().cast());
             for index in (segment.home(hash, depth)..usize::from(segment.buckets())).take(wanted - buckets.len()) {
                 prefetch(segment.bucket(index).cast());

@@ -3,7 +3,7 @@
 
 use super::halves::{self, Half, Halves};
 
-/// How the components of vectors are kept.
+/// How the components of vectors are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Quantization {
@@ -22,7 +22,8 @@ pub(super) type FloatProduct = fn(&[u8], Halves<'_>) -> f32;
 
 /// Approximate products of one vector with several others, from the upper 16 bits of their floats.
 pub(super) type GroupProduct = fn(&[u8], &[&[Half]; GROUP]) -> [f32; GROUP];
-/// A `GroupProduct` shares its overhead, and the decoding of the first vector, among this many others.
+/// The number of vectors that a `GroupProduct` compares at once. They share the call overhead and the decoding of the
+/// first vector.
 pub(super) const GROUP: usize = 4;
 
 /// Whether a product of floats reads the lower halves of the second vector.
@@ -61,8 +62,8 @@ pub(super) fn bit_product() -> Product {
     bits
 }
 
-/// The fastest dot products of floats: the exact function, and the rough function, which reads only the upper halves of
-/// the second vector and is off by `halves::ROUGH_ERROR` at most.
+/// The fastest dot product functions for floats: an exact one, and an approximate (*rough*) one that reads only the
+/// upper 16 bits of the second vector's components, with an error of at most `halves::ROUGH_ERROR`.
 pub(super) fn dot_products() -> (FloatProduct, FloatProduct) {
     #[cfg(target_arch = "x86_64")]
     if avx2::is_there() {
@@ -81,12 +82,12 @@ pub(super) fn squared_differences() -> (FloatProduct, FloatProduct) {
     (f32s::<EXACT, SQUARES>, f32s::<ROUGH, SQUARES>)
 }
 
-/// The rough function of `dot_products` for groups.
+/// The approximate function of `dot_products`, applied to a group of vectors at once.
 pub(super) fn group_dot_products() -> GroupProduct {
     group_product::<PRODUCTS>()
 }
 
-/// The rough function of `squared_differences` for groups.
+/// The approximate function of `squared_differences`, applied to a group of vectors at once.
 pub(super) fn group_squared_differences() -> GroupProduct {
     group_product::<SQUARES>()
 }
@@ -99,8 +100,8 @@ fn group_product<const IS_SQUARES: bool>() -> GroupProduct {
     |a, group| group.map(|b| f32s::<ROUGH, IS_SQUARES>(a, (b, b)))
 }
 
-/// The lower half that a rough function assumes. `MIDDLE` would turn the difference of two zeros into a subnormal number,
-/// which some processors multiply slowly.
+/// The value that the approximate functions assume for the lower 16 bits of a float. For squared differences, `MIDDLE`
+/// would turn the difference of two zeros into a subnormal number, which some CPUs multiply slowly.
 const fn assumed_lower(is_squares: bool) -> u16 {
     if is_squares { 0 } else { halves::MIDDLE }
 }
@@ -151,7 +152,7 @@ mod avx2 {
     }
 
     pub fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
-        // SAFETY: the parent module names this function only where the processor has AVX2 and FMA.
+        // SAFETY: the parent module selects this function only if the CPU has AVX2 and FMA.
         unsafe { f32s_avx2::<IS_EXACT, IS_SQUARES>(a, b) }
     }
 
@@ -195,7 +196,7 @@ mod avx2 {
             }
         }
         let mut done = a_uppers.len() - a_uppers.len() % STEP;
-        // The exact product keeps its order of additions, on which the scores of vector sets depend.
+        // The exact dot product skips this loop, because the scores of vector sets depend on its order of additions.
         while (IS_SQUARES || !IS_EXACT) && done + 8 <= a_uppers.len() {
             let load = |halves: &[[u8; 2]]| {
                 // SAFETY: eight halves have 16 bytes.

@@ -1,9 +1,8 @@
 //! The graph of a vector set: a hierarchical navigable small world (Malkov and Yashunin, <https://arxiv.org/abs/1603.09320>).
 //!
-//! Each link has its counterpart in the other direction. An element therefore knows all its incoming links, and its
-//! removal touches its neighbours alone. An element whose links are full gives up one that the new neighbour makes
-//! dispensable: from `s` to `x` where the new one is nearer to `x` than `s` is. If `x` would be left with few links, it
-//! gets one to the new element.
+//! Links are bidirectional, so removing an element touches only its neighbours. When a new element links to an element
+//! `s` that has no free link, `s` drops a redundant link: one to an element `x` that is nearer to the new element than
+//! to `s`. If `x` would be left with few links, it is linked to the new element.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -27,7 +26,7 @@ const FETCHED_BYTES: usize = 256;
 /// The sign bit of a float.
 const SIGN: u32 = 1 << 31;
 
-/// An element and its distance, in order of distance, then of number.
+/// An element's ID and its distance, packed so that values sort by distance and then by ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Near(u64);
 
@@ -50,8 +49,8 @@ impl Near {
     }
 }
 
-/// The insertion point of a new element in the graph. Finding it is most of the work of adding the element, and changes
-/// nothing: another thread can do that in a clone of the set.
+/// The insertion point of a new element in the graph. Finding it is most of the work of an insertion, and is read-only,
+/// so another thread can do it on a clone of the set.
 #[derive(Debug)]
 pub struct Site {
     pub(super) vector: Stored,
@@ -60,7 +59,7 @@ pub struct Site {
     /// The candidates for its neighbours on each level that has elements, the lowest first.
     near: Vec<Vec<Near>>,
     numbering: (u64, u64),
-    /// How many elements the set had.
+    /// The number of elements that the set had when this site was found.
     len: usize,
 }
 
@@ -72,7 +71,8 @@ impl Visited {
         Visited(vec![0; len.div_ceil(64)])
     }
 
-    /// Replaces `unvisited` with the elements of a list of links that are met for the first time.
+    /// Marks the linked elements as visited, and replaces the content of `unvisited` with those that were not visited
+    /// before.
     #[inline]
     fn visit(&mut self, links: &[u32], unvisited: &mut Vec<u32>) {
         unvisited.resize(links.len(), 0);
@@ -90,7 +90,7 @@ impl Visited {
 
 /// Which elements a search may return, and how many it may test.
 pub struct Filter<'a> {
-    /// Is this element wanted?
+    /// Returns whether an element may be included in the result.
     pub accepts: &'a mut dyn FnMut(u32) -> bool,
     /// The maximum number of elements to examine.
     pub effort: usize,
@@ -177,7 +177,8 @@ impl VectorSet {
         found.into_sorted_vec()
     }
 
-    /// Takes the elements out of a batch whose upper halves show them to be farther than `distance`.
+    /// Removes the elements from `batch` that are provably farther than `distance`, judging by the upper 16 bits of
+    /// their components.
     fn drop_farther(&self, vector: &Stored, distance: f32, batch: &mut Vec<u32>) {
         let Kernel::F32(measure) = &self.kernel else { return };
         batch.retain(|&id| {
@@ -220,9 +221,10 @@ impl VectorSet {
         Site { vector, level, near, numbering: self.numbering(), len: self.len() }
     }
 
-    /// Can an element with this vector be added at a site that was found a while ago?
+    /// Whether an insertion point that was found earlier is still valid for this vector.
     pub fn fits(&self, site: &Site, vector: &Stored) -> bool {
-        // A copy of the set has the same numbering, and may have other elements.
+        // A copy of the set reports the same `numbering` but may hold other elements, so check that each candidate
+        // exists.
         let is_there =
             |near: &Near, level| (near.id() as usize) < self.len() && (level == 0 || self.level(near.id()) >= level);
         site.vector == *vector
@@ -236,12 +238,12 @@ impl VectorSet {
         (self.uid, self.added.wrapping_sub(self.len() as u64))
     }
 
-    /// How many levels up to this one have elements.
+    /// The number of non-empty graph levels from 0 up to `level`.
     fn levels_up_to(&self, level: usize) -> usize {
         self.entry.map_or(0, |entry| level.min(self.level(entry)) + 1)
     }
 
-    /// Links an element that has no links yet to those near to it.
+    /// Links a new element, which has no links yet, to its nearest neighbours.
     pub(super) fn connect(&mut self, id: u32, site: &Site) {
         // Elements added since the site was found often come from the same batch, and are the most similar.
         let newer = (site.len as u32..id).rev().take(CHOICES);
@@ -284,7 +286,7 @@ impl VectorSet {
         if chosen.is_empty()
             && let Some(&nearest) = near.first()
         {
-            // Every candidate's links are full of nearer neighbours, so splice the element into an existing link.
+            // No candidate has a link to spare, so splice the element into an existing link.
             let farthest = self.nearest_links(nearest.id(), level).last().copied();
             if let Some(farthest) = farthest {
                 self.unlink(nearest.id(), farthest.id(), level);
@@ -339,7 +341,7 @@ impl VectorSet {
         self.links(id, level).last() == Some(&NONE)
     }
 
-    /// Links two elements. Both must have a free link, and must not be linked already.
+    /// Links two elements. Both must have a free link slot, and they must not be linked already.
     pub(super) fn link(&mut self, a: u32, b: u32, level: usize) {
         for (from, to) in [(a, b), (b, a)] {
             let end = self.neighbours(from, level).len();

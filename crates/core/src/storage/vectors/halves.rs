@@ -1,12 +1,14 @@
-//! Floats kept in two halves, so that a search reads half of each vector that it passes over.
+//! Vectors of floats whose upper and lower 16 bits are stored separately, so that a search reads only half of each
+//! vector that it rejects.
 //!
 //! ```text
 //! | upper 16 bits of each component | lower 16 bits of each component |
 //! ```
 //!
-//! The upper halves have sign, exponent and 7 bits of the fraction. With `MIDDLE` in place of its lower half a component is off by
-//! 2^-8 of itself at most, and so is the product of two vectors of length 1 (Cauchy and Schwarz). A search waits for memory, not
-//! for arithmetic, and most vectors that it meets are too far by more than that.
+//! An upper half holds the sign, the exponent and 7 fraction bits. With `MIDDLE` as its lower half, a component has a
+//! relative error of at most 2^-8. By the Cauchy-Schwarz inequality, the same bound holds for the dot product of two
+//! unit vectors. A search is memory-bound, and most vectors that it visits exceed the distance limit by more than this
+//! error.
 
 /// Sixteen bits of a component, little-endian.
 pub(super) type Half = [u8; 2];

@@ -6,10 +6,10 @@ use super::{Quantization, Shape, Stored, VectorSet, halves};
 /// The highest level that is accepted from a file.
 pub const LOADED_LEVEL_MAX: usize = 16;
 
-/// A set that grows element by element. Its links hold numbers of the file until `finish`.
+/// A vector set that is being loaded. Until `finish`, its links hold the element IDs of the file.
 pub struct Loader {
     set: VectorSet,
-    /// The number of the first element.
+    /// The file's ID of the first loaded element.
     first: Option<u64>,
     greatest: u64,
     /// Each element's ID in the file, with its index in the set.
@@ -57,8 +57,8 @@ impl Loader {
         true
     }
 
-    /// The set. None if two elements have one number. The salt must be secret, or a crafted file could make unpaired
-    /// links cancel out in the symmetry check.
+    /// Returns the loaded set, or None if two elements have the same ID. The salt must be secret, or a crafted file
+    /// could make unpaired links cancel out in the symmetry check.
     pub fn finish(mut self, salt: u64) -> Option<VectorSet> {
         self.numbers.sort_unstable();
         if self.numbers.windows(2).any(|pair| pair[0].0 == pair[1].0) {

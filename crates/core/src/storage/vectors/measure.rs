@@ -15,7 +15,7 @@ pub enum Metric {
     L2,
 }
 
-/// A metric with its functions for this processor.
+/// A distance metric, with the implementations selected for this CPU.
 #[derive(Clone, Copy)]
 pub(super) struct Measure {
     pub metric: Metric,
@@ -35,7 +35,8 @@ impl Measure {
         Measure { metric, exact, rough, rough_group, length_max: 0.0 }
     }
 
-    /// Never NaN. For `Metric::Cosine` it is 0 for the same direction and 2 for the opposite one.
+    /// The distance between two vectors, which is never NaN. For `Metric::Cosine` it is 0 for the same direction and 2
+    /// for the opposite one.
     #[inline]
     pub fn distance(&self, vector: &[u8], other: Halves<'_>) -> f32 {
         let product = (self.exact)(vector, other);
@@ -71,8 +72,8 @@ impl Measure {
                 1.0 - rough - ROUGH_ERROR * (vector.length * self.length_max) - f32::EPSILON > distance
             }
             Metric::L2 => {
-                // Truncation moves an element by at most 2^-7 of its length, and an element within `radius` is at most
-                // that much longer than the vector.
+                // Truncating a vector's components moves it by at most 2^-7 of its length, and an element within
+                // `radius` is at most `radius` longer than the query vector.
                 let radius = distance.sqrt();
                 let reach = radius + 2.0 * ROUGH_ERROR * (vector.length + radius);
                 rough > reach * reach + f32::MIN_POSITIVE

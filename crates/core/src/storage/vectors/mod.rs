@@ -1,7 +1,8 @@
-//! Vector sets: elements with a vector each, and a graph that leads to those nearest to another vector.
+//! Vector sets: named elements with one vector each, and a graph for approximate nearest-neighbour search.
 //!
-//! Elements are numbered from 0 without gaps: the last one takes the number of one that is removed. Vectors, links and
-//! the rest are in separate arrays (`records`), so that a write during a snapshot copies links, but no vectors.
+//! Elements are numbered from 0 without gaps: when an element is removed, the last element takes its number. Vectors,
+//! links and the rest are in separate arrays (`records`), so that a write during a snapshot copies links, but no
+//! vectors.
 //!
 //! Search indexes use the same graph through `UnnamedSet`, which adds other metrics.
 
@@ -37,26 +38,26 @@ pub use projection::Projection;
 use records::{RECORDS_MAX, Records};
 pub use unnamed::UnnamedSet;
 
-/// With at most this many elements per `ef`, a search scans all elements instead of following the graph.
+/// If the set has at most `ef` times this many elements, a search scans all of them instead of using the graph.
 const SCANNED_PER_EF: usize = 16;
 /// The number of elements sampled to estimate the memory of names and attributes.
 const MEMORY_SAMPLES: usize = 64;
 
-/// The properties that a vector set gets with its first element and keeps.
+/// The properties of a vector set that are fixed when its first element is added.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Components of a stored vector.
+    /// The number of components in a stored vector.
     pub dim: usize,
     /// How the components are quantized.
     pub quantization: Quantization,
-    /// Links of an element on each level but the lowest, which has twice as many.
+    /// The maximum number of links per element on each upper level. The lowest level allows twice as many.
     pub m: usize,
     /// The projection that reduces the dimension of input vectors.
     pub projection: Option<Projection>,
 }
 
-/// A vector as it is stored: the direction by itself, and the length. Metrics other than cosine store the components
-/// as given instead of the direction.
+/// A vector in stored form: its normalized direction and its length. Metrics other than cosine store the original
+/// components instead of the direction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stored {
     /// The quantized components. For `Int8`, the largest magnitude follows as a float.
@@ -95,7 +96,7 @@ pub struct VectorSet {
     /// Where searches begin: an element of the highest level.
     entry: Option<u32>,
     with_attributes: usize,
-    /// Elements that were ever added.
+    /// The number of elements ever added.
     added: u64,
     uid: u64,
 }
@@ -134,12 +135,12 @@ impl VectorSet {
         self.items.len()
     }
 
-    /// Has it no elements?
+    /// Whether the set has no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// May another element be added?
+    /// Whether the set has reached the maximum number of elements.
     pub fn is_full(&self) -> bool {
         self.len() == RECORDS_MAX
     }
@@ -217,7 +218,8 @@ impl VectorSet {
         self.vectors.get(id) == vector.bytes && self.items.get(id)[0].length == vector.length
     }
 
-    /// Never NaN. For `Metric::Cosine` it is 0 for the same direction and 2 for the opposite one.
+    /// The distance from a vector to an element, which is never NaN. For `Metric::Cosine` it is 0 for the same
+    /// direction and 2 for the opposite one.
     #[inline]
     fn distance_to(&self, vector: &[u8], id: u32) -> f32 {
         let other = self.vectors.get(id);
@@ -237,19 +239,19 @@ impl VectorSet {
         self.distance_to(&vector.bytes, id)
     }
 
-    /// Adds an element under a new name, linked to its neighbours among about `ef` that are near.
+    /// Adds an element with a new name. Its neighbours are chosen among about `ef` nearby candidates.
     pub fn insert(&mut self, name: &[u8], vector: &Stored, attributes: Option<&[u8]>, ef: usize, rng: &mut Rng) {
         let site = self.find_site(vector.clone(), ef, rng);
         self.insert_at(name, attributes, &site);
     }
 
-    /// Adds an element under a new name at a site that `fits`.
+    /// Adds an element with a new name at an insertion point, which `fits` must have accepted.
     pub fn insert_at(&mut self, name: &[u8], attributes: Option<&[u8]>, site: &Site) {
         let id = self.push(name, &site.vector, attributes, site.level);
         self.connect(id, site);
     }
 
-    /// About how many nanoseconds one comparison of vectors takes on a usual processor.
+    /// The estimated time of one vector comparison on a typical CPU, in nanoseconds.
     pub fn compare_ns(&self) -> usize {
         compare_ns(self.shape.quantization.bytes(self.shape.dim))
     }
@@ -315,7 +317,7 @@ impl VectorSet {
         found
     }
 
-    /// The `count` elements nearest to a vector, in order: compares all.
+    /// The exact `count` nearest neighbours of a vector, in order, found by comparing it with all elements.
     pub fn scan(&self, vector: &Stored, count: usize, filter: Option<Filter<'_>>) -> Vec<Near> {
         let near = |id| Near::new(self.distance_to(&vector.bytes, id), id);
         let all = (0..self.len() as u32).map(near);
@@ -358,7 +360,7 @@ impl VectorSet {
             + sampled * self.len() / samples.max(1)
     }
 
-    /// Roughly how many allocations freeing the set takes.
+    /// The approximate number of allocations that dropping the set frees.
     pub fn free_effort(&self) -> usize {
         self.len() * 2 + self.with_attributes
     }

@@ -1,8 +1,8 @@
 //! Random projection: reduces the dimension of vectors, and approximately preserves their angles.
 //!
-//! The matrix is that of Redis, so that the same vectors come out on both: its rows are the first of a Walsh-Hadamard
-//! matrix, divided by the root of the number of components. A fast transform multiplies by it without storing the
-//! matrix.
+//! The matrix is the same as in Redis, so that both produce the same vectors. It consists of the first rows of a
+//! Walsh-Hadamard matrix, divided by the square root of the number of components. A fast transform multiplies by it
+//! without storing the matrix.
 
 use crate::storage::shared::Shared;
 
@@ -10,7 +10,8 @@ use crate::storage::shared::Shared;
 #[derive(Clone, Debug)]
 pub struct Projection {
     input_dim: usize,
-    /// The matrix in row-major order, if a file had one that differs from Redis's.
+    /// The matrix in row-major order. It is stored only if a loaded file had a matrix that differs from Redis's
+    /// standard one.
     other: Option<Shared<Vec<f32>>>,
 }
 

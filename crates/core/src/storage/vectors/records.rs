@@ -1,14 +1,15 @@
-//! `Records`: an array of records of one length, in shared blocks. A clone takes one reference for some hundred blocks; a later
-//! writer copies the block that it changes.
+//! `Records`: an array of fixed-length records in shared blocks. Cloning increments one reference count per few hundred
+//! blocks, and a later write copies the block that it changes.
 
 use crate::storage::alloc::good_size;
 use crate::storage::shared::Shared;
 
-/// Bytes that a block has at most, unless one record is longer.
+/// The maximum size of a block, unless a single record is larger.
 const BLOCK_BYTES: usize = 1 << 13;
 const CHUNK_SHIFT: u32 = 7;
 const CHUNK_BLOCKS: usize = 1 << CHUNK_SHIFT;
-/// The maximum number of records. Up to this limit `Records::place` divides exactly, since a block has fewer than 2^15.
+/// The maximum number of records. Up to this limit, the multiplication by a reciprocal in `Records::place` is an exact
+/// division, because a block has fewer than 2^15 records.
 pub(super) const RECORDS_MAX: usize = 1 << 31;
 const RECIPROCAL_SHIFT: u32 = 48;
 
@@ -91,7 +92,7 @@ impl<T: Clone> Records<T> {
         &mut block.make_mut(0)[at..at + self.stride]
     }
 
-    /// Adds a record behind the last.
+    /// Appends a record.
     pub fn push(&mut self, record: impl IntoIterator<Item = T>) {
         assert!(self.len < RECORDS_MAX);
         let (block, at) = self.place(self.len as u32);

@@ -16,7 +16,8 @@ fn shape(dim: usize, quantization: Quantization, m: usize) -> Shape {
     Shape { dim, quantization, m, projection: None }
 }
 
-/// The same set, through the numbers and links that a file has. Redis writes the last element first, or the first one.
+/// Rebuilds the set through the loader, from element IDs and links as a file stores them. Redis may write the elements
+/// in either order, which `is_reversed` selects.
 fn reloaded(set: &VectorSet, is_reversed: bool) -> VectorSet {
     let mut loader = Loader::new(set.shape().clone());
     let mut ids: Vec<u32> = (0..set.len() as u32).collect();

@@ -26,7 +26,8 @@ enum Elements {
         /// The name that all elements share.
         blank: Name,
     },
-    /// The halves are in separate arrays. Otherwise the processor would read the lower halves ahead during a scan.
+    /// A set without a graph. The upper and lower halves are in separate arrays, so that the CPU does not prefetch the
+    /// lower halves during a scan.
     Flat { uppers: Records<Half>, lowers: Records<Half> },
 }
 
@@ -66,8 +67,8 @@ impl UnnamedSet {
         self.len() == RECORDS_MAX
     }
 
-    /// The stored form of a vector. None if the vector has no distance from others: its size is wrong, a component is
-    /// not finite, or it has no direction and the metric is cosine.
+    /// Converts a vector to the stored form. None if distances to it are undefined: its dimension is wrong, a component
+    /// is not finite, or it is the zero vector and the metric is cosine.
     pub fn store(&self, vector: &[f32]) -> Option<Stored> {
         let length = vector.iter().map(|&component| f64::from(component) * f64::from(component)).sum::<f64>().sqrt();
         let scale = if self.measure.metric == Metric::Cosine { 1.0 / length } else { 1.0 };
@@ -110,7 +111,8 @@ impl UnnamedSet {
         }
     }
 
-    /// The distance of an element from a vector. Never NaN; except for the inner product, 0 if they are equal.
+    /// The distance from a vector to an element, which is never NaN. It is 0 for equal vectors, except with the inner
+    /// product metric.
     #[inline]
     pub fn distance(&self, vector: &Stored, id: u32) -> f32 {
         let other = self.halves(id);
@@ -195,7 +197,7 @@ impl UnnamedSet {
         }
     }
 
-    /// Asserts that records and links agree.
+    /// Asserts that the records and the graph's links are consistent.
     pub fn check_invariants(&self) {
         match &self.elements {
             Elements::Graph { set, .. } => {

@@ -11,17 +11,18 @@ use super::score_tree::ScoreTree;
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
 
-/// Bounds the temporary memory, which is 16 bytes per member.
+/// The maximum number of members that the builder accepts. It bounds the temporary memory, which is 16 bytes per
+/// member.
 const BUILT_MAX: usize = 1 << 23;
 
 /// A sorted set under construction.
 pub struct ZsetBuilder {
     seed: HashSeed,
-    /// How each member compares with its successor, once there are two.
+    /// Whether the members arrive in ascending or descending order; None until there are two.
     order: Option<Ordering>,
-    /// In the order of arrival.
+    /// The completed leaves, in input order.
     leaves: Vec<ScoreLeaf>,
-    /// The latest members, which are in no leaf yet, and the last of them.
+    /// The members not yet stored in a leaf. `last` is the most recently added member.
     pending: Texts,
     last: Vec<u8>,
     /// The hash and score of every member.

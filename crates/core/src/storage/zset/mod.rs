@@ -75,7 +75,7 @@ impl Zset {
         self.score_of(self.seed.hash(member), member)
     }
 
-    /// How many members come before this one, and its score.
+    /// The member's zero-based rank and its score.
     pub fn rank(&self, member: &[u8]) -> Option<(u64, f64)> {
         let ranked = |score| self.tree.rank(score, member).map(|rank| (rank, score));
         self.index.candidates(self.seed.hash(member)).find_map(ranked)
@@ -121,11 +121,11 @@ impl Zset {
     /// Visits about `count` members from `cursor`, and returns the next cursor. A scan starts and ends with cursor 0. A
     /// member that exists throughout a scan is visited, despite concurrent changes.
     ///
-    /// The cursor is a position in the order of the members' fingerprints, which no change moves. The index tells the
-    /// scores of those that come next; a member is then found by its hash among those of its score. That takes time
-    /// linear in the number of members with the score, so the batch is enlarged to amortize it: a whole scan takes at
-    /// most `SCAN_EFFORT` steps a member. (Walking such members by rank instead would miss one whose score changes from
-    /// one large group, not walked yet, to another that was.)
+    /// The cursor is a position in the order of the members' fingerprints, which is stable under all changes. The index
+    /// yields the scores of the next members; a member is then found by its hash among those of its score. That takes
+    /// time linear in the number of members with the score, so the batch is enlarged to amortize it: a whole scan takes
+    /// at most `SCAN_EFFORT` steps per member. (Scanning such members by rank instead would miss a member that moves
+    /// from an unscanned group of equal scores to a scanned group.)
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(f64, &[u8])) -> u64 {
         let mut wanted: Vec<(u32, f64)> = Vec::new();
         let (mut position, mut target) = (Some(cursor as u32), count.max(1));
@@ -150,8 +150,8 @@ impl Zset {
         position.map_or(0, u64::from)
     }
 
-    /// Adds entries of the index from a fingerprint on to `wanted`, until there are `target`; those of one fingerprint
-    /// together. Returns the fingerprint to resume from, if any is left.
+    /// Appends index entries to `wanted`, starting at the fingerprint `from`, until it holds `target` entries. Entries
+    /// with equal fingerprints are never separated. Returns the fingerprint to resume from, or None at the end.
     fn gather(&self, from: u32, target: usize, wanted: &mut Vec<(u32, f64)>) -> Option<u32> {
         let (mut position, mut passed) = (from, 0);
         while wanted.len() < target && passed < target.saturating_add(SCAN_EMPTY_MAX) {
@@ -187,7 +187,7 @@ impl Zset {
         size_of::<Zset>() + self.tree.memory_bytes() + self.index.memory_bytes()
     }
 
-    /// Panics unless the structure is sound.
+    /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         self.tree.check_invariants();
         self.index.check_invariants();
@@ -203,7 +203,7 @@ impl Zset {
     }
 }
 
-/// Runs of entries of one score.
+/// Splits the entries into runs of equal score.
 fn groups(entries: &[(u32, f64)]) -> impl Iterator<Item = &[(u32, f64)]> {
     entries.chunk_by(|a, b| a.1 == b.1)
 }
@@ -273,7 +273,7 @@ mod tests {
     fn a_scan_returns_all_that_stays_whatever_changes() {
         let mut rng = Rng::new(7);
         let size = if cfg!(miri) { 200 } else { 5000 };
-        // Few different scores, then many.
+        // Test with few distinct scores, and then with many.
         for scores in [1, 3, 100, 1 << 30] {
             let mut zset = Zset::new(HashSeed::new(scores));
             let score = |rng: &mut Rng| rng.below(scores) as f64 - 1.0;

@@ -1,9 +1,10 @@
-//! `ScoreIndex`: from a member of a sorted set to its score, without storing the member again.
+//! `ScoreIndex`: maps a member of a sorted set to its score, without storing the member again.
 //!
 //! Extendible hashing (`directory`) over segments of (fingerprint, score). The fingerprint is the leading half of the
-//! member's hash, so a segment can split without knowing its members. Different members may share a fingerprint: what
-//! the index yields are candidates, and `Zset` looks (score, member) up in its tree to know. In a segment of depth d an
-//! unrelated member matches with probability 2^(d-32) per entry: one lookup in 3000 meets one in a set of a million.
+//! member's hash, so a segment can split without knowing its members. Different members may share a fingerprint, so the
+//! index yields candidate scores, which `Zset` verifies by looking up (score, member) in its tree. In a segment of
+//! depth d an unrelated member matches with probability 2^(d-32) per entry: in a set of a million members, one lookup
+//! in 3000 gets a false candidate.
 //!
 //! ```text
 //! | count u16 | width u16 | fingerprints: slots x u32 | scores: slots x width | slack below one slot |
@@ -73,8 +74,8 @@ impl ScoreIndex {
         })
     }
 
-    /// The entries of the segment that covers a fingerprint (the leading half of a hash): fingerprint and score, unordered; and
-    /// the first fingerprint that it does not cover, if any is left.
+    /// Returns the unordered (fingerprint, score) entries of the segment that covers a fingerprint, and the first
+    /// fingerprint of the next segment, if any. A fingerprint is the upper half of a hash.
     pub fn segment_at(&self, fingerprint: u32) -> (impl Iterator<Item = (u32, f64)>, Option<u32>) {
         let (segment, depth) = self.directory.covering(u64::from(fingerprint) << 32);
         let entries = (0..segment.count()).map(|index| (segment.fingerprint(index), segment.score(index)));
@@ -122,7 +123,7 @@ impl ScoreIndex {
         self.directory.memory_bytes()
     }
 
-    /// Panics unless the structure is sound.
+    /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         self.directory.check_invariants(&mut |segment, prefix, depth| segment.check_invariants(prefix, depth));
     }
@@ -209,7 +210,7 @@ impl IndexSegment {
         let wanted = ((hash >> 32) as u32).to_le_bytes();
         let fingerprints = &self.block.bytes()[HEAD..HEAD + 4 * self.count()];
         let mut at = from;
-        // Sixteen at a time without a branch, which compilers turn into vector compares.
+        // Compare sixteen fingerprints at a time without branching, so that the compiler vectorizes the loop.
         for sixteen in fingerprints.get(4 * from..)?.chunks(64) {
             let any = sixteen.chunks_exact(4).fold(false, |any, four| any | (four == wanted));
             if any && let Some(place) = sixteen.chunks_exact(4).position(|four| four == wanted) {
@@ -348,7 +349,7 @@ mod tests {
         assert_eq!(index.len(), count);
     }
 
-    /// `mask` picks the bits in which fingerprints differ: few of them make many members share one.
+    /// `mask` selects the fingerprint bits that vary. With few bits, many members share a fingerprint.
     fn run(seed: u64, steps: usize, mask: u32, whole: bool) {
         let mut rng = Rng::new(seed);
         let (mut index, mut model) = (ScoreIndex::new(), BTreeMap::<u32, Vec<f64>>::new());

@@ -15,7 +15,7 @@ use crate::storage::large::{self, LARGE_POINTER_BYTES, LargeEntry};
 use crate::storage::mover::Mover;
 use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_end, set_slots, u16_at};
 
-/// Members of a full leaf.
+/// The maximum number of members in a leaf.
 pub const MEMBERS_MAX: usize = 64;
 
 /// The maximum length of a member that is stored inline in its leaf.
@@ -133,7 +133,7 @@ impl ScoreLeaf {
         segment_view::relocate(&mut self.block, mover);
     }
 
-    /// Prefetches what cloning writes: the reference count.
+    /// Prefetches the leaf's reference count, which cloning writes.
     #[inline]
     pub fn prefetch_refs(&self) {
         self.block.prefetch(0);
@@ -222,7 +222,7 @@ impl ScoreLeaf {
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
         for index in range.clone().filter(|&index| view.is_large(index)) {
-            // SAFETY: a member out of line has its pointer there; its bytes are cut out below.
+            // SAFETY: an out-of-line member has its pointer there, and those bytes are removed below.
             unsafe { large::release(view.packed(index)) };
             released += 1;
         }
@@ -249,8 +249,8 @@ impl ScoreLeaf {
         }
     }
 
-    /// Where to split a full leaf: about half of the packed bytes lie on each side, and at least one member. Each side
-    /// then has room for one more member, since none takes more than an eighth of a leaf.
+    /// The index at which to split a full leaf. Each side gets about half of the packed bytes, and at least one member.
+    /// Each side then has space for another member, since no member exceeds an eighth of a leaf.
     pub fn middle(&self) -> usize {
         let view = self.view();
         let half = view.end() / 2;
@@ -258,7 +258,7 @@ impl ScoreLeaf {
         if view.end() < BYTES_MAX / 2 { view.count() / 2 } else { at.clamp(1, view.count() - 1) }
     }
 
-    /// Leaves the first `index` members here and returns the others.
+    /// Keeps the first `index` members, and returns a new leaf with the others.
     pub fn split_off(&mut self, index: usize) -> ScoreLeaf {
         // Unshare the block first, because the members' references move from it to the two new leaves.
         self.block.bytes_mut();

@@ -19,7 +19,7 @@ const CHILDREN_SPARSE: usize = CHILDREN_MAX / 4;
 const MEMORY_SAMPLES: u64 = 256;
 
 /// An ordered set of members with scores. Scores must not be NaN; 0 and -0 are equal. A member may occur with several
-/// scores: that each has only one is up to `Zset`.
+/// scores: `Zset` is responsible for keeping members unique.
 #[derive(Clone)]
 pub struct ScoreTree {
     root: Node,
@@ -205,11 +205,11 @@ impl ScoreTree {
         self.ranks_between(min, max, |score, _, bound| score < bound, |score, _, bound| score <= bound)
     }
 
-    /// The ranks of the members between the bounds in byte order; empty when the bounds are crossed. Means something
-    /// only while all scores are equal.
+    /// The ranks of the members between the bounds in byte order; empty when the bounds are crossed. The result is
+    /// meaningful only if all scores are equal.
     pub fn lex_range(&self, min: Bound<&[u8]>, max: Bound<&[u8]>) -> Range<u64> {
-        // Separators are cut down to less than a member only where scores differ: with equal scores they are
-        // prefixes, which compare as members do.
+        // A separator omits the member only where scores differ. With equal scores, separators are prefixes of members,
+        // and compare as members do.
         self.ranks_between(min, max, |_, member, bound| member < bound, |_, member, bound| member <= bound)
     }
 
@@ -272,7 +272,7 @@ impl ScoreTree {
         bytes
     }
 
-    /// Panics unless the structure is sound.
+    /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         assert_eq!(self.root.check(None, None).0, self.len);
         let mut last: Option<(f64, &[u8])> = None;
@@ -476,8 +476,8 @@ fn insert_in_leaf(leaf: &mut ScoreLeaf, score: f64, member: &[u8]) -> Inserted {
     if leaf.insert(index, score, member) {
         return Inserted::Added;
     }
-    // Splitting at the end keeps leaves full under ascending inserts. Otherwise both halves get free space: see
-    // `middle`.
+    // Splitting at the end keeps leaves full under ascending inserts. Other inserts split in the middle, so that both
+    // halves have free space.
     let at = if index == leaf.count() { index } else { leaf.middle() };
     let mut right = leaf.split_off(at);
     let to_left = index < at || (index == at && right.count() > 0);
@@ -498,7 +498,7 @@ fn separator_between(left: &ScoreLeaf, right: &ScoreLeaf) -> Separator {
 }
 
 impl Inner {
-    /// The child that holds this key if any does.
+    /// The index of the child whose range covers this score and member.
     #[inline]
     fn child_of(&self, score: f64, member: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.scores.len());
@@ -514,7 +514,7 @@ impl Inner {
         low
     }
 
-    /// The child in which `before` turns false.
+    /// The index of the child that contains the first member for which `before` is false.
     fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
         let (mut low, mut high) = (0, self.scores.len());
         while low < high {

@@ -1,9 +1,9 @@
 //! Finds templates that a dictionary lacks: long passages that recur in the samples.
 //!
-//! Values that were written over time have one dictionary for each generation of their content. A file or a slot import
+//! When values are written over time, each generation of their content gets its own dictionary. A file or a slot import
 //! delivers all generations interleaved, and then one dictionary has to hold all their templates.
 
-/// Texts are compared by the hashes of their passages of this length. About one passage in 16 takes part.
+/// The length of the passages whose hashes are used to compare texts. About one passage in 16 is sampled.
 const PASSAGE_BYTES: u32 = 32;
 const SKIPPED_BITS: u32 = 4;
 const HASH_BITS: u32 = 22;
@@ -13,8 +13,8 @@ pub(super) const MEMORY_BYTES: usize = 2 << (HASH_BITS - 3);
 /// A set of passages, with a few false positives.
 struct Passages(Vec<u8>);
 
-/// One sample of each template that the dictionary lacks, and their near-duplicates. None unless the near-duplicates
-/// make up an eighth of the missing content.
+/// Returns one sample for each template that the dictionary lacks, and the other samples that nearly duplicate them.
+/// None unless the duplicated passages exceed an eighth of all passages that the dictionary lacks.
 pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<[Vec<&'a [u8]>; 2]> {
     let (mut known, mut added) = (Passages::new(), Passages::new());
     known.add(dictionary);

@@ -9,12 +9,13 @@ use super::tree::{self, Child, Tree};
 use super::value::Form;
 use super::{Container, Document, Kind, Value};
 
-/// A value is `scalar`, or `open`, then for each item an optional `name`, a value and `end_item`, then `close`.
+/// Builds a document from a sequence of calls. A scalar is added by `scalar`. A container is added by `open`, then an
+/// optional `name`, a value and `end_item` for each item, and finally `close`.
 #[derive(Default)]
 pub(super) struct Builder {
     /// The packed items of all open containers.
     bytes: Vec<u8>,
-    /// The value that has just ended, if it is not in `bytes`.
+    /// The most recently completed value, if it is too large to be packed in `bytes`.
     large: Option<Document>,
 }
 
@@ -82,7 +83,7 @@ impl Builder {
     #[inline]
     pub(super) fn name(&mut self, open: &mut Open, name: &[u8]) {
         packed::write_name(&mut self.bytes, open.kind, name);
-        // The hash only saves most small objects the search for repeated names, so it need not resist collisions.
+        // The hash only lets most small objects skip the search for duplicate names, so it need not resist collisions.
         let sample = |index: usize| name.get(index).map_or(0, |byte| usize::from(*byte));
         let hash = name.len() * 37 + sample(0) * 11 + sample(name.len() / 2) * 5 + sample(name.len().wrapping_sub(1));
         let (word, bit) = (&mut open.name_bits[hash / 64 % 4], 1 << (hash % 64));

@@ -28,7 +28,7 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// `depth` containers enclose the value.
+    /// Decodes one value, which is nested in `depth` containers.
     fn value(&mut self, depth: usize) -> Result<()> {
         let (major, info, argument) = self.head()?;
         let scalar = match (major, info) {

@@ -1,4 +1,4 @@
-//! An owned JSON value, and the elementary changes of one. Callers check types, positions and the depth first.
+//! An owned JSON value, and its primitive mutations. Callers must check types, positions and the nesting depth first.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) enum Node {
     Tree(Arc<Tree>),
 }
 
-/// A value to change, and the caller's number for it.
+/// The location of a value to change, and an index by which the caller identifies it.
 pub(super) type Target = (Location, usize);
 
 /// Receives a value, the number of its target, and the kind of its container.
@@ -73,7 +73,8 @@ impl Document {
     /// Removes the elements at these ascending positions from an array.
     pub(super) fn remove_elements(&mut self, positions: &[usize]) {
         let ranges = || positions.chunk_by(|left, right| left + 1 == *right);
-        // Removing a range copies a run, so with more ranges than runs it is cheaper to copy the array once.
+        // Each range removal copies one packed run, so if there are more ranges than runs, it is cheaper to rebuild the
+        // array once.
         if !matches!(self.0, Node::Tree(_)) || ranges().count() <= 1 + self.size() / packed::BYTES_MAX {
             return ranges().rev().for_each(|range| self.remove_range(range[0]..range[0] + range.len()));
         }
@@ -129,8 +130,8 @@ impl Document {
         self.edit_each(&[(location, 0)], &mut |value, _, _| change.take().expect("one target")(value));
     }
 
-    /// Calls `change` for each of the sorted targets, for a value before its container. A run of packed items is
-    /// copied once for all of its targets.
+    /// Calls `change` for each of the sorted targets. A nested value is changed before its container. A run of packed
+    /// items is copied only once for all of its targets.
     pub(super) fn edit_each(&mut self, targets: &[Target], change: Change<'_>) {
         debug_assert!(targets.is_sorted());
         self.edit_below(targets, 0, None, change);
@@ -157,7 +158,7 @@ impl Document {
         own.iter().for_each(|(_, number)| change(self, *number, parent));
     }
 
-    /// A packed container after the changes of its items from a position on.
+    /// Returns a copy of a packed container with `change` applied to its items, starting at `position`.
     fn edited(&self, position: usize, change: ItemChange<'_>) -> Document {
         let Form::Packed { kind, len, items } = self.container().0 else { unreachable!("the container is packed") };
         let (mut leaves, items) = tree::edit_run(kind, items, 0, position, change);
@@ -179,7 +180,7 @@ impl Document {
         }
     }
 
-    /// A packed container with a range of items replaced by at most one.
+    /// Returns a copy of a packed container in which a range of items is replaced by `item`, or removed.
     fn spliced(&self, range: Range<usize>, item: Option<NewItem<'_>>) -> Document {
         let Form::Packed { kind, len, items } = self.container().0 else { unreachable!("the container is packed") };
         let (before, after) = packed::split_around(kind, items, range.start, range.len());

@@ -1,4 +1,4 @@
-//! Values to JSON text, byte for byte as RedisJSON writes it.
+//! Formats values as JSON text, byte for byte as RedisJSON does.
 
 use super::{Budget, Error, Kind, Number, Value};
 
@@ -16,7 +16,7 @@ pub struct Style<'a> {
 /// Writes values, and containers of values that exist only in a reply.
 pub struct Formatter<'a> {
     out: Vec<u8>,
-    /// None for compact text, and after the whitespace has exceeded its limit.
+    /// The whitespace options. None for compact text, and after the whitespace has exceeded its limit.
     style: Option<Style<'a>>,
     /// Bytes of whitespace that may still be written. None once that limit is exceeded.
     whitespace_left: Option<usize>,
@@ -35,7 +35,7 @@ impl Value<'_> {
 }
 
 impl<'a> Formatter<'a> {
-    /// Only whitespace counts against the budget here. The caller charges the values.
+    /// Creates a formatter. It charges only whitespace to the budget; the caller charges the values.
     pub fn new(style: Style<'a>, budget: &Budget) -> Formatter<'a> {
         let is_compact = style.indent.is_empty() && style.newline.is_empty() && style.space.is_empty();
         let (style, whitespace_left) = ((!is_compact).then_some(style), Some(budget.bytes_left()));

@@ -2,36 +2,37 @@
 
 use std::fmt;
 
-/// The most nested arrays and objects. It equals the limit of the text parser, so every document can be loaded again.
+/// The maximum nesting depth of arrays and objects. It equals the limit of the text parser, so every document can be
+/// loaded again.
 pub const DEPTH_MAX: usize = 127;
-/// The longest path.
+/// The maximum length of a path, in bytes.
 pub const PATH_BYTES_MAX: usize = 64 * 1024;
-/// The most nested filters, parentheses, unary operators and function calls in a path.
+/// The maximum nesting depth of filters, parentheses, unary operators and function calls in a path.
 pub const PATH_DEPTH_MAX: usize = 32;
-/// The longest regular expression.
+/// The maximum length of a regular expression, in bytes.
 pub const REGEX_BYTES_MAX: usize = 2048;
-/// The most values that one segment of a path may select.
+/// The maximum number of values that one segment of a path may select.
 pub const MATCHES_MAX: usize = 4_000_000;
-/// The most bytes that one command may add by writing a value to several locations.
+/// The maximum number of bytes that one command may add by writing a value to several locations.
 pub const COPIED_BYTES_MAX: usize = 512 << 20;
 
-/// The steps that every command may take. A step costs about as much as skipping one small value.
+/// The base work budget of every command, in steps. A step costs about as much as skipping one small value.
 const STEPS_MIN: usize = 8_000_000;
-/// Further steps for each byte of the document and the arguments.
+/// The additional budget, in steps, for each byte of the document and the arguments.
 const STEPS_PER_INPUT_BYTE: usize = 16;
-/// Bytes of a reply or of a copy that count as one step.
+/// The number of bytes of a reply or of a copy that count as one step.
 const BYTES_PER_STEP: usize = 2;
 
-/// The work that a command may still do, and the rules that it follows.
+/// The remaining work budget of a command, and whether it follows the current or the legacy rules.
 #[derive(Clone, Debug)]
 pub struct Budget {
     steps: usize,
     /// Bytes that count toward `COPIED_BYTES_MAX`.
     copied_bytes: usize,
     is_limited: bool,
-    /// Does it follow the rules from before Redis 8? See `choose`.
+    /// Whether the command follows the rules from before Redis 8. See `choose`.
     pub is_legacy: bool,
-    /// Has any result depended on the rules?
+    /// Whether any result so far differs between the current and the legacy rules.
     pub is_ambiguous: bool,
 }
 
@@ -48,16 +49,17 @@ pub enum Error {
     TooDeep,
     TooManyMatches,
     TooMuchWork,
-    /// A path that matches nothing does not name a single new member.
+    /// The path matches nothing, and does not identify a single member that could be added.
     NotStatic,
-    /// A path that matches nothing ends in an array index.
+    /// The path matches nothing, and ends in an array index.
     NoSuchIndex,
     IntegerOverflow,
     NotFinite,
 }
 
 impl Budget {
-    /// For a command that has already succeeded on a master. Costs depend on the stored form, which differs among servers.
+    /// The budget for a command that has already succeeded on a master. It has no limit, because costs depend on the
+    /// stored form, which differs among servers.
     pub const UNLIMITED: Budget =
         Budget { steps: usize::MAX, copied_bytes: 0, is_limited: false, is_legacy: false, is_ambiguous: false };
 
@@ -68,8 +70,8 @@ impl Budget {
         budget
     }
 
-    /// Selects the result of the current rules, or that of the legacy rules, by which stored writes are replayed. Any
-    /// change in the result of a write must pass through here, or existing AOFs would yield other data.
+    /// Returns the `legacy` result when stored writes are replayed under the legacy rules, and `current` otherwise. Any
+    /// change to the result of a write must use this function, or replaying existing AOFs would produce different data.
     pub fn choose<T: PartialEq>(&mut self, current: T, legacy: T) -> T {
         self.is_ambiguous |= current != legacy;
         if self.is_legacy { legacy } else { current }

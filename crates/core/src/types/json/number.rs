@@ -31,7 +31,7 @@ impl Number {
         i64::try_from(value).map_or(Number::Uint(value), Number::Int)
     }
 
-    /// None for infinities and NaN.
+    /// Creates a float number. None for infinities and NaN.
     pub fn float(value: f64) -> Option<Number> {
         value.is_finite().then_some(Number::Float(value))
     }
@@ -45,7 +45,7 @@ impl Number {
         }
     }
 
-    /// The numeric order.
+    /// Compares two numbers by value.
     pub fn compare(self, other: Number) -> Option<Ordering> {
         match (self.to_integer(), other.to_integer()) {
             (Some(left), Some(right)) => Some(left.cmp(&right)),

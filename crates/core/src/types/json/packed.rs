@@ -11,9 +11,9 @@
 use super::value::Form;
 use super::{Container, Kind, Number, Value};
 
-/// The most bytes of a packed value, and of a run that has several items. A change copies this much.
+/// The maximum size of a packed value, and of a run of several items. One change copies at most this many bytes.
 pub(super) const BYTES_MAX: usize = 4096;
-/// The most items of a packed container or a run. A lookup scans this many.
+/// The maximum number of items in a packed container or a run. One lookup scans at most this many.
 pub(super) const ITEMS_MAX: usize = 256;
 /// Bytes before the items of a container.
 pub(super) const HEADER_BYTES: usize = 5;

@@ -1,4 +1,5 @@
-//! JSON text to a document. serde_json parses and limits the depth; its errors are also RedisJSON's.
+//! Parses JSON text into a document. serde_json does the parsing and limits the depth. RedisJSON uses it too, so the
+//! error messages match.
 
 use std::fmt;
 

@@ -18,7 +18,7 @@ impl Precision {
         self.round_arrays_with(value, &mut Budget::for_input(0))
     }
 
-    /// Like `round_arrays`, under the rules of a command.
+    /// Like `round_arrays`, under the current or legacy rules that `budget` selects.
     pub fn round_arrays_with(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
         let mut builder = Builder::for_input(value.size());
         self.copy_rounded(&mut builder, value, budget)?;
@@ -48,7 +48,7 @@ impl Precision {
         Some(())
     }
 
-    /// The legacy rules give a 16-bit number the text of the equal 32-bit number.
+    /// Rounds a value to this format. Under the legacy rules, a 16-bit number is printed like the equal 32-bit number.
     fn round(self, value: f64, budget: &mut Budget) -> Option<Number> {
         let nearest = self.nearest(value);
         Number::float(match self {

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use super::document::Node;
 use super::{Document, Kind, Number, Value, packed};
 
-/// The most children of a branch.
+/// The maximum number of children of a branch.
 const FANOUT: usize = 32;
-/// The reference counts of an `Arc`.
+/// The size of the two reference counts of an `Arc`.
 const ARC_BYTES: usize = 2 * size_of::<usize>();
 
 /// The name and value of an item that is about to be stored.
 pub(super) type NewItem<'a> = (&'a [u8], Document);
-/// Changes the value of an item, and returns the next position to change, which is greater.
+/// A callback that changes an item's value, and returns the next (greater) position to change, if any.
 pub(super) type ItemChange<'a> = &'a mut dyn FnMut(&mut Document) -> Option<usize>;
 type ItemRef<'a> = (&'a [u8], Value<'a>);
 
@@ -24,7 +24,7 @@ type ItemRef<'a> = (&'a [u8], Value<'a>);
 pub(super) struct Tree {
     kind: Kind,
     items: Branch,
-    /// Empty in an array.
+    /// The index of an object's member names. It is empty for an array.
     names: Branch,
 }
 
@@ -67,7 +67,8 @@ impl Tree {
         ARC_BYTES + size_of::<Tree>() + self.items.size + self.names.size
     }
 
-    /// The item at a position, the packed items that follow it in its leaf, and the number of both together.
+    /// Returns the item at a position, the packed items that follow it in its leaf, and the total number of these
+    /// items.
     pub(super) fn read_from(&self, position: usize) -> Option<(ItemRef<'_>, &[u8], usize)> {
         match self.items.leaf(position)? {
             (Child::Run { len, items }, offset) => {
@@ -176,7 +177,8 @@ impl Branch {
         }
     }
 
-    /// In a tree of names: the number of smaller names, and the position that is stored for this one.
+    /// Searches the name index. Returns the number of smaller names, and the member position stored for `name`, if it
+    /// exists.
     fn search(&self, name: &[u8]) -> (usize, Option<usize>) {
         let index = self.children.partition_point(|child| child.first_name() <= name).saturating_sub(1);
         let mut rank = self.children[..index].iter().map(Child::len).sum();
@@ -321,7 +323,7 @@ pub(super) fn push_runs(leaves: &mut Vec<Child>, kind: Kind, mut items: &[u8]) {
     while !items.is_empty() {
         let (mut rest, mut len) = (items, 1);
         let (name, value) = packed::take_item(kind, &mut rest);
-        // In a run, every change of the value would copy the name.
+        // A long name gets its own leaf. In a packed run, every change of the value would copy the name.
         if name.len() > packed::BYTES_MAX {
             leaves.push(Child::single(name, value.into()));
             items = rest;
@@ -352,8 +354,9 @@ fn splice_run(kind: Kind, items: &[u8], offset: usize, count: usize, item: Optio
     leaves
 }
 
-/// Changes items of a run that begins at the position `first`, from `position` on. It stops once the run has
-/// overflowed, so that few leaves replace it. Returns leaves, and the packed items that follow them.
+/// Changes the items of a packed run, starting at `position`; the run itself begins at position `first`. Stops once the
+/// run has overflowed, so that only a few leaves replace it. Returns those leaves, and the packed items that follow
+/// them.
 pub(super) fn edit_run(
     kind: Kind,
     mut items: &[u8],

@@ -11,7 +11,7 @@ use super::limits::DEPTH_MAX;
 use super::path::LastStep;
 use super::{Budget, Container, Document, Error, Items, Kind, Location, Number, Path, Value, packed};
 
-/// The cost of applying a merge patch once more.
+/// The cost, per byte of a merge patch, of applying the patch to one more match.
 const MERGE_STEPS_PER_BYTE: usize = 8;
 
 /// The NX and XX options.
@@ -30,7 +30,7 @@ pub enum Write {
     Merge,
 }
 
-/// The most that a change adds at one match.
+/// An upper bound on how much a change enlarges the document at one match.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Growth {
     pub bytes: usize,
@@ -254,8 +254,8 @@ fn spend_merge_removals(target: Option<Container<'_>>, patch: Value<'_>, budget:
     Ok(())
 }
 
-/// Pays for removing `count` members of an object. Each removal copies the name of the last member, which may be the
-/// same long name every time. `candidates` are the members that may become the last.
+/// Charges the budget for removing `count` members of an object. Each removal copies the name of the last member, which
+/// may be the same long name every time. `candidates` are the members that may become the last.
 fn spend_removals<'a>(
     candidates: impl Iterator<Item = (&'a [u8], Value<'a>)>,
     count: usize,

@@ -44,7 +44,7 @@ pub struct Items<'a> {
     tree: Option<(&'a Tree, usize)>,
 }
 
-/// Whether 1 equals 1.0.
+/// Whether a comparison treats an integer and an equal float, such as 1 and 1.0, as equal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Numbers {
     Distinct,

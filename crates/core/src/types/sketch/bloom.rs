@@ -22,10 +22,11 @@ const HASH_64: u32 = 4;
 const NON_SCALING: u32 = 8;
 const OPTIONS_ALL: u64 = 15;
 
-/// No error rate that a double can hold needs more hashes, or can be halved for more layers.
+/// Upper bounds on the number of hashes and of layers. No error rate that a double can represent needs more hashes, or
+/// can be halved often enough for more layers.
 const HASHES_MAX: u64 = 1100;
 const LAYERS_MAX: u64 = 1100;
-/// Bounds counts and sizes, so that sums over all layers cannot overflow.
+/// An upper bound on counts and sizes, chosen so that sums over all layers cannot overflow.
 const COUNT_MAX: u64 = 1 << 52;
 /// RedisBloom's values of ln 2 and its square. The sizes of layers depend on their last digits.
 #[allow(clippy::approx_constant)]
@@ -48,7 +49,7 @@ pub struct Bloom {
 pub struct BloomParameters {
     /// The rate of false positives, between 0 and 1.
     pub error_rate: f64,
-    /// Items of the first layer.
+    /// The capacity of the first layer, in items.
     pub capacity: u64,
     /// The ratio of the capacities of consecutive layers.
     pub expansion: u32,
@@ -81,7 +82,7 @@ struct Shape {
     /// `u64::MAX` divided by the number of addressed bits, which replaces a division per probe by two multiplications.
     reciprocal: u64,
     hashes: u16,
-    /// If not zero, only 2 to this power of bits are addressed.
+    /// If nonzero, only the first 2^`log2_bits` bits of the layer are used.
     log2_bits: u8,
     /// Bits at the end of the bitmap that are not part of the layer.
     padding_bits: u8,
@@ -148,7 +149,7 @@ impl Bloom {
         Ok(Bloom { options: options as u32, expansion: expansion as u32, layers })
     }
 
-    /// May the item have been added?
+    /// Whether the item may have been added. False positives are possible.
     #[inline]
     pub fn contains(&self, item: &[u8]) -> bool {
         let hash = self.hash(item);
@@ -186,7 +187,7 @@ impl Bloom {
         self.layers.iter().map(|layer| layer.shape.capacity).sum()
     }
 
-    /// None if the filter does not scale.
+    /// The capacity ratio of consecutive layers. None if the filter does not scale.
     pub fn expansion(&self) -> Option<u32> {
         (self.options & NON_SCALING == 0).then_some(self.expansion)
     }

@@ -12,7 +12,7 @@ use crate::storage::paged::PagedBytes;
 
 use super::{Budget, CreateError, Sketch};
 
-/// The most rows. Each costs one hash per item.
+/// The maximum number of rows. Each row costs one hash per item.
 pub const DEPTH_MAX: u64 = 65_535;
 /// Counters that a merge sums at a time.
 const MERGE_COUNTERS: usize = 1024;
@@ -88,7 +88,7 @@ impl CountMin {
         let total = total.and_then(|total| u64::try_from(total).ok()).ok_or(MergeOverflow)?;
         let (len, mut buffer) = (self.counters.len(), [[0; 4]; MERGE_COUNTERS]);
         let chunks = (0..len).step_by(4 * MERGE_COUNTERS).map(|at| (at, ((len - at) / 4).min(MERGE_COUNTERS)));
-        // The first pass only checks, so that no second array is needed.
+        // The first pass only checks for overflow, so that the second pass can merge in place.
         chunks
             .clone()
             .try_for_each(|(offset, count)| self.weighted_sums(own_weight, others, offset, &mut buffer[..count]))?;

@@ -16,11 +16,12 @@ use crate::storage::paged::{PagedBytes, is_zero};
 
 use super::{Budget, CreateError, DEFRAGMENTED_LAYERS_MAX, HeaderReader, Layered, Sketch};
 
-/// The most layers of a filter.
+/// The maximum number of layers in a filter.
 pub const LAYERS_MAX: usize = u16::MAX as usize;
 /// Bounds the bytes of a layer, so that the sum over all layers cannot overflow.
 const LAYER_BYTES_MAX: u64 = 1 << 47;
-/// Compaction searches up to this many equal layers one by one. Beyond it, `Vacancies` takes at most 6 % more memory.
+/// With up to this many layers of equal size, compaction searches them linearly. With more, it uses a `Vacancies`
+/// index, which adds at most 6 % of memory.
 const SEARCHED_LAYERS_MAX: usize = 32;
 
 const MALFORMED: &str = "a cuckoo filter with invalid parameters";
@@ -41,9 +42,9 @@ pub struct Cuckoo {
 pub struct CuckooParameters {
     /// Buckets of the first layer, a power of two.
     pub buckets: u64,
-    /// Slots of a bucket.
+    /// The number of slots per bucket.
     pub bucket_size: u8,
-    /// Evictions after which an insertion adds a layer.
+    /// The number of evictions after which an insertion adds a new layer.
     pub max_iterations: u16,
     /// The ratio of the sizes of consecutive layers: a power of two, or zero if the filter does not grow.
     pub expansion: u16,
@@ -58,7 +59,7 @@ pub enum InsertError {
     OutOfMemory,
 }
 
-/// How far a compaction goes.
+/// Which layers a compaction processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compaction {
     /// Compaction stops at the first layer that cannot be emptied.
@@ -74,8 +75,9 @@ struct Layer {
     mask: u64,
 }
 
-/// For each bucket of a filter whose layers have equal size, the number of oldest layers in which the bucket is known to
-/// be full. A compaction only fills the layers that it still searches, so it passes each full bucket once.
+/// An index that speeds up compaction when all layers have equal size. For each bucket, it holds the number of oldest
+/// layers in which that bucket is known to be full. Compaction never frees slots in the layers that it still searches,
+/// so each full bucket is skipped only once.
 struct Vacancies(Vec<u16>);
 
 /// A fingerprint and the hash that selects one of its two buckets.
@@ -128,7 +130,7 @@ impl Cuckoo {
         self.layers.len()
     }
 
-    /// May the item have been inserted?
+    /// Whether the item may have been inserted. False positives are possible.
     pub fn contains(&self, item: &[u8]) -> bool {
         let probe = Probe::of(item);
         self.layers.iter().any(|layer| layer.find(self.bucket_size(), probe, probe.fingerprint).is_some())
@@ -189,7 +191,7 @@ impl Cuckoo {
     /// Moves fingerprints to free slots of older layers, and drops the newest layers that become empty.
     pub fn compact(&mut self, compaction: Compaction) {
         let size = self.bucket_size();
-        // Layers that grow in size are few: `LAYER_BYTES_MAX` allows 48.
+        // Only layers of equal size need the index: with growing sizes, `LAYER_BYTES_MAX` allows at most 48 layers.
         if self.parameters.expansion == 1 && self.layers.len() > SEARCHED_LAYERS_MAX {
             let mut vacancies = Vacancies(vec![0; self.parameters.buckets as usize]);
             self.compact_with(compaction, |older, probe| vacancies.place(older, size, probe));
@@ -326,7 +328,8 @@ impl Layer {
 }
 
 impl Vacancies {
-    /// Like `place_in_oldest`, in amortized constant time. The slot is the same, so all replicas compact alike.
+    /// Like `place_in_oldest`, in amortized constant time. It chooses the same slot, so compaction gives the same
+    /// result on all replicas.
     fn place(&mut self, layers: &mut [Layer], size: usize, probe: Probe) -> bool {
         let index = self.oldest(layers, size, probe).min(self.oldest(layers, size, probe.alternate()));
         layers.get_mut(index).is_some_and(|layer| layer.place(size, probe))

@@ -17,7 +17,7 @@ use crate::storage::{EntryMut, EntryRef, NewValue, Shared, Type};
 
 use super::module::{self, ModuleType};
 
-/// The most bytes in a chunk of SCANDUMP.
+/// The maximum size of a SCANDUMP chunk.
 pub const SCANDUMP_BYTES_MAX: usize = EXTENT_BYTES;
 
 /// A value of one of the five types. It is stored as `Shared<Self>`: a snapshot takes a reference, and the next write
@@ -185,7 +185,8 @@ impl<T: Sketch> ModuleValue for Shared<T> {
     }
 }
 
-/// Passes each field with its position, because the order of a digest's elements does not matter.
+/// Feeds a value's fields into DEBUG DIGEST. Each field is paired with its position, because the digest ignores the
+/// order of elements.
 struct DigestWriter<'a> {
     visit: &'a mut dyn FnMut(&[&[u8]]),
     position: u64,
@@ -250,5 +251,5 @@ fn push<T>(slice: &mut Box<[T]>, item: T) {
     *slice = items.into_boxed_slice();
 }
 
-/// Filters defragment only their first layers, to bound the time of one step.
+/// The maximum number of layers of a filter that are defragmented, which bounds the time of one step.
 const DEFRAGMENTED_LAYERS_MAX: usize = 32;

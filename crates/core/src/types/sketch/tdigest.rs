@@ -4,8 +4,9 @@
 //! RDB  compression, min, max, capacity, n, unmerged nodes, merges, merged weight, unmerged weight, n means, n weights
 //! ```
 //!
-//! Only writes change a digest. A query reads a cached, merged copy of the nodes, and an exact snapshot stores the nodes
-//! sorted but not merged, which is a valid digest too. Replicas therefore stay identical whichever is queried or saved.
+//! Only writes change a digest. A query reads a cached, merged copy of the nodes, and an exact snapshot stores the
+//! nodes sorted but not merged, which is a valid digest too. A master and its replicas therefore stay identical,
+//! regardless of which of them is queried or saved.
 
 use std::sync::OnceLock;
 
@@ -15,7 +16,7 @@ use crate::storage::mover::Mover;
 
 use super::{Budget, CreateError, Sketch};
 
-/// The largest compression. A merge sorts six times as many nodes.
+/// The maximum of the compression parameter. A merge sorts six times this many nodes.
 pub const COMPRESSION_MAX: u64 = 1_000_000;
 /// Up to this total weight, all sums of weights are exact.
 const WEIGHT_MAX: f64 = ((1u64 << 53) - 1) as f64;
@@ -28,7 +29,7 @@ pub struct TDigest {
     compression: u32,
     min: f64,
     max: f64,
-    /// The result of the last merge, then the nodes added since.
+    /// The centroids from the last merge, followed by the observations added since.
     nodes: Vec<Centroid>,
     merged_nodes: usize,
     merged_weight: f64,
@@ -54,7 +55,7 @@ pub struct WeightOverflow;
 #[derive(Clone, Copy)]
 struct Centroid {
     mean: f64,
-    /// A positive integer.
+    /// The centroid's weight, which is a positive integer.
     weight: f64,
 }
 
@@ -101,7 +102,7 @@ impl TDigest {
         Ok(())
     }
 
-    /// The compression.
+    /// The t-digest's compression parameter.
     pub fn compression(&self) -> u64 {
         self.compression.into()
     }
@@ -234,7 +235,8 @@ impl TDigest {
                 }
                 fits
             });
-            // With a tiny compression and a huge weight, the tails alone can fill the capacity.
+            // Check the size: with a tiny compression parameter and a huge weight, the centroids of the tails alone can
+            // fill the capacity.
             if nodes.len() < self.capacity() - 1 {
                 return nodes.into();
             }

@@ -21,7 +21,7 @@ use super::{Budget, CreateError, Sketch};
 
 /// The largest k. Finding an item in the heap takes time proportional to k.
 pub const K_MAX: u32 = 1_000_000;
-/// The most rows. An increment can take one step per unit in each row.
+/// The maximum number of rows. In each row, an increment by n can take n steps.
 pub const DEPTH_MAX: u32 = 255;
 /// The largest increment.
 pub const INCREMENT_MAX: u32 = 100_000;
@@ -123,7 +123,8 @@ impl TopK {
         self.position(item, murmur32(item, FINGERPRINT_SEED)).is_some()
     }
 
-    /// The estimated count of an item. For a listed item, cells that have decayed below the whole list are ignored.
+    /// The estimated count of an item. For an item in the top-k list, cells whose count has decayed below the list's
+    /// minimum are ignored.
     pub fn count(&self, item: &[u8]) -> u32 {
         let fingerprint = murmur32(item, FINGERPRINT_SEED);
         let cells = (0..self.parameters.depth).map(|row| self.cell(self.offset(item, row)));
@@ -139,8 +140,8 @@ impl TopK {
         list
     }
 
-    /// Lets `units` collisions decay a positive count. Returns the new count and, if that is zero, the units that were
-    /// not used up, including the last one.
+    /// Applies `units` collisions to a positive count, each of which may decrement it. Returns the new count and, if
+    /// that is zero, the number of unused collisions, including the one that zeroed it.
     fn decay(&mut self, fingerprint: u32, mut count: u32, mut units: u32) -> (u32, u32) {
         while units > 0 {
             let (probability, random) = (power(self.parameters.decay, count), self.draw(fingerprint));
@@ -186,8 +187,8 @@ impl TopK {
         self.heap.iter().rposition(|entry| entry.fingerprint == fingerprint && entry.name.as_deref() == Some(item))
     }
 
-    /// Restores the heap order below an entry. The first step also passes an equal count, which keeps ties in
-    /// RedisBloom's order.
+    /// Restores the heap order below an entry. The first step also swaps with a child of equal count, which keeps ties
+    /// in RedisBloom's order.
     fn sift_down(&mut self, start: usize) {
         let mut index = start;
         while let Some(child) = (2 * index + 1..self.heap.len()).take(2).min_by_key(|&child| self.heap[child].count) {
@@ -202,7 +203,7 @@ impl TopK {
 }
 
 impl TopKParameters {
-    /// None if a parameter is out of range.
+    /// The size of the table of counters. None if a parameter is out of range.
     fn cell_bytes(&self) -> Option<u64> {
         let TopKParameters { k, width, depth, decay } = *self;
         let is_valid =
@@ -269,7 +270,7 @@ impl Sketch for TopK {
     }
 
     fn heap_bytes(&self) -> usize {
-        // Each name has two reference counts.
+        // Each name also has the two reference counts of its `Arc`.
         self.cells.memory_bytes() + self.heap.len() * (size_of::<HeapEntry>() + 16) + self.name_bytes
     }
 

@@ -16,7 +16,7 @@ pub(super) const MODULE_TYPE: ModuleType = ModuleType {
     load: |fields, _, salt| Ok(Box::new(rdb::read(fields, salt)?)),
 };
 
-/// The most components that a vector has.
+/// The maximum dimension of a vector.
 pub const DIM_MAX: usize = 65_536;
 /// The minimum of M, the number of links per element on the upper levels.
 pub const M_MIN: usize = 4;
@@ -53,7 +53,7 @@ impl ModuleValue for VectorSet {
         VectorSet::free_effort(self)
     }
 
-    /// Nearly all of a set is in blocks of whole pages, which do not fragment.
+    /// Does nothing: nearly all of a set's memory is in blocks of whole pages, which do not fragment.
     fn defragment(&mut self, _: NodePlace, _: &mut Mover) -> Option<NodePlace> {
         None
     }

@@ -8,7 +8,8 @@
 //!     for each level from the lowest: count of links, the most that it may have, the numbers of the neighbours,
 //!     length of the given vector | greatest component << 32, as floats
 //! ```
-//! Redis writes a flag with the level, and the worst link behind each list. It reads files without them, as these are.
+//! Redis also writes a flag with the level, and the worst link after each list. Russet omits both, and Redis can read
+//! such files.
 
 use crate::storage::module::{FieldReader, FieldWriter};
 use crate::storage::vectors::{LOADED_LEVEL_MAX, Loader, Projection, Quantization, Shape, VectorSet};
@@ -63,7 +64,7 @@ pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {
 /// Reads a vector set.
 ///
 /// # Errors
-/// What is malformed.
+/// A description of the malformed part.
 pub(super) fn read(reader: &mut dyn FieldReader, salt: u64) -> Result<VectorSet, &'static str> {
     let blob = &mut Vec::new();
     let (dim, count) = (reader.number()?, reader.number()?);

@@ -18,12 +18,13 @@ const NODE_STEPS: usize = 3;
 pub(super) enum Term<'a> {
     Nothing,
     One(Item<'a>),
-    /// The matches of a query, unless there is exactly one, or the results of `keys` or `append`.
+    /// A list of values: the matches of a query that does not have exactly one match, or the results of `keys` or
+    /// `append`.
     List(Vec<Item<'a>>),
 }
 
 impl<'a> Evaluator<'a, '_> {
-    /// Does a filter accept the value? A query tests for existence, whatever the value that it finds.
+    /// Whether a filter accepts the value. A bare query is an existence test, regardless of the value that it finds.
     pub(super) fn test(&mut self, filter: &'a Expression, current: Value<'a>) -> Result<bool, Error> {
         Ok(match self.evaluate(filter, current)? {
             Term::One(Item::Borrowed(Value::Bool(false))) => matches!(filter, Expression::Query(..)),
@@ -58,8 +59,8 @@ impl<'a> Evaluator<'a, '_> {
             Expression::Relation(relation, operands) => {
                 let (left, right) = (self.evaluate(&operands[0], current)?, self.evaluate(&operands[1], current)?);
                 let mut holds = self.relate(*relation, &left, &right)?;
-                // The matches of a query are tested one by one. Under the legacy rules they are one collection, as a
-                // computed list always is.
+                // Under the current rules, each match of a query is tested separately. Under the legacy rules, the
+                // matches are tested as one collection, like a computed list.
                 if let (Expression::Query(..), Term::List(matches)) = (&operands[0], left)
                     && relation.tests_collection()
                 {
@@ -130,7 +131,7 @@ impl<'a> Evaluator<'a, '_> {
         })
     }
 
-    /// The characters of a string, or the items of a container or list.
+    /// The number of characters in a string, or of items in a container or list.
     pub(super) fn length(&mut self, term: &Term<'_>) -> Result<Option<usize>, Error> {
         Ok(match term.value() {
             Some(Value::String(bytes)) => {
@@ -144,7 +145,7 @@ impl<'a> Evaluator<'a, '_> {
 }
 
 impl Relation {
-    /// Is its left operand a collection?
+    /// Whether the relation treats its left operand as a collection.
     fn tests_collection(self) -> bool {
         matches!(self, Relation::SubsetOf | Relation::AnyOf | Relation::NoneOf | Relation::Size | Relation::Empty)
     }

@@ -114,7 +114,7 @@ impl<'a> Evaluator<'a, '_> {
 
     fn keys(&mut self, objects: Term<'a>) -> Result<Term<'a>, Error> {
         let mut names = Vec::new();
-        // No function computes an object, so all objects are borrowed.
+        // No function computes an object, so only borrowed items need to be checked.
         for item in objects.into_items() {
             if let Item::Borrowed(Value::Object(object)) = item {
                 self.reserve(names.len(), object.len())?;
@@ -175,7 +175,7 @@ fn round(function: Function, number: Number) -> Option<Number> {
     }
 }
 
-/// None unless the term consists of numbers only.
+/// Applies an aggregate function to a term. None unless the term consists only of numbers.
 fn aggregate(function: Function, term: &Term<'_>) -> Option<Number> {
     let (mut count, mut sum, mut min, mut max) = (0.0, 0.0, f64::INFINITY, f64::NEG_INFINITY);
     for element in term.elements()? {

@@ -49,7 +49,8 @@ enum Expression {
     Literal(Document),
     Query(Origin, Vec<Segment>),
     Call(Function, Vec<Expression>),
-    /// Operators of equal precedence, from left to right. A list keeps the tree as shallow as the parentheses.
+    /// A left-associative chain of operators of equal precedence. Storing it as a list limits the tree's depth to the
+    /// nesting of parentheses.
     Arithmetic(Box<Expression>, Vec<(Operator, Expression)>),
     Relation(Relation, Box<[Expression; 2]>),
     Not(Box<Expression>),
@@ -198,7 +199,7 @@ impl Item<'_> {
 }
 
 impl Segment {
-    /// Is it a single name or index?
+    /// Whether the segment selects a single name or index.
     fn is_static(&self) -> bool {
         !self.is_recursive
             && match &self.selector {

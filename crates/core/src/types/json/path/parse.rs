@@ -17,7 +17,7 @@ use crate::types::json::{Document, Error, Kind, Number, Operator, Value};
 use super::function::Function;
 use super::{Expression, Origin, Relation, Segment, Selector};
 
-// The expectations in RedisJSON's error messages.
+// The lists of expected tokens that appear in RedisJSON's error messages.
 const EXPECTED_END: &str = "EOI, '..'";
 const EXPECTED_NAME: &str = "<string>, '*'";
 const EXPECTED_SELECTOR: &str = "'<string>[,<string>,...]', '<number>', ['start:end:steps'], '*'";
@@ -25,7 +25,8 @@ const EXPECTED_STEP: &str = "pos_number";
 const EXPECTED_TERM: &str = "decimal, from_current, from_root, boolean_true, boolean_false, null";
 const EXPECTED_OPERATOR: &str = "and, or";
 
-/// An operator precedes those that are a prefix of it.
+/// The relational operators. Each is listed before any operator that is a prefix of it, so that the longest one
+/// matches.
 const RELATIONS: [(&str, Relation); 15] = [
     ("==", Relation::Equal),
     ("!=", Relation::NotEqual),
@@ -47,7 +48,8 @@ const RELATIONS: [(&str, Relation); 15] = [
 type Result<T> = std::result::Result<T, Error>;
 
 pub(super) fn parse(text: &[u8]) -> Result<Expression> {
-    // `@name` is the second choice, because stored writes rely on `@size2` and `@in[1]` being relations.
+    // Try the dotless form `@name` only if parsing without it fails, because stored writes rely on `@size2` and
+    // `@in[1]` being parsed as relations.
     let parser = |allows_undotted| Parser { text, offset: 0, depth: 0, deepest: 0, filters: 0, allows_undotted };
     parse_all(parser(false)).or_else(|_| parse_all(parser(true)))
 }
@@ -73,7 +75,7 @@ struct Parser<'a> {
     allows_undotted: bool,
 }
 
-/// Expressions.
+/// Parsing of expressions.
 impl Parser<'_> {
     fn or(&mut self) -> Result<Expression> {
         self.joined("||", Self::and, Expression::Or)
@@ -148,7 +150,8 @@ impl Parser<'_> {
         } else {
             while self.is_at_method() {
                 self.offset += 1;
-                // A method call encloses its receiver, whose deepest part moves one level down.
+                // A method call becomes the parent of its receiver, which increases the receiver's nesting depth by
+                // one.
                 self.reach(self.deepest + 1)?;
                 expression = self.call(vec![expression])?;
             }
@@ -181,7 +184,7 @@ impl Parser<'_> {
         literal.map(Expression::Literal).ok_or_else(|| self.expected(EXPECTED_TERM))
     }
 
-    /// A function's name and its arguments, which follow the given ones.
+    /// Parses a function's name and argument list. The parsed arguments are appended to `arguments`.
     fn call(&mut self, mut arguments: Vec<Expression>) -> Result<Expression> {
         let len = name_len(self.rest());
         let function = Function::named(&self.rest()[..len]).ok_or_else(|| self.expected(EXPECTED_TERM))?;
@@ -243,7 +246,7 @@ impl Parser<'_> {
     }
 }
 
-/// Segments.
+/// Parsing of path segments.
 impl Parser<'_> {
     fn query(&mut self, origin: Origin) -> Result<Expression> {
         self.offset += 1;
@@ -315,7 +318,8 @@ impl Parser<'_> {
         Ok(Selector::Indexes(indexes))
     }
 
-    /// In a filter, the first segment may omit its dot: `@name` or `@*`. An operator is no such segment.
+    /// In a filter, the first segment may omit its dot: `@name` or `@*`. An operator name does not count as such a
+    /// segment.
     fn is_at_undotted_segment(&mut self) -> bool {
         let start = self.offset;
         match self.peek() {

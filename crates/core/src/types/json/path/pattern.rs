@@ -10,9 +10,10 @@ use crate::types::json::{Budget, Error, Value};
 const ATTEMPTS: [(usize, usize); 3] = [(16 << 10, 10_000), (256 << 10, 200_000), (2 << 20, 1_500_000)];
 /// The cost of making a character class case-insensitive, which visits up to a million code points.
 const FOLDED_CLASS_STEPS: usize = 250_000;
-/// The most automaton states that an expression of the largest compiled size can have active.
+/// The maximum number of active automaton states in an expression of the largest compiled size.
 const STATES_MAX: usize = 64 * 1024;
-/// Active states that cost one step per byte of text. Most expressions run on a DFA, whose cost is independent of them.
+/// The number of active automaton states that are charged as one step per byte of text. Most expressions run on a DFA,
+/// whose cost does not depend on the number of states.
 const STATES_PER_STEP: usize = 4;
 const DFA_BYTES_MAX: usize = 256 << 10;
 const NESTING_MAX: u32 = 64;
@@ -32,13 +33,13 @@ pub(super) struct Patterns(Vec<Pattern>);
 struct Pattern {
     source: Box<[u8]>,
     anchoring: Anchoring,
-    /// None if the source is invalid.
+    /// The compiled expression; None if its source is invalid.
     regex: Option<Regex>,
     states: usize,
 }
 
 impl Patterns {
-    /// False unless both values are strings and the expression is valid.
+    /// Whether a string matches a regular expression. False unless both values are strings and the expression is valid.
     pub(super) fn is_match(
         &mut self,
         text: Value<'_>,
@@ -96,7 +97,8 @@ fn estimate_states(source: &[u8]) -> usize {
         let bounds = source[index + 1..].split(|byte| *byte == b'}').next().unwrap_or_default();
         let counts = bounds.split(|byte| *byte == b',').filter_map(|count| str::from_utf8(count).ok());
         let count = counts.filter_map(|count| count.trim().parse::<usize>().ok()).max().unwrap_or(1).max(1);
-        // A repeated group or repetition may contain everything so far. Any other operand is a single state.
+        // The operand of a repetition that follows a group or another repetition may contain all states so far. Any
+        // other operand is a single state.
         let is_compound = matches!(source[..index].trim_ascii_end().last(), Some(b')' | b'}' | b'?' | b'*' | b'+'));
         states = if is_compound { states.saturating_mul(count) } else { states.saturating_add(count) }.min(STATES_MAX);
     }

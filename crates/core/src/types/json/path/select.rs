@@ -14,7 +14,7 @@ const VISIT_STEPS: usize = 2;
 pub(super) const MATCH_STEPS: usize = 6;
 /// The cost of changing a value, for each container that encloses it.
 const CHANGE_STEPS: usize = 32;
-/// The link of the value at which a query starts.
+/// The sentinel link of the value at which a query starts, which has no parent.
 const START: usize = usize::MAX;
 
 /// The state of one evaluation of a path.
@@ -31,7 +31,8 @@ pub(super) struct Match<'a> {
     link: usize,
 }
 
-/// For each value on the way to a match: the link of its container, and its position there.
+/// Parent links for reconstructing locations. For each value on the path to a match, they hold the index of its
+/// container's link, and its position in that container.
 type Links = SmallVec<[(usize, usize); 8]>;
 type Matches<'a> = SmallVec<[Match<'a>; 1]>;
 
