@@ -64,7 +64,7 @@ pub(super) fn is_at_limit(server: &Server) -> bool {
         && !server.memory.spill.is_available()
 }
 
-/// Must this request wait, because it would add to a backlog that is at its budget? If so, records the client as delayed.
+/// Must this request wait, because it would add to a backlog that is at its budget? If so, marks the client as delayed.
 #[cold]
 pub(super) fn delays_write(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();

@@ -69,7 +69,7 @@ pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
     Some(EvictionPolicy { order, volatile_only, samples: server.config.maxmemory_samples.max(1) as usize })
 }
 
-/// Evicts keys until the data are within their limit, or the time slice ends. The commands of a turn share one slice for
+/// Evicts keys until the data are within their limit, or the slice ends. The commands of a turn share one slice for
 /// the excess from earlier turns. Each command also evicts as much as was added since the previous one, so that the
 /// excess does not grow. Nothing is evicted during loading, because a later command in the file could recreate the key.
 pub fn make_room(server: &mut Server) -> Room {
@@ -184,7 +184,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if !evict_one(&mut server.keyspace, policy, limit) {
             // Only the data and the request itself cause OOM errors, and not while another thread is freeing memory.
             break match used.data > limit {
-                // One exception, as in Redis: writes are refused if further unread replies would get their client closed.
+                // One exception, as in Redis: writes are refused if more unread replies would close their client.
                 false if server.memory.has_unbounded_replies && super::backpressure::is_at_limit(server) => Room::None,
                 false => Room::Enough,
                 true if server.keyspace.garbage.pending() > 0 => Room::Coming,
@@ -257,7 +257,7 @@ pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
     while keyspace.renew_access() && host.mono_us() - start < RENEW_SLICE_US {}
 }
 
-/// Moves entries out of sparse pages for one time slice, if `activedefrag` is on and fragmentation exceeds its thresholds.
+/// Moves entries out of sparse pages for one time slice, if `activedefrag` is on and fragmentation is high.
 pub fn defragment(server: &mut Server) {
     let now = server.now.mono.0;
     let defrag = &server.keyspace.defrag;

@@ -167,7 +167,7 @@ impl Usage {
 }
 
 impl Budget {
-    /// The size at which an account's owner waits or spills: the budget that other accounts leave, at least its reserve.
+    /// The size at which an account's owner waits or spills: the budget that the others leave, at least its reserve.
     pub fn limit_of(&self, account: Account) -> usize {
         let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
         self.share_of(account, self.bytes - self.slack_bytes).max(self.reserve_of(account) + backlog)
