@@ -26,7 +26,7 @@ pub fn parallel_aof_source(mut source: AofSource, workers: Option<Workers>) -> A
     source
 }
 
-/// The figures of CACHE.STATS.
+/// The statistics that CACHE.STATS reports.
 pub mod cache_stats {
     pub use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
     pub use crate::keyspace::cache_stats::{

@@ -1,12 +1,14 @@
-//! The meaning of the access bits of entries, and the walk that resets the bits when their meaning changes.
+//! Switches the meaning of the entries' access bits when the eviction policy changes, and resets them in a background
+//! scan.
 //!
-//! LFU bits hold minutes and a count, those of queues a place and a count, the bits of the other policies seconds. Read under the wrong policy they are
-//! garbage: for hours cold keys would stay and hot keys would be evicted. So after a change the bits of all keys are
-//! reset, in slices, as if the keys had just been added. A key that is used before the walk reaches it is reset too.
+//! Under LFU the bits hold a time in minutes and a counter, under S3-FIFO a queue position and a counter, and under the
+//! other policies a time in seconds. Misread under another policy, they would keep cold keys and evict hot keys for
+//! hours. After a change, the bits of all keys are therefore reset incrementally, as if the keys had just been added. A
+//! key that is accessed before the scan reaches it is reset too.
 
 use super::{AccessPolicy, DbIndex, Keyspace, lru};
 
-/// The position of the walk.
+/// The position of the scan that resets access bits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Walk {
     db: usize,
@@ -59,7 +61,8 @@ impl Keyspace {
         true
     }
 
-    /// After SWAPDB: the walk may have seen only one of the two databases, so it continues from the first of them.
+    /// Rewinds the scan after SWAPDB to the lower-numbered of the two databases, because it may have visited only one
+    /// of them.
     pub(super) fn restart_access_walk(&mut self, a: DbIndex, b: DbIndex) {
         if let Some(walk) = &mut self.access_walk {
             let first = usize::from(a.0.min(b.0));
@@ -101,7 +104,7 @@ mod tests {
     fn all_keys_begin_anew_when_the_bits_change_their_meaning() {
         const KEYS: i64 = 3000;
         let mut keyspace = Keyspace::new(3, 5, KeyOrder::ByHash);
-        // Read as counts, these dates would be 255 accesses a moment ago.
+        // Choose a time whose LRU clock, misread as LFU bits, would mean a counter of 255 and a very recent access.
         let minutes = (1_700_000_000_000 / 60_000) & 0xffff;
         let unlucky = ((minutes << 8) | 255) * 1000;
         keyspace.now = UnixMillis(unlucky);
@@ -130,7 +133,7 @@ mod tests {
         for db in &keyspace.dbs {
             db.table().for_each(|entry| assert_eq!(lru::idle_ms(entry.lru(), now), 0));
         }
-        // Keys that are added after a flush keep the access bits that they come with.
+        // Keys that are added after a flush keep their initial access bits, so no reset is pending.
         keyspace.set_access(AccessPolicy::Lfu);
         assert!(keyspace.flush(None, false) > 0 && !keyspace.is_renewing_access());
         keyspace.set_access(AccessPolicy::Lru);

@@ -1,5 +1,5 @@
-//! One database as commands see it: lookups, which delete expired keys and note accesses, and the few functions through
-//! which every change goes.
+//! One database as commands see it: lookups, which delete expired keys and record accesses, and the few functions that
+//! perform every change.
 
 use crate::storage::{EntryMut, EntryRef, NewValue, Type, Value};
 use crate::storage::{Object, OwnedEntry};
@@ -49,15 +49,15 @@ pub enum Freeing {
 /// noted as an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    /// To change the key: neither a hit nor a miss.
+    /// A lookup to change the key. It counts as neither a hit nor a miss.
     Change,
-    /// To read the key in a command that may change it afterwards: neither a hit nor a miss.
+    /// A read by a command that may change the key afterwards. It counts as neither a hit nor a miss.
     Prepare,
-    /// To read the key: a hit or a miss; a miss is announced to subscribers.
+    /// A read. It counts as a hit or a miss, and a miss emits a keyspace notification.
     Read,
-    /// To tell whether the key exists, its type or its expiry: as `Read`, but not noted as an access.
+    /// A query of the key's existence, type or expiry. Like `Read`, but it does not update the access bits.
     Look,
-    /// To tell how the key is stored: as `Look`, but a miss is not announced.
+    /// A query of how the key is stored. Like `Look`, but a miss emits no notification.
     Inspect,
 }
 
@@ -124,8 +124,8 @@ impl Db<'_> {
         self.find(hash, key, Purpose::Inspect).map(|found| found.entry.into_ref())
     }
 
-    /// As `lookup_read` without counting hits and misses or noting the access. For keys that a command looks at besides
-    /// the keys that it reads.
+    /// Like `lookup_read`, without counting a hit or miss or recording the access. For keys that a command only
+    /// inspects in addition to the keys that it reads.
     pub fn peek(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let touch = std::mem::replace(&mut self.keyspace.no_touch, true);
         let index = usize::from(self.index.0);
@@ -145,26 +145,26 @@ impl Db<'_> {
         self.peek(key).is_some()
     }
 
-    /// The entry of a key that was looked up before. Deletes and counts nothing, so several entries can be borrowed at
-    /// a time.
+    /// Returns the entry of a key that was already looked up. It has no side effects, so several entries can be
+    /// borrowed at once.
     pub fn view(&self, key: &[u8]) -> Option<EntryRef<'_>> {
         let table = self.keyspace.dbs[usize::from(self.index.0)].table();
         let entry = table.get(self.keyspace.hash_of(self.index, key), key)?;
         (self.keyspace.policy.on_due == OnDue::Ignore || !self.is_due(entry)).then_some(entry)
     }
 
-    /// The entry of a key even if it has expired. Deletes, counts and notes nothing (DEBUG).
+    /// Returns a key's entry even if it has expired, without side effects (for DEBUG).
     pub fn inspect(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         self.keyspace.inspect(self.index, key)
     }
 
-    /// The entry of a key, to change. The caller announces the change with `modified`.
+    /// Looks up a key for modification. The caller must report the change with `modified`.
     #[inline]
     pub fn lookup_write(&mut self, key: &[u8]) -> Option<EntryMut<'_>> {
         self.find_to_change(key).map(|found| found.entry)
     }
 
-    /// As `lookup_write`, with the indexes of expiry times, which follow the change.
+    /// Like `lookup_write`, but returns a handle that keeps the expiry indexes up to date.
     #[inline]
     pub(super) fn find_to_change(&mut self, key: &[u8]) -> Option<Found<'_>> {
         let hash = self.keyspace.hash_of(self.index, key);
@@ -199,7 +199,7 @@ impl Db<'_> {
         } = &mut *self.keyspace;
         let count = matches!(purpose, Purpose::Read | Purpose::Look | Purpose::Inspect);
         let touch = !matches!(purpose, Purpose::Look | Purpose::Inspect) && !*no_touch;
-        // `before_change` has already noted the read of a key that is looked up to be changed.
+        // `before_change` has already recorded the read of a key that is looked up for modification.
         if purpose != Purpose::Change && unsynced.is_active() {
             unsynced.note_read(hash);
         }
@@ -316,7 +316,7 @@ impl Db<'_> {
         self.add_to_change(key, type_, value, expire).entry
     }
 
-    /// As `add`, with the indexes of expiry times, which follow the change.
+    /// Like `add`, but returns a handle that keeps the expiry indexes up to date.
     pub(super) fn add_to_change(
         &mut self,
         key: &[u8],
@@ -341,8 +341,8 @@ impl Db<'_> {
         dbs[usize::from(index.0)].keys().insert(hash, key, value, type_, expire, bits)
     }
 
-    /// Deletes the old entry of a key that is about to be added. Where expired keys are hidden, the key may still have
-    /// an entry though commands take it for absent.
+    /// Deletes the old entry of a key that is about to be added. Under `OnDue::Hide`, an expired key still has an entry
+    /// although commands treat it as absent.
     fn drop_hidden(&mut self, key: &[u8]) {
         if self.keyspace.policy.on_due == OnDue::Hide {
             self.delete(key);
@@ -420,14 +420,14 @@ impl Db<'_> {
         self.delete_by(key, freeing)
     }
 
-    /// Deletes a key, expired or not; false if it has no entry. Subscribers and watchers are not told.
+    /// Deletes a key, expired or not; false if it has no entry. Subscribers and watchers are not notified.
     pub fn delete_by(&mut self, key: &[u8], freeing: Freeing) -> bool {
         let Some(entry) = self.take(key) else { return false };
         self.keyspace.garbage.discard_entry(entry, freeing == Freeing::Lazy);
         true
     }
 
-    /// Frees a part that was taken out of a value, on another thread if that takes long.
+    /// Frees a part that was removed from a value, on the lazy-free thread if it is large.
     pub fn discard_part(&mut self, part: Box<Object>) {
         if part.free_effort() >= LAZYFREE_EFFORT_MAX {
             let bytes = part.memory_bytes();
@@ -468,7 +468,7 @@ impl Db<'_> {
         self.state().keys().insert_owned(hash, Expiries::of(entry.read()), entry);
     }
 
-    /// Tells watchers and trackers that a key changed (Redis: signalModifiedKey), and counts one change.
+    /// Notifies WATCH and tracking clients that a key changed (Redis: signalModifiedKey), and counts one change.
     #[inline]
     pub fn modified(&mut self, key: &[u8]) {
         self.modified_times(key, 1);
@@ -528,7 +528,7 @@ impl Db<'_> {
         self.keyspace.events.wants_subkeys(class)
     }
 
-    /// Tells blocked clients that this key may serve them.
+    /// Signals to blocked clients that this key may be ready.
     #[inline]
     pub fn ready(&mut self, key: &[u8]) {
         self.keyspace.events.ready(self.index, key);
@@ -544,8 +544,7 @@ impl Db<'_> {
         self.state().table().for_each(visit);
     }
 
-    /// A random key that has not expired, all with equal chance; None if there is none (or none was found in 100
-    /// picks).
+    /// A uniformly random key that has not expired. None if there is none, or if 100 attempts found none.
     pub fn random_key(&mut self) -> Option<Vec<u8>> {
         for _ in 0..100 {
             let index = usize::from(self.index.0);
@@ -558,7 +557,7 @@ impl Db<'_> {
             if self.keyspace.policy.on_due == OnDue::Delete {
                 self.expire(&key);
             } else if self.keyspace.dbs[index].table().len() == self.keyspace.dbs[index].expiring() {
-                // All keys may have expired here, and none may be deleted.
+                // Every key may have expired, and expired keys cannot be deleted here, so return this key anyway.
                 return Some(key);
             }
         }
@@ -570,15 +569,15 @@ impl Db<'_> {
         is_due(entry.expire_at(), self.keyspace.now.0)
     }
 
-    /// Bytes that this entry takes besides its value's object.
+    /// The memory of this entry, excluding its value's object.
     pub fn entry_overhead(entry: EntryRef<'_>) -> usize {
-        // A slot and a tag, at the mean load of a segment.
+        // The cost of a table slot and its tag, at the average load factor of a segment.
         let slot = 12;
         entry.allocated_bytes() + slot + if entry.expire_at().is_some() { 9 } else { 0 }
     }
 }
 
-/// Can clients wait for keys of this type?
+/// Whether blocking commands can wait for keys of this type.
 fn is_waited_for(type_: Type) -> bool {
     matches!(type_, Type::List | Type::Zset | Type::Stream)
 }

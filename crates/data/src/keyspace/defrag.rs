@@ -20,7 +20,7 @@ pub struct Defrag {
     /// The partly defragmented large values of the last bucket, and their database.
     unfinished: Vec<Unfinished>,
     unfinished_db: usize,
-    /// Its share of the time, in percent; zero while inactive.
+    /// The percentage of time that defragmentation may use; zero while it is inactive.
     pub running_percent: u32,
     /// When the next slice of time begins, on the monotonic clock.
     pub next_at_us: u64,

@@ -1,5 +1,5 @@
 //! The consequences of changes: notifications for subscribers, changed keys for watchers and tracking clients, keys
-//! that may serve waiting clients, expired and evicted keys. They are queued while a command runs; dispatch delivers
+//! that may unblock waiting clients, expired and evicted keys. They are queued while a command runs; dispatch delivers
 //! them afterwards.
 
 use std::collections::VecDeque;
@@ -13,11 +13,11 @@ use super::DbIndex;
 pub struct Notification {
     /// The class of the event: a single flag.
     pub class: Notify,
-    /// The event's name, as `del`.
+    /// The event's name, such as `del`.
     pub event: &'static str,
     /// The key.
     pub key: Vec<u8>,
-    /// Its database.
+    /// The key's database.
     pub db: DbIndex,
     /// Members or fields that the event concerns, for the subkey channels.
     pub subkeys: Vec<Vec<u8>>,
@@ -39,7 +39,7 @@ pub enum Vanished {
 /// A key that changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Touched {
-    /// Its database.
+    /// The key's database.
     pub db: DbIndex,
     /// The key.
     pub key: Vec<u8>,
@@ -48,8 +48,7 @@ pub struct Touched {
     pub by_client: bool,
 }
 
-/// The queues. They are bounded by what one command or one slice of background work can change: dispatch empties them
-/// afterwards.
+/// The event queues. Dispatch empties them after each command or slice of background work, which bounds their length.
 #[derive(Debug, Default)]
 pub struct Events {
     /// The notifications that notify-keyspace-events asks for.
@@ -70,7 +69,7 @@ pub struct Events {
     pub swapped: Vec<(DbIndex, DbIndex)>,
     /// Notifications to publish.
     pub notifications: Vec<Notification>,
-    /// New or longer keys that may serve a waiting client.
+    /// Keys that were created or have grown, and may unblock a waiting client.
     pub ready_keys: Vec<(DbIndex, Vec<u8>)>,
     /// Keys that the server deleted by itself, to be propagated as DEL, or as UNLINK where their values are freed
     /// lazily.
@@ -156,7 +155,7 @@ impl Events {
         }
     }
 
-    /// Notes that a key may now serve a blocked client.
+    /// Records that a key may now unblock a client.
     #[inline]
     pub fn ready(&mut self, db: DbIndex, key: &[u8]) {
         if self.blocked_keys > 0 {

@@ -11,35 +11,35 @@ use crate::base::time::UnixMillis;
 use crate::storage::{EntryRef, Table};
 
 const POOL_SIZE: usize = 32;
-/// The samples for this many victims are taken at once. They are neighbours in the table and may share a hash tag, so the
-/// pool must outlast several batches.
+/// One batch of samples serves this many evictions. The sampled keys are adjacent in the table and may share a hash
+/// tag, so the pool must hold the candidates of several batches.
 pub(super) const VICTIMS_PER_BATCH: usize = 4;
-/// A pass over this many records of the expiry index costs about as much as one batch of samples from the table.
+/// Scanning this many records of the expiry index costs about as much as one batch of samples from the table.
 const RECORDS_PER_BATCH: usize = 8192;
 
 /// How the victim is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VictimOrder {
-    /// Longest unused (or unmodified) first.
+    /// Least recently used (or modified) first.
     Lru,
     /// Least frequently used first.
     Lfu,
     /// Soonest to expire first.
     Ttl,
-    /// Any.
+    /// A random key.
     Random,
-    /// As `queues` says.
+    /// The S3-FIFO order (see `s3fifo`).
     Queues,
 }
 
 /// An eviction policy other than `noeviction`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EvictionPolicy {
-    /// The order.
+    /// The order in which keys are evicted.
     pub order: VictimOrder,
-    /// Only keys with an expiry?
+    /// Whether only keys with an expiry may be evicted.
     pub volatile_only: bool,
-    /// Keys sampled a round (maxmemory-samples).
+    /// The number of keys sampled per eviction (`maxmemory-samples`).
     pub samples: usize,
 }
 
@@ -48,15 +48,15 @@ pub(super) struct Candidate {
     /// A greater score is evicted sooner.
     pub score: u64,
     pub db: DbIndex,
-    /// The hash of its key, by which the table finds it again.
+    /// The hash of the candidate's key, with which its entry is looked up again.
     pub hash: u64,
 }
 
-/// The best candidates so far, the best last.
+/// The best eviction candidates so far, sorted so that the best is last.
 #[derive(Debug, Default)]
 pub struct Pool {
     pub(super) candidates: Vec<Candidate>,
-    /// Victims that may still be chosen before the next batch of samples.
+    /// The number of keys that may still be evicted before the next batch of samples is taken.
     pub(super) victims_left: usize,
     /// The next two sampling positions of each database, chosen in advance so that they can be prefetched.
     places: Vec<[u64; 2]>,
@@ -65,7 +65,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Where to sample a database that has keys.
+    /// Returns the next table position to sample in a non-empty database.
     pub(super) fn next_place(&mut self, db: usize, table: &Table, rng: &mut Rng) -> u64 {
         while self.places.len() <= db {
             self.places.push([rng.next_u64(), rng.next_u64()]);
@@ -88,7 +88,7 @@ impl Pool {
     }
 }
 
-/// Puts a key among the candidates, the best of which are last, if it is better than the worst of them.
+/// Inserts a key into the sorted candidates (best last), if it scores higher than the worst of them.
 pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, hash: impl FnOnce() -> u64) {
     let full = candidates.len() == POOL_SIZE;
     if full && score <= candidates[0].score {
@@ -134,7 +134,8 @@ impl Keyspace {
             VictimOrder::Lfu if self.is_adaptive() => return self.evict_adaptively(policy.samples),
             VictimOrder::Lru | VictimOrder::Lfu | VictimOrder::Ttl => {}
         }
-        // A pool full of deleted keys admits no others, but is empty in the next round.
+        // Retry, because a pool full of already deleted keys rejects new candidates. Such a pool is empty by the next
+        // attempt.
         for _ in 0..3 {
             if self.evict_pool.victims_left == 0 || self.evict_pool.candidates.is_empty() {
                 if !self.fill_pool(policy) {
@@ -147,18 +148,19 @@ impl Keyspace {
                 return true;
             }
         }
-        // Sampling has missed the few eligible keys.
+        // Sampling has missed the few eligible keys, so evict a random one.
         self.evict_random(policy.volatile_only)
     }
 
-    /// Evicts the best candidate of the pool; false if all are gone.
+    /// Evicts the best candidate in the pool. Returns false if none of the candidates still exists.
     fn evict_best(&mut self, policy: EvictionPolicy) -> bool {
         while let Some(best) = self.evict_pool.candidates.pop() {
             let found = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash);
             let Some(entry) = found.filter(|&entry| policy.may_go(entry)) else { continue };
             let score = policy.score(entry, &self.policy, self.now);
             if score < best.score {
-                // The key was used since it was sampled. With the score that it has by now it may still be the best.
+                // The key was accessed since it was sampled. Reinsert it with its current score, which may still be the
+                // best.
                 offer(&mut self.evict_pool.candidates, score, best.db, || best.hash);
                 continue;
             }
@@ -247,15 +249,15 @@ impl Keyspace {
         self.reset_eviction_pool();
     }
 
-    /// Forgets all candidates: the policy changed, and scores of different policies do not compare.
+    /// Clears the eviction pool after a policy change, because scores of different policies are not comparable.
     pub fn reset_eviction_pool(&mut self) {
         self.evict_pool.candidates.clear();
         self.queues.forget_candidates();
     }
 }
 
-/// How often to sample the table for keys of which `eligible` may be evicted. Zero if they are so rare that sampling the
-/// expiry index is cheaper.
+/// The number of attempts to sample the table when `eligible` of its keys may be evicted. Zero if those keys are so
+/// rare that sampling the expiry index is cheaper.
 fn table_attempts(db: &DbState, eligible: usize) -> usize {
     let rarity = db.table().len() / eligible;
     if rarity > 1 + eligible / RECORDS_PER_BATCH { 0 } else { 32 * rarity }

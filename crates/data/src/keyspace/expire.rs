@@ -1,7 +1,7 @@
 //! Active expiry: expired keys are deleted without being looked up, in order of time and in slices.
 //!
 //! Redis samples keys with an expiry. Here the index yields exactly the expired keys, so a key is deleted within one
-//! cycle of its expiry time, however many other keys there are, and no key is checked in vain.
+//! cycle of its expiry time, however many other keys there are, and no unexpired key is examined.
 
 use super::{DbIndex, Keyspace, OnDue};
 
@@ -31,7 +31,8 @@ impl Keyspace {
         if self.policy.on_due != OnDue::Delete {
             return None;
         }
-        // Called twice a turn, so a database without expiries, as most are, must cost little.
+        // This runs twice per event loop iteration, so it must be cheap for databases without expiries, which are the
+        // majority.
         let mut next = None;
         for (_, db) in self.occupied.of(&self.dbs) {
             if db.has_expiries() {
@@ -92,7 +93,7 @@ mod tests {
         assert_eq!((keyspace.active_expire_slice(10), average(&keyspace)), (1, 1500));
         keyspace.db(DbIndex(0)).set_expire(b"b", Some(3500));
         assert_eq!(average(&keyspace), 1000);
-        // An expired key that is only hidden does not make the average negative.
+        // An expired key that is not deleted yet must not make the average TTL negative.
         keyspace.now = UnixMillis(9000);
         assert_eq!(average(&keyspace), 0);
         keyspace.db(DbIndex(0)).set_expire(b"b", None);

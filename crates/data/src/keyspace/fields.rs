@@ -30,7 +30,7 @@ impl Db<'_> {
         if self.keyspace.policy.on_due == OnDue::Ignore { UnixMillis(i64::MIN) } else { self.keyspace.now }
     }
 
-    /// Deletes the expired fields among `names`, and the hash with its last field.
+    /// Deletes the expired fields among `names`. Deletes the hash too if no field remains.
     pub fn expire_fields<'f>(&mut self, key: &[u8], names: impl IntoIterator<Item = &'f [u8]>) {
         let now = self.keyspace.now.0;
         if self.keyspace.policy.on_due != OnDue::Delete

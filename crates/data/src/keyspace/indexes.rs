@@ -23,23 +23,23 @@ const CURSORS: u64 = 1 << 48;
 /// Estimated nanoseconds to visit a bucket of the key table.
 const BUCKET_NS: usize = 300;
 
-/// The definitions, and an index for each.
+/// The search index definitions, and the index built for each.
 #[derive(Default)]
 pub struct Indexes {
     catalog: Arc<Catalog>,
     stamp: Option<Stamp>,
-    /// In the order of the catalog's definitions.
+    /// The indexes, in the order of the catalog's definitions.
     all: Vec<LiveIndex>,
-    /// Positions in `all`.
+    /// Maps each key prefix to the positions in `all` of the indexes that cover it.
     by_prefix: BTreeMap<Vec<u8>, Vec<usize>>,
     /// The distinct lengths of the prefixes, in order.
     prefix_lens: Vec<usize>,
     /// In a cluster: a bitmap of the slots that may have documents.
     occupied_slots: Vec<u8>,
     last_generation: u64,
-    /// Are the databases exchanged with those of slots that are being imported?
+    /// Whether the visible databases are temporarily swapped with those of a slot import.
     pub(super) is_exchanged: bool,
-    /// Are only definitions kept, because nothing will be queried?
+    /// Whether only the definitions are kept, without building indexes, because no query will run.
     pub is_disabled: bool,
 }
 
@@ -50,9 +50,10 @@ pub struct LiveIndex {
     pub id: u64,
     /// Changes when the index is emptied or altered, which invalidates running queries.
     pub generation: u64,
-    /// Ranges of scan cursors.
+    /// The ranges of scan cursors that remain to be indexed.
     backfill: VecDeque<RangeInclusive<u64>>,
-    /// Has a client just defined the index or some of its fields? As in Redis, it is queried before it is complete.
+    /// Whether a client has just created the index or added fields to it. As in Redis, such an index can be queried
+    /// before it is complete.
     is_new: bool,
 }
 
@@ -68,12 +69,12 @@ pub enum Origin {
 }
 
 impl Indexes {
-    /// The definitions.
+    /// The search index definitions.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
-    /// The stamp of the catalog.
+    /// The catalog's version stamp.
     pub fn stamp(&mut self) -> Stamp {
         *self.stamp.get_or_insert_with(|| self.catalog.stamp())
     }

@@ -17,9 +17,11 @@ use super::snapshot::SnapshotState;
 use super::state::Keys;
 use super::{DbIndex, Keyspace};
 
-/// Every write visits every running scan. A scan beyond this number is completed when it begins.
+/// The maximum number of concurrent scans, because every write must notify each of them. A further scan runs to
+/// completion immediately.
 const SCANS_MAX: usize = 64;
-/// A step ends with the segment in which it has examined this many keys. A segment counts as one more.
+/// A scan step stops at the end of the segment in which it reaches this many examined keys. Each segment also counts as
+/// one key.
 const STEP_KEYS: usize = 512;
 /// A batch of names is full at this many bytes.
 const BATCH_BYTES: usize = 16 * 1024;
@@ -35,7 +37,8 @@ struct State {
     db: DbIndex,
     /// The first hash that has not been visited; none at the end.
     next: Option<u64>,
-    /// Hashes from `next` on whose keys were examined early, or did not exist.
+    /// The hashes at or after `next` that the scan must skip, because their keys were examined before a change or did
+    /// not exist when the scan began.
     examined: BTreeSet<u64>,
     matches: Matches,
 }
@@ -147,7 +150,7 @@ impl State {
             while self.examined.first().is_some_and(|first| first <= hashes.end()) {
                 skipped.extend(self.examined.pop_first());
             }
-            // After a merge, the segment also holds keys that were visited.
+            // After a segment merge, the segment may also hold keys that were already visited.
             let is_whole = *hashes.start() == from && skipped.is_empty();
             let is_new = |hash: u64| hash >= from && skipped.binary_search(&hash).is_err();
             count += 1;

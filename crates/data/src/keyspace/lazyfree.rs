@@ -1,4 +1,4 @@
-//! Values that wait for the thread that frees them. The reactor takes them from here and hands them over.
+//! The queue of values for the lazy-free thread. The reactor takes them from this queue and passes them to that thread.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -27,11 +27,11 @@ pub enum Waste {
     Object(Box<Object>),
     /// A whole database, and its number of keys.
     Db(Box<dyn Send>, u64),
-    /// Any value, with the charge for its memory, and the number of keys as which it counts.
+    /// Any other value, together with the charge for its memory, and the number of keys that it represents.
     Other(Box<dyn Send>, u64),
 }
 
-/// Collects copies of entries that outlive their command, when they are dropped.
+/// Collects copies of entries that outlive their command. A dropped copy is moved here, to be freed later.
 #[derive(Clone, Default)]
 pub struct Bin(Rc<RefCell<Vec<OwnedEntry>>>);
 
@@ -68,9 +68,9 @@ pub struct Garbage {
     pub retention: Retention,
     waiting: Vec<Waste>,
     bin: Bin,
-    /// Number of keys discarded since the start.
+    /// The number of keys queued for lazy freeing since the server started.
     thrown: u64,
-    /// Number of these keys that are freed. The lazy-free thread raises it.
+    /// The number of queued keys that have been freed. The lazy-free thread increments it.
     done: Arc<AtomicU64>,
     /// The value of `done` when statistics were reset.
     done_before: u64,
@@ -118,7 +118,8 @@ impl Garbage {
         self.done.clone()
     }
 
-    /// Frees a removed entry, or queues it if it is large enough. `lazy` lowers that bound.
+    /// Frees a removed entry, or queues it for the lazy-free thread if it is large enough. `lazy` lowers the size
+    /// threshold.
     #[inline]
     pub(super) fn discard_entry(&mut self, entry: OwnedEntry, lazy: bool) {
         if let Value::Object(object) = entry.read().value()
@@ -135,7 +136,8 @@ impl Garbage {
         }
     }
 
-    /// If the lazy-free thread should free this value: the bytes that no holder has been charged.
+    /// Records the removal of a value. If the lazy-free thread should free it, returns its bytes that are not already
+    /// charged to a snapshot or reply.
     #[inline]
     fn note_removal(&mut self, key: &[u8], object: &Object, lazy: bool) -> Option<usize> {
         let is_charged = self.retention.note_removal(key, object);
@@ -149,7 +151,8 @@ impl Garbage {
         self.push_sized(db, keys, bytes);
     }
 
-    /// Queues a value of about `bytes`, which stop being data now. It counts as `keys` keys.
+    /// Queues a value of about `bytes`, which from now on counts as working memory instead of data. It represents
+    /// `keys` keys.
     pub fn push_sized(&mut self, value: impl Send + 'static, keys: u64, bytes: usize) {
         self.push_other((value, self.retention.ledger().charge(Account::LazyFree, bytes)), keys);
     }

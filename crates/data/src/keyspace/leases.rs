@@ -15,9 +15,10 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::storage::{EntryRef, OwnedEntry};
 
-/// Bytes of a record and its deadline in B-trees of average load, without the key.
+/// The approximate memory of a record and its deadline in B-trees of average load, excluding the key.
 const RECORD_BYTES: usize = 160;
-/// Evictions that precede an insertion into a full table. More than one, so that the table shrinks to its limit.
+/// The number of records evicted before an insertion into a full table. It is more than one, so that an oversized table
+/// shrinks to its limit.
 const EVICTIONS_PER_INSERT: usize = 2;
 /// Digits of the run id in a token: 96 random bits.
 const TOKEN_PREFIX_LEN: usize = 24;
@@ -25,10 +26,10 @@ const TOKEN_PREFIX_LEN: usize = 24;
 /// The records of all databases.
 #[derive(Default)]
 pub struct LeaseTable {
-    /// Only databases that have records.
+    /// The records of each database that has any.
     dbs: BTreeMap<DbIndex, Records>,
-    /// Slots that have migrated, each with the last serial number issued before. Records up to that number are invalid
-    /// at once, and are removed in slices.
+    /// The slots that have migrated, each with the last serial number issued before the migration. The slot's records
+    /// up to that number are invalid immediately, and are removed incrementally.
     migrated: BTreeMap<Slot, u64>,
     /// The last serial number of a record or a lease.
     serial: u64,
@@ -36,7 +37,7 @@ pub struct LeaseTable {
     token_prefix: String,
     /// The limit of `evictable_bytes`.
     pub bytes_max: usize,
-    /// Counters.
+    /// The counters for INFO stats.
     pub stats: LeaseStats,
 }
 
@@ -57,7 +58,7 @@ pub struct LeaseStats {
 pub enum Fallback<'a> {
     /// The last value, within its stale period.
     Stale(EntryRef<'a>),
-    /// The origin has no such row.
+    /// The origin (the database behind the cache) has no value for this key.
     Absent,
 }
 
@@ -92,7 +93,7 @@ struct Record {
 struct Lease {
     serial: NonZeroU64,
     until: MonoTime,
-    /// The id of the client that got the token; 0 for none.
+    /// The ID of the client that received the lease token; 0 if none is recorded.
     holder: u64,
 }
 
@@ -140,7 +141,8 @@ impl LeaseTable {
         self.dbs.values().map(|records| records.bytes).sum()
     }
 
-    /// As `bytes`, without the stale periods of existing keys, which are freed with their keys.
+    /// Like `bytes`, excluding the records that hold the stale period of an existing key. Those are freed with their
+    /// keys.
     pub fn evictable_bytes(&self) -> usize {
         self.dbs.values().map(|records| records.evictable_bytes).sum()
     }
@@ -193,7 +195,7 @@ impl LeaseTable {
     }
 
     /// Keeps the entry of an expired key if the key has a stale period, and otherwise returns the entry. A lease stays
-    /// valid: expiry implies no change at the origin.
+    /// valid, because expiry does not mean that the origin's value has changed.
     #[inline(never)]
     pub(super) fn keep_expired(
         &mut self,
@@ -292,7 +294,8 @@ impl LeaseTable {
         }
     }
 
-    /// Leases are evicted last: each one shields the origin from a query that is in progress.
+    /// Evicts one record. Leases are evicted last, because each protects the origin from duplicates of a query in
+    /// progress.
     fn evict(&mut self, events: &mut Events) -> bool {
         if let Some((_, db, hash)) = self.first_fallback() {
             self.update(db, hash, |record| record.state = State::Missing);
@@ -340,7 +343,7 @@ impl LeaseTable {
         serial
     }
 
-    /// The hyphen keeps clients from converting a token to a number.
+    /// Formats a lease's token. The hyphen prevents client libraries from converting the token to a number.
     fn token(&self, lease: Lease) -> String {
         format!("{}-{}", self.token_prefix, lease.serial)
     }

@@ -1,4 +1,4 @@
-//! Keys that come from a file or a master: made on another thread, put into their databases here.
+//! Inserts keys from a file or a master into their databases. Another thread has already built their entries.
 
 use crate::storage::{OwnedEntry, Table, Type};
 use crate::types::stream;
@@ -11,11 +11,11 @@ const AHEAD: usize = 8;
 
 /// A loaded key, with the precomputed values needed to insert it.
 pub struct LoadedKey {
-    /// Its database.
+    /// The key's database.
     pub db: DbIndex,
-    /// The hash of its name, by the keyspace's seed.
+    /// The hash of the key's name, computed with the keyspace's seed.
     pub hash: u64,
-    /// When it and its fields expire.
+    /// The expiry times of the key and of its hash fields.
     pub expiries: Expiries,
     /// The entry.
     pub entry: OwnedEntry,
@@ -28,15 +28,15 @@ impl LoadedKey {
     }
 }
 
-/// Databases that are filled while clients see others.
+/// Staging databases, which are loaded while clients still see the current ones.
 pub struct Aside(Vec<DbState>);
 
-/// What becomes of a key that exists already.
+/// How to handle a loaded key that already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExisting {
     /// Loading fails, because the file has a duplicate key.
     Refuse,
-    /// The loaded one takes its place.
+    /// The loaded key replaces the existing key.
     Replace,
 }
 
@@ -46,7 +46,8 @@ impl Keyspace {
         Aside(self.empty_databases())
     }
 
-    /// Lets `fill` put keys into these databases instead of those that clients see. A snapshot still reads the latter.
+    /// Runs `fill` with the staging databases swapped in for the visible ones. A running snapshot still reads the
+    /// visible databases.
     pub fn fill_aside<R>(&mut self, aside: &mut Aside, fill: impl FnOnce(&mut Keyspace) -> R) -> R {
         let snapshot = self.snapshot.take();
         std::mem::swap(&mut self.dbs, &mut aside.0);
@@ -58,7 +59,7 @@ impl Keyspace {
         result
     }
 
-    /// Replaces all databases with these. Another thread frees what they held.
+    /// Replaces all databases with the staging databases. Another thread frees the old content.
     pub fn replace_by(&mut self, aside: Aside) {
         self.flush(None, true);
         self.occupied.insert_all(&self.dbs);
@@ -71,13 +72,13 @@ impl Keyspace {
         (0..self.dbs.len() as u16).map(DbIndex).for_each(|db| self.events.swapped(db, db));
     }
 
-    /// Lets another thread free databases that nobody will see.
+    /// Discards the staging databases. Another thread frees them.
     pub fn discard_aside(&mut self, aside: Aside) {
         aside.0.into_iter().filter(|db| !db.table().is_empty()).for_each(|db| self.garbage.push_db(db));
     }
 
-    /// Gives a database an empty table, preallocated on another thread, unless it has keys, is being saved or is
-    /// pinned.
+    /// Replaces a database's table with an empty one that another thread has preallocated. Does nothing if the database
+    /// has keys, is being saved or is pinned.
     pub fn adopt_table(&mut self, db: DbIndex, table: Table) {
         let state = &mut self.dbs[usize::from(db.0)];
         if state.table().is_empty() && self.snapshot.is_none() && !self.pinned.contains(db.0) {
@@ -97,7 +98,7 @@ impl Keyspace {
     /// Inserts loaded keys into their databases, without emitting events.
     ///
     /// # Errors
-    /// The first key that exists already, if that is refused; the keys after it are dropped.
+    /// Under `OnExisting::Refuse`, the first key that already exists. The keys after it are dropped.
     pub fn insert_loaded(&mut self, keys: Vec<LoadedKey>, on_existing: OnExisting) -> Result<(), (DbIndex, Vec<u8>)> {
         let mut unindexed = Vec::with_capacity(keys.len());
         let mut keys = keys.into_iter();
@@ -116,7 +117,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Inserts a key, and leaves its expiry time to the caller in `unindexed`, which concerns the key's database.
+    /// Inserts a key. Its expiry time is appended to `unindexed`, which the caller must add to the expiry index of the
+    /// key's database.
     fn insert_one(
         &mut self,
         key: LoadedKey,

@@ -5,7 +5,7 @@
 //! Morris) and decays with time.
 //!
 //! An access time in the future means that the clock was set back since, not that the bits wrapped around: otherwise
-//! the keys in use would be evicted first. Both clocks give up the last day of their range for this.
+//! the keys in use would be evicted first. Both clocks reserve the last day of their range to detect this.
 
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
@@ -15,7 +15,7 @@ use super::{KeyspacePolicy, s3fifo};
 const CLOCK_MAX: u32 = (1 << 24) - 1;
 const MINUTES_MAX: u32 = (1 << 16) - 1;
 pub(super) const LFU_INIT: u32 = 5;
-/// The most seconds by which the clock may be set back.
+/// The largest backward adjustment of the wall clock that is tolerated, in seconds.
 const BACK_SECONDS_MAX: u32 = 24 * 60 * 60;
 
 /// The longest idle time that the bits can express.
@@ -28,7 +28,7 @@ pub enum AccessPolicy {
     Lru,
     /// Frequency of accesses.
     Lfu,
-    /// Time of the last modification; reads leave it alone.
+    /// Time of the last modification; reads do not update it.
     Lrm,
     /// S3-FIFO: the key's queue position, and its number of uses since it was enqueued (see `s3fifo`).
     Queues,
@@ -45,7 +45,7 @@ pub fn idle_ms(lru: u32, now: UnixMillis) -> u64 {
     if seconds > IDLE_SECONDS_MAX { 0 } else { u64::from(seconds) * 1000 }
 }
 
-/// The bits of a key that was last accessed this many seconds ago.
+/// The access bits of a key that was last accessed this many seconds ago.
 pub fn lru_of_idle(idle_seconds: u64, now: UnixMillis) -> u32 {
     lru_clock(now).wrapping_sub(idle_seconds.min(u64::from(IDLE_SECONDS_MAX)) as u32) & CLOCK_MAX
 }
@@ -70,7 +70,7 @@ pub fn lfu_counter(lru: u32, policy: &KeyspacePolicy, now: UnixMillis) -> u8 {
     counter.saturating_sub(elapsed / policy.lfu_decay_time) as u8
 }
 
-/// The bits of a key of which no use is known.
+/// The access bits of a key without any recorded access.
 pub fn initial(policy: &KeyspacePolicy, now: UnixMillis) -> u32 {
     match policy.access {
         AccessPolicy::Queues => s3fifo::UNKNOWN,
@@ -89,7 +89,7 @@ pub struct AccessNotes {
 }
 
 impl AccessNotes {
-    /// The bits of a new key with this information, as far as the current policy uses it.
+    /// Converts this information to the access bits of a new key, to the extent that the current policy uses it.
     pub fn bits(self, policy: &KeyspacePolicy, now: UnixMillis) -> u32 {
         match (policy.access, self) {
             (AccessPolicy::Lfu, AccessNotes { frequency: Some(counter), .. }) => lfu_of_counter(counter, now),
@@ -101,7 +101,7 @@ impl AccessNotes {
     }
 }
 
-/// The bits after an access.
+/// The key's access bits after a read or another access.
 #[inline]
 pub fn accessed(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rng) -> u32 {
     match policy.access {
@@ -118,7 +118,7 @@ pub fn accessed(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rn
     }
 }
 
-/// The bits after the value is replaced.
+/// The key's access bits after its value is replaced.
 #[inline]
 pub(super) fn overwritten(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rng) -> u32 {
     match policy.access {

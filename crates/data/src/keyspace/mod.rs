@@ -2,8 +2,8 @@
 //!
 //! **Every change of a key goes through one of the functions of `Db`**: `lookup_write`, `add`, `set_value`,
 //! `set_expire`, `delete`, `take`, `put_back`, and through `Keyspace::{flush, swap}`. Each of them first calls
-//! `Keyspace::before_change`, where a snapshot takes the entry that is about to change. Storage hands out no other write
-//! access (`EntryMut` comes from `lookup_write` and `add` only), and a test counts the calls. Defragmentation and
+//! `Keyspace::before_change`, where a snapshot copies the entry that is about to change. Storage provides no other
+//! write access (`EntryMut` comes from `lookup_write` and `add` only), and a test counts the calls. Defragmentation and
 //! compression bypass it, because they leave the value as it is.
 //!
 //! Deliberately absent: what values mean (`types`), commands, clients. Called by `commands` and `dispatch`.
@@ -107,8 +107,8 @@ impl Default for KeyspacePolicy {
     }
 }
 
-/// The key of the current request, with its hash. The key is recognised by its address in memory, so it must be
-/// forgotten before that memory can change.
+/// A cache for the hash of the current request's key. The key is identified by its memory address, so the cache must be
+/// cleared before that memory can change.
 #[derive(Clone, Copy, Debug, Default)]
 struct KnownKey {
     address: usize,
@@ -133,9 +133,9 @@ pub struct Keyspace {
     pub no_touch: bool,
     /// Was the running command called by a script?
     pub for_script: bool,
-    /// Settings.
+    /// The settings that control expiry and access tracking.
     pub policy: KeyspacePolicy,
-    /// Counters.
+    /// The counters for INFO stats.
     pub stats: KeyspaceStats,
     /// Number of changes so far, for save points, propagation and WATCH.
     pub dirty: u64,
@@ -143,19 +143,19 @@ pub struct Keyspace {
     pub events: Events,
     /// Values for the lazy-free thread.
     pub garbage: Garbage,
-    /// Was there ever a stream that files of old versions cannot hold in full?
+    /// Whether the keyspace has ever held a stream with features that older RDB versions cannot represent.
     pub has_stream_extras: bool,
-    /// Was there ever an array? Files of old versions cannot hold one.
+    /// Whether the keyspace has ever held an array, which older RDB versions cannot represent.
     pub has_arrays: bool,
     /// The warnings so far about JSON writes that were replayed by the legacy rules.
     pub legacy_json_warnings: u64,
     /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
     pub system_memory: usize,
-    /// The process's memory limit, which bounds one that a client creates. Zero if unknown.
+    /// The process's memory limit, which bounds the size of a filter or sketch that a client creates. Zero if unknown.
     pub process_limit: usize,
     /// Allocated bytes that are not data, as last measured.
     pub working_memory: usize,
-    /// Changes that are not safe on the disk yet. A reply that reveals one must wait.
+    /// The changes that are not durable yet. A reply that reveals such a change must wait.
     pub unsynced: unsynced::Unsynced,
     /// Leases, stale copies and absent markers.
     pub leases: leases::LeaseTable,
@@ -170,13 +170,13 @@ pub struct Keyspace {
     /// Present under `allkeys-adaptive`.
     adaptive: Option<Box<adaptive::Adaptive>>,
     cache_stats: cache_stats::CacheStats,
-    /// The progress of moving entries out of nearly empty pages.
+    /// The progress of active defragmentation.
     pub defrag: defrag::Defrag,
     /// The queues and dictionaries of `value-compression`.
     pub compression: compression::Compression,
     /// The running snapshot, slot walk and key scans. Boxed, so that each change tests only one word.
     snapshot: Option<Box<snapshot::SnapshotState>>,
-    /// The memory of complete pieces that are not dropped yet.
+    /// The memory of the completed snapshot pieces that the writer has not dropped yet.
     snapshot_in_flight: Arc<piece::InFlight>,
     /// The last pieces of a snapshot that has ended.
     snapshot_pieces: Vec<SnapshotPiece>,
@@ -258,7 +258,7 @@ impl Keyspace {
         self.seed
     }
 
-    /// The hash that decides the place of a key in its table.
+    /// The hash that determines a key's position in its table.
     #[inline]
     fn hash_of(&self, db: DbIndex, key: &[u8]) -> u64 {
         self.hash_in(db, self.hash_of_name(key))
@@ -271,8 +271,8 @@ impl Keyspace {
         if key.as_ptr().addr() == address && key.len() == len { hash } else { self.hasher.hash(key) }
     }
 
-    /// Remembers the hash of a key, as returned by `prefetch_bucket`, until `forget_key`. The key's memory must not
-    /// change before.
+    /// Caches a key's hash, as returned by `prefetch_bucket`, until `forget_key` is called. The key's bytes must not
+    /// change before then.
     #[inline]
     pub fn know_key(&mut self, key: &[u8], hash: u64) {
         self.known = KnownKey::new(key, hash);
@@ -285,7 +285,7 @@ impl Keyspace {
     }
 
     /// The slot of a key in a database that is not pinned. Remembers the key's hash for the lookup that follows; see
-    /// `know_key`. Only for a keyspace in the order of slots.
+    /// `know_key`. The keyspace must be ordered by slot.
     #[inline]
     pub fn slot_of(&mut self, key: &[u8]) -> Slot {
         debug_assert!(self.hasher.order() == KeyOrder::BySlot);
@@ -308,14 +308,14 @@ impl Keyspace {
     /// One database.
     ///
     /// # Panics
-    /// When there is no such database: `SELECT` checks it.
+    /// If the database does not exist. `SELECT` validates the index.
     #[inline]
     pub fn db(&mut self, index: DbIndex) -> Db<'_> {
         assert!(usize::from(index.0) < self.dbs.len());
         Db { keyspace: self, index }
     }
 
-    /// The entry of a key even if it has expired. Deletes, counts and notes nothing.
+    /// Returns a key's entry even if it has expired, without side effects.
     pub fn inspect(&self, index: DbIndex, key: &[u8]) -> Option<EntryRef<'_>> {
         self.dbs.get(usize::from(index.0))?.table().get(self.hash_of(index, key), key)
     }
@@ -337,8 +337,9 @@ impl Keyspace {
         self.occupied.of(&self.dbs).map(|(_, db)| db.table().len()).sum()
     }
 
-    /// Every change calls this before it happens. If a snapshot is running and has not taken the entry of `hash` in database
-    /// `db`, it takes the entry here. The key's record in the lease table is dropped, and the key is queued for indexing.
+    /// Must be called before every change of a key. A running snapshot copies the entry of `hash` in database `db`
+    /// here, unless it already has. The key's record in the lease table is dropped, and the key is queued for search
+    /// indexing.
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.occupied.insert(db);
@@ -390,7 +391,8 @@ impl Keyspace {
             let old = std::mem::replace(&mut self.dbs[index], DbState::new(self.hasher, self.pinned.slot(db.0)));
             self.dbs[index].set_resizing(old.table().resizing);
             let keys = old.table().len();
-            // Reported even if the database was empty, like `flushing` above: tracking clients are told of every flush.
+            // Reported even if the database was empty, like `flushing` above: tracking clients are notified of every
+            // flush.
             self.events.flushed(db);
             self.cache_stats.note_flush(db, keys, total_keys);
             if keys > 0 {
@@ -488,8 +490,8 @@ impl Keyspace {
     }
 }
 
-/// Counts and notes a change of a key with this hash. Returns the snapshot, if one is running, which must take the entry
-/// first. A free function, for callers that have already borrowed the table.
+/// Counts and records a change of the key with this hash. Returns the running snapshot, if any, which must copy the
+/// entry first. This is a free function, for callers that have already borrowed the table.
 #[inline]
 fn announce_change<'c>(
     announced: &mut u64,

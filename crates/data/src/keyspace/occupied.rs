@@ -2,7 +2,8 @@
 
 use super::{DbIndex, DbState, Keyspace};
 
-/// A sorted superset of the databases with keys. Database 0 is always a member, so adding a key to it costs one test.
+/// A sorted superset of the non-empty databases. Database 0 is always a member, so the check when a key is added to it
+/// is a single comparison.
 pub(super) struct Occupied(pub(super) Vec<DbIndex>);
 
 impl Occupied {
@@ -25,7 +26,7 @@ impl Occupied {
         }
     }
 
-    /// For databases that are replaced as a whole.
+    /// Adds every database to the set. Used when the databases are replaced as a whole.
     pub(super) fn insert_all(&mut self, dbs: &[DbState]) {
         self.0 = (0..dbs.len()).map(|index| DbIndex(index as u16)).collect();
     }

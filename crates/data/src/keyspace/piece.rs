@@ -12,11 +12,12 @@ use super::retention::{Hold, Retention};
 
 /// A piece is full when it holds this many bytes.
 const PIECE_BYTES: usize = 128 * 1024;
-/// A shared value counts with at most this many bytes, so that the writer always has several values queued.
+/// The maximum size that one shared value adds toward a piece's limit, so that the writer always has several large
+/// values queued.
 const SHARED_MAX: usize = 256 * 1024;
 /// An upper bound of the memory with which `Retention` tracks one key.
 const HOLD_BYTES: usize = 160;
-/// An upper bound of the memory of a piece beside its copies: its hold, its first runs and its slot in a queue.
+/// An upper bound on a piece's memory besides its copied entries: its `Hold`, its first runs and its queue slot.
 const FIXED_BYTES: usize = 512;
 
 /// Some entries of a snapshot, in runs of one database each.
@@ -26,7 +27,8 @@ pub struct SnapshotPiece {
     entries: EntryCopies,
     /// Bytes of the values that the piece shares with their keys, and the plain length of compressed ones.
     shared: usize,
-    /// Declared after `entries`, so that the memory is freed before its charge ends.
+    /// The charge for the piece's memory. It is declared after `entries`, so that the memory is freed before the charge
+    /// is released.
     hold: Hold,
     /// Set once the piece is complete.
     queued: Option<Queued>,
@@ -41,7 +43,7 @@ pub(super) struct InFlight {
     pub(super) shared: AtomicUsize,
 }
 
-/// A piece's part of `InFlight`.
+/// A piece's contribution to the `InFlight` totals.
 struct Queued {
     in_flight: Arc<InFlight>,
     copies: usize,
@@ -62,7 +64,8 @@ impl SnapshotPiece {
         dbs_of(&self.runs).zip(self.entries.iter())
     }
 
-    /// As `iter`, with write access: taking large values out of their entries allows freeing them part by part.
+    /// Like `iter`, with write access. The writer can then take large values out of their entries and free them
+    /// incrementally.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (DbIndex, EntryCopy<'_>)> {
         dbs_of(&self.runs).zip(self.entries.iter_mut())
     }
@@ -77,7 +80,8 @@ impl SnapshotPiece {
         self.entries.is_empty()
     }
 
-    /// The database of all entries and their approximate size, if they have one database and no large value.
+    /// The database and approximate size of the entries. None unless all belong to one database and none has a large
+    /// value.
     pub(crate) fn db_and_bytes(&self) -> Option<(DbIndex, usize)> {
         let [(db, _)] = self.runs[..] else { return None };
         (self.shared < SHARED_MAX).then_some((db, self.entries.bytes() + self.shared))

@@ -7,7 +7,7 @@ use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
 
 impl Keyspace {
-    /// Applies `cluster-pinned-databases`. Only for a keyspace in the order of slots.
+    /// Applies `cluster-pinned-databases`. The keyspace must be ordered by slot.
     ///
     /// # Panics
     /// If the setting changes while there are keys.

@@ -1,5 +1,6 @@
 //! Values that have left the keyspace but cannot be freed, because a snapshot or a reply still refers to them. Their
-//! memory moves from the data to the account of that holder at once, so that eviction sees its own progress.
+//! memory moves from the data to the account of that holder at once, so that evicting such a key reduces the measured
+//! size of the data.
 //!
 //! - A holder that clones a value registers a `Hold` under its key. When the value is deleted or overwritten, or a
 //!   command replaces some of its nodes, the bytes are added to the hold. They are released with the holder.
@@ -15,9 +16,10 @@ use crate::base::account::{Account, Charge, Ledger};
 use crate::base::hash::HashSeed;
 use crate::storage::{Object, Shared, alloc};
 
-/// Keys of dropped holds are not removed while there are fewer keys than this.
+/// The minimum number of tracked keys before those whose holds have been dropped are pruned.
 const PRUNED_MIN: usize = 128;
-/// Queued strings that one sweep examines, besides two for each that was added since the last.
+/// The base number of queued strings that one sweep examines. It examines two more for each string added since the last
+/// sweep.
 const SWEPT_MIN: usize = 64;
 
 /// The size of a changing value is estimated again after commands have allocated or freed this much.
@@ -30,9 +32,9 @@ pub type Hold = Arc<Charge>;
 pub struct Retention {
     ledger: Ledger,
     seed: HashSeed,
-    /// By the hash of the key, in any database. A collision only overstates an account for a while.
+    /// The held keys by hash, across all databases. A hash collision only overstates an account temporarily.
     holds: BTreeMap<u64, HeldKey>,
-    /// The number of keys at which those of dropped holds are removed.
+    /// The number of tracked keys at which those without a remaining hold are pruned.
     prune_at: usize,
     strings: VecDeque<(Shared<Vec<u8>>, Charge)>,
     strings_added: usize,
@@ -42,21 +44,23 @@ pub struct Retention {
 
 #[derive(Default)]
 struct HeldKey {
-    /// The oldest first.
+    /// The holders of the key's value, oldest first.
     holders: SmallVec<[Holder; 1]>,
-    /// The thread's balance when a command obtained write access, until it reports its change.
+    /// The thread's allocation balance when a command obtained write access. Cleared when the command reports its
+    /// change.
     opened_at: Option<i64>,
 }
 
 /// A snapshot, reply or query that shares a value, and what it has been charged for that value.
 struct Holder {
     hold: Weak<Charge>,
-    /// The size of the value that it shares, and the part that it has been charged.
+    /// The size of the shared value, and the part of it that has been charged to this holder.
     bytes: usize,
     charged: usize,
-    /// The bytes that commands have allocated for the value since the hold began. Those beyond its growth are retained.
+    /// The net bytes that commands have allocated while changing the value since the hold began. The excess over the
+    /// value's growth is memory that only the holder retains.
     allocated: i64,
-    /// `allocated` when the growth was last estimated, and that growth.
+    /// The value of `allocated` when the value's growth was last estimated, and that estimate.
     estimate: (i64, i64),
 }
 
@@ -71,7 +75,7 @@ impl Retention {
         &self.ledger
     }
 
-    /// May any value be held?
+    /// Whether any value may still be held.
     #[inline]
     pub(super) fn has_holds(&self) -> bool {
         !self.holds.is_empty()
@@ -108,7 +112,8 @@ impl Retention {
         }
     }
 
-    /// Charges the parts that the command has copied or replaced to their holder. `size` estimates the new value.
+    /// Ends a command's write access, and charges the holders for the parts of the value that were copied or replaced.
+    /// `size` estimates the size of the new value.
     #[cold]
     pub(super) fn close(&mut self, key: &[u8], size: impl Fn() -> usize) {
         let Some(held) = self.holds.get_mut(&self.seed.hash(key)) else { return };
@@ -154,7 +159,8 @@ impl Retention {
         true
     }
 
-    /// Charges a string that belongs to no key until its other owners have dropped it. Call it once for a string.
+    /// Charges a string that no longer belongs to a key to `account`, until its other owners have dropped it. Call this
+    /// only once per string.
     pub fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
         const HEADER_BYTES: usize = 32;
         let charge = self.ledger.charge(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
@@ -197,7 +203,7 @@ impl Retention {
         self.strings.len() < before
     }
 
-    /// Forgets the keys whose holders are gone.
+    /// Removes the keys whose holders have all been dropped.
     pub fn prune(&mut self) {
         self.holds.retain(|_, held| held.has_holders());
         self.prune_at = PRUNED_MIN.max(2 * self.holds.len());
@@ -205,14 +211,14 @@ impl Retention {
 }
 
 impl HeldKey {
-    /// Forgets the holders that are gone, and returns whether any are left.
+    /// Removes the holders that have been dropped, and returns whether any remain.
     fn has_holders(&mut self) -> bool {
         self.holders.retain(|holder| holder.is_alive());
         !self.holders.is_empty()
     }
 
-    /// The oldest and the newest holder. The oldest tends to stay longest, and only the newest is sure to share the
-    /// current value. Charging all would overstate a value that many clients read.
+    /// The holders to charge: the oldest, which tends to live longest, and the newest, which alone is certain to share
+    /// the current value. Charging all holders would overstate a value that many clients read.
     fn charged_holders(&mut self) -> impl Iterator<Item = &mut Holder> {
         self.has_holders();
         let mut holders = self.holders.iter_mut();

@@ -19,13 +19,14 @@ const USES: u32 = 3;
 const MAIN: u32 = 4;
 const TICK_SHIFT: u32 = 3;
 const TICKS: u32 = (1 << 21) - 1;
-/// A queue's clock ticks each time this fraction of all keys has entered it.
+/// A queue's clock ticks once per 1/`TICKS_A_TURN` of the total number of keys that enter the queue.
 const TICKS_A_TURN: usize = 1024;
 /// The small queue's share of all keys, in 65,536ths.
 const SMALL_SHARE: u32 = 65_536 / 10;
 /// The window of the share's moving average, in samples.
 const WEIGHT: u32 = 256;
-/// After this many keys were granted another round, the next is evicted regardless of its use count.
+/// The maximum number of keys that get another round in one eviction. The next key is evicted regardless of its use
+/// count.
 pub(super) const GRANTS_MAX: usize = 20;
 const ROUNDS_MAX: usize = 64;
 
@@ -41,9 +42,9 @@ struct Clock {
 pub struct Queues {
     small: Clock,
     main: Clock,
-    /// Keys that enter a queue in one tick, less one.
+    /// The number of keys that enter a queue per clock tick, minus one.
     tick_keys: usize,
-    /// The small queue's share of the keys, as samples tell, in 65,536ths.
+    /// The small queue's share of the keys, estimated from samples, in 65,536ths.
     small_share: u32,
     /// The ghost queue: hashes of keys evicted from the small queue. Empty until the first eviction.
     gone: Vec<u16>,
@@ -52,7 +53,7 @@ pub struct Queues {
     oldest_main: Vec<Candidate>,
 }
 
-/// The oldest sampled key of the queue that is due.
+/// The oldest sampled key of the queue from which to evict next.
 #[derive(Clone, Copy)]
 pub(super) struct Oldest {
     pub candidate: Candidate,
@@ -69,7 +70,7 @@ pub(super) enum Verdict {
 }
 
 impl Clock {
-    /// Notes that a key enters, and returns when.
+    /// Records that a key enters the queue, and returns its entry time in ticks.
     fn enter(&mut self, tick_keys: usize) -> u32 {
         self.entered += 1;
         if self.entered > tick_keys {
@@ -84,10 +85,10 @@ impl Clock {
     }
 }
 
-/// The access bits of a key whose history is not known: the oldest of the main queue.
+/// The access bits of a key with unknown history, which make it the oldest key of the main queue.
 pub(super) const UNKNOWN: u32 = MAIN;
 
-/// The bits after a use.
+/// Returns the access bits with the use count incremented.
 #[inline]
 pub(super) fn used(bits: u32) -> u32 {
     if bits & USES < USES { bits + 1 } else { bits }
@@ -140,7 +141,7 @@ impl Queues {
         self.oldest_main.clear();
     }
 
-    /// Notes a key that was sampled.
+    /// Records a sampled key as an eviction candidate.
     pub(super) fn meet(&mut self, bits: u32, db: DbIndex, hash: impl FnOnce() -> u64) {
         let is_main = bits & MAIN != 0;
         let met = if is_main { 0 } else { 65_536 / WEIGHT };
@@ -161,7 +162,7 @@ impl Queues {
         oldest.pop().map(|candidate| Oldest { candidate, is_small })
     }
 
-    /// Decides by the key's current bits.
+    /// Decides from the key's current access bits whether to evict it.
     #[inline]
     pub(super) fn judge(&mut self, oldest: Oldest, bits: u32, may_grant: bool, keys: usize) -> Verdict {
         let Oldest { candidate, is_small } = oldest;

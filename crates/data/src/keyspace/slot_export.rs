@@ -16,7 +16,7 @@ use crate::base::slot::Slot;
 use crate::storage::EntryRef;
 use crate::storage::table::slots::first_hash_of;
 
-/// A step ends after so many bytes of entries, also within a segment.
+/// A scan step stops after this many bytes of entries, even in the middle of a segment.
 const STEP_BYTES: usize = 256 * 1024;
 
 /// A running scan of one slot.

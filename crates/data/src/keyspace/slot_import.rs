@@ -47,7 +47,7 @@ impl Arrivals {
         self.all.get(number)?.dbs.get(usize::from(db.0))
     }
 
-    /// Where a key with this hash belongs, if its slot is arriving.
+    /// The import database for a key with this hash, if its slot is being imported.
     #[inline]
     pub(super) fn db_for(&mut self, hash: u64, db: DbIndex) -> Option<&mut DbState> {
         if self.by_slot.is_empty() {
@@ -59,7 +59,7 @@ impl Arrivals {
 }
 
 impl Keyspace {
-    /// Starts an import of these slots, which no other import may include. Only for a keyspace in the order of slots.
+    /// Starts an import of these slots, which no other import may include. The keyspace must be ordered by slot.
     pub fn begin_arrival(&mut self, number: u64, slots: Vec<Slot>) {
         self.arrivals.by_slot.extend(slots.iter().map(|slot| (*slot, number)));
         let dbs = self.dbs.iter().map(DbState::beside).collect();
@@ -77,8 +77,8 @@ impl Keyspace {
         !self.arrivals.by_slot.is_empty()
     }
 
-    /// Exchanges the databases that clients see with those of an arrival, for one command from the migration's source.
-    /// A second call exchanges them back.
+    /// Swaps the visible databases with those of a slot import, to execute one command from the migration's source. A
+    /// second call swaps them back.
     pub fn exchange_arrival(&mut self, number: u64) {
         let Some(arrival) = self.arrivals.all.get_mut(&number) else { return };
         std::mem::swap(&mut self.dbs, &mut arrival.dbs);
@@ -95,7 +95,7 @@ impl Keyspace {
         let Some(arrival) = self.arrivals.all.remove(&number) else { return };
         self.arrivals.by_slot.retain(|_, of| *of != number);
         arrival.slots.iter().for_each(|slot| self.leases.invalidate_slot(*slot));
-        // Where this server had the slots before, a crash may have left some of their keys.
+        // If this server owned the slots before, a crash may have left some of their old keys behind.
         for (db, slot) in (0..self.dbs.len()).flat_map(|db| arrival.slots.iter().map(move |slot| (db, *slot))) {
             while self.dbs[db].table().count_in_slot(slot) > 0 {
                 let keys = self.dbs[db].table().keys_in_slot(slot, 256);

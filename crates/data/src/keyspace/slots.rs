@@ -31,7 +31,8 @@ impl Keyspace {
         std::iter::repeat_with(|| self.flush_some_of_slot(slot)).take_while(|count| *count > 0).sum()
     }
 
-    /// As `flush_slot`, but some hundred keys at most. Returns their number: zero when none are left.
+    /// Like `flush_slot`, but deletes at most a few hundred keys. Returns the number deleted, which is zero when none
+    /// are left.
     pub fn flush_some_of_slot(&mut self, slot: Slot) -> usize {
         let Some((db, keys)) = self.delete_batch(slot) else { return 0 };
         for key in &keys {

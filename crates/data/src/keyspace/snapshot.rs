@@ -35,7 +35,7 @@ pub struct SnapshotSize {
     pub dbs: Vec<(DbIndex, usize, usize)>,
     /// Do fields of any hash expire?
     pub has_field_expiry: bool,
-    /// May there be a stream that files of old versions cannot hold in full?
+    /// Whether there may be a stream with features that older RDB versions cannot represent.
     pub has_stream_extras: bool,
     /// May there be an array?
     pub has_arrays: bool,
@@ -53,9 +53,9 @@ impl SnapshotSize {
 /// The result of one step of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotStep {
-    /// There are more entries to take.
+    /// More entries remain to be copied.
     More,
-    /// All entries are taken; `take_snapshot_pieces` returns the last pieces.
+    /// All entries have been copied; `take_snapshot_pieces` returns the last pieces.
     Done,
 }
 
@@ -63,14 +63,14 @@ pub enum SnapshotStep {
 struct Part {
     /// The number that the database had when the snapshot began.
     db: DbIndex,
-    /// Where the keys are: the present number of the database, or the database itself if it was flushed since.
+    /// Where the keys are now: the database's current number, or the retained database if it has been flushed since.
     place: Place,
     cursor: u64,
 }
 
 enum Place {
     At(DbIndex),
-    /// In this database of the slot import with this number.
+    /// The keys are in this database of the slot import with this number.
     Arriving(u64, DbIndex),
     Flushed(Box<DbState>, Charge),
 }
@@ -85,14 +85,14 @@ impl Place {
 
 /// A running snapshot.
 pub(crate) struct SnapshotState {
-    /// Databases that are not completely taken; the walk is in the last of them.
+    /// The databases that are not completely copied yet. The last one is being scanned.
     parts: Vec<Part>,
     pieces: Pieces,
-    /// The rest of the snapshot is not wanted: the walk continues, but copies nothing.
+    /// Whether the snapshot was aborted. The scan then continues, but copies nothing.
     discarding: bool,
-    /// Is a snapshot running? Otherwise this is here only for a slot walk or key scans.
+    /// Whether a snapshot is running. If not, this state exists only for a slot scan or key scans.
     is_running: bool,
-    /// The walk through a single slot.
+    /// The running scan of a single slot, for slot migration.
     pub(super) slot: Option<SlotWalk>,
     pub(super) key_scans: KeyScans,
     /// The slot import whose databases are temporarily swapped in.
@@ -127,7 +127,7 @@ impl SnapshotState {
         })
     }
 
-    /// Takes the entries that a change of an entry with this hash may touch. `keys` are the keys of `db`.
+    /// Copies the entries that a write to this hash may modify. `keys` are the keys of `db`.
     #[cold]
     pub(super) fn take_before_change(
         &mut self,
@@ -159,7 +159,8 @@ impl Keyspace {
         self.begin_snapshot_of(false)
     }
 
-    /// As `begin_snapshot`, with the keys being imported, for a reader that continues with the stream.
+    /// Like `begin_snapshot`, including the keys of slots that are being imported. A reader needs them if it then
+    /// applies the subsequent command stream.
     pub fn begin_snapshot_with_arrivals(&mut self) -> SnapshotSize {
         self.begin_snapshot_of(true)
     }
@@ -186,7 +187,7 @@ impl Keyspace {
             size.has_field_expiry |= state.with_expiring_fields() > 0;
             snapshot.parts.push(Part { db, place: Place::At(db), cursor: 0 });
         }
-        // The walk begins with the last part, so reversed parts are walked in the order of the databases.
+        // The scan starts with the last part, so reverse the parts to scan the databases in ascending order.
         snapshot.parts.reverse();
         if with_arrivals {
             // Imported keys are copied first, because they may soon be merged into the visible databases.
@@ -233,8 +234,8 @@ impl Keyspace {
         None
     }
 
-    /// Takes one segment or a few small ones, at most some hundred entries, or a part of a segment with large entries.
-    /// After `Done` the snapshot has ended.
+    /// Copies the next entries: one segment, a few small segments, or part of a segment with large entries. That is at
+    /// most a few hundred entries. After `Done` the snapshot has ended.
     pub fn snapshot_step(&mut self) -> SnapshotStep {
         let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.is_running) else {
             return SnapshotStep::Done;
@@ -282,8 +283,8 @@ impl Keyspace {
         pieces
     }
 
-    /// Discards the rest of this snapshot. The walk still goes through every segment, but copies nothing; the next snapshot can
-    /// begin after that.
+    /// Aborts the snapshot. The scan must still visit every segment, although it copies nothing, before the next
+    /// snapshot can begin.
     pub fn discard_snapshot(&mut self) {
         self.snapshot_pieces.clear();
         if let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.is_running) {

@@ -198,7 +198,7 @@ impl DbState {
         find_due(&self.table, &mut self.indexes.fields, at, 1, is_it).pop()
     }
 
-    /// Replaces the table, which must be empty, by another empty table that already has room for keys.
+    /// Replaces the table, which must be empty, by another empty table that is preallocated.
     pub(super) fn adopt_table(&mut self, table: Table) {
         assert!(self.table.is_empty() && table.is_empty(), "keys would leave their indexes behind");
         let resizing = std::mem::replace(&mut self.table, table).resizing;
@@ -210,7 +210,8 @@ impl DbState {
         self.table.move_entries(cursor, mover, unfinished)
     }
 
-    /// Continues defragmenting a large value of which `move_entries` moved a part. Returns what is left of it.
+    /// Continues defragmenting a large value of which `move_entries` moved a part. Returns the position to resume from,
+    /// or None if it is finished.
     pub(super) fn move_nodes(&mut self, unfinished: Unfinished, mover: &mut Mover) -> Option<Unfinished> {
         self.table.move_nodes(unfinished, mover)
     }
@@ -289,7 +290,7 @@ impl<'s> Keys<'s> {
         Some(entry)
     }
 
-    /// Passes to a snapshot the entries that it has not taken yet and that a change of an entry with this hash may touch.
+    /// Passes to a snapshot the entries that a write to this hash may modify, unless it has already copied them.
     pub(super) fn take_before_change(&mut self, hash: u64, visit: impl FnMut(EntryRef<'_>)) {
         self.table.take_before_change(hash, visit);
     }

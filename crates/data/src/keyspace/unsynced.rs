@@ -1,18 +1,19 @@
-//! Keys whose last change is not durable yet: not fsynced under `appendfsync always`, or not on the in-sync replicas under
-//! `sync-replication`. A command that reads such a key must wait with its reply, because the value could still be lost. Keys are
-//! known by their hashes alone, in all databases; two keys with the same hash wait for each other. A command that reads all keys
-//! at once (KEYS, DEBUG DIGEST) calls `see_all`. The libraries of functions count as one more key.
+//! Keys whose last change is not durable yet: not fsynced under `appendfsync always`, or not on the in-sync replicas
+//! under `sync-replication`. A command that reads such a key must wait with its reply, because the value could still be
+//! lost. Keys are tracked only by hash, across all databases, so a read may also wait for another key with the same
+//! hash. A command that reads all keys at once (KEYS, DEBUG DIGEST) calls `see_all`. The libraries of functions count
+//! as one more key.
 
 use std::collections::BTreeMap;
 
 use crate::base::commit::CommitEpoch;
 
-/// The hash that stands for the libraries of functions.
+/// The pseudo-key hash that represents all function libraries.
 const LIBRARIES: u64 = u64::MAX;
-/// The table of recent changes has 2 to the power of this entries.
+/// The base-2 logarithm of the size of the table of recent changes.
 const TABLE_BITS: u32 = 12;
 
-/// Keys that were changed in epochs that are not released.
+/// The keys that were changed in commit epochs whose replies are not released yet.
 #[derive(Debug, Default)]
 pub struct Unsynced {
     active: bool,
@@ -22,24 +23,25 @@ pub struct Unsynced {
     table: Vec<(u64, CommitEpoch)>,
     /// The pairs that collided with an occupied entry of the table.
     overflow: BTreeMap<u64, CommitEpoch>,
-    /// Hashes that were noted in the current epoch, each with the epoch noted before (`NONE` if there is none).
+    /// The hashes recorded in the current epoch, each with its previously recorded epoch (`NONE` if there is none), for
+    /// `forget_fresh`.
     fresh: Vec<(u64, CommitEpoch)>,
     /// The last epoch in which all keys were changed at once (FLUSHALL, SWAPDB); `NONE` if there is none.
     all: CommitEpoch,
-    /// The latest epoch whose changes the running command has seen.
+    /// The latest commit epoch whose changes the running command has read.
     seen: CommitEpoch,
     /// The last epoch that was released.
     released: CommitEpoch,
 }
 
 impl Unsynced {
-    /// Are changes being noted?
+    /// Whether changes are being tracked.
     #[inline]
     pub fn is_active(&self) -> bool {
         self.active
     }
 
-    /// Begins to note changes, in this epoch, or stops and forgets all of them.
+    /// Starts tracking changes from this epoch, or stops tracking and clears all records.
     pub fn set_active(&mut self, active: bool, epoch: CommitEpoch) {
         if active && self.active {
             return;
@@ -133,7 +135,8 @@ impl Unsynced {
         self.fresh.clear();
     }
 
-    /// Undoes the notes of this turn: nothing was written, so the noted keys were not changed.
+    /// Undoes the changes recorded in this event loop iteration. Called when nothing was written, so the recorded keys
+    /// did not actually change.
     pub fn forget_fresh(&mut self) {
         while let Some((hash, before)) = self.fresh.pop() {
             self.overflow.remove(&hash);
@@ -144,8 +147,8 @@ impl Unsynced {
         }
     }
 
-    /// Forgets the changes up to this epoch, which are safe now. Called in each turn; walks through the overflow only
-    /// if the epoch is new.
+    /// Removes the records up to this epoch, whose changes are now durable. Called in every event loop iteration, but
+    /// scans the overflow map only if the epoch has advanced.
     pub fn release(&mut self, epoch: CommitEpoch) {
         if epoch <= self.released {
             return;
@@ -158,7 +161,7 @@ impl Unsynced {
     }
 }
 
-/// In a cluster the hash begins with the slot, so all its bits are mixed.
+/// The table index of a hash. All bits are mixed, because in a cluster the leading bits hold only the slot.
 fn table_index(hash: u64) -> usize {
     (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - TABLE_BITS)) as usize
 }

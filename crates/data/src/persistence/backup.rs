@@ -33,7 +33,8 @@ impl BackupState {
             BackupState::Idle => "idle",
             BackupState::Pending => "pending",
             BackupState::Snapshotting => "snapshotting",
-            // Until the backup is sealed, the same operations are allowed as before.
+            // Sealing is reported as `incrementing`, because the same operations are allowed until the backup is
+            // sealed.
             BackupState::Incrementing | BackupState::Sealing => "incrementing",
             BackupState::Sealed => "sealed",
             BackupState::Failed => "failed",
@@ -54,17 +55,17 @@ impl BackupState {
 /// A backup.
 #[derive(Clone, Debug, Default)]
 pub struct Backup {
-    /// Its stage.
+    /// The backup's stage.
     pub state: BackupState,
-    /// Why it failed.
+    /// Why the backup failed.
     pub error: String,
     /// When its snapshot began, and when it was sealed, in Unix seconds.
     pub start_time: i64,
     /// See `start_time`.
     pub end_time: i64,
-    /// When it was sealed, on the monotonic clock. Its age is measured from this time.
+    /// When the backup was sealed, on the monotonic clock. Its age is measured from this time.
     pub sealed: MonoTime,
-    /// Its directory, independent of the working directory.
+    /// The backup's directory, independent of the working directory.
     pub dir: PathBuf,
     /// The names of its files, in the order in which they were linked.
     pub files: Vec<Vec<u8>>,
@@ -72,12 +73,12 @@ pub struct Backup {
     pub pinning: Vec<Vec<u8>>,
     /// The number of the pin request for `pinning`.
     pub pin: u64,
-    /// The order count of the AOF's background job at that request.
+    /// The number of orders that had been submitted to the AOF's background job when the pin request was made.
     pub pin_orders: u64,
-    /// Was the append-only file turned on for it?
+    /// Whether the AOF was enabled only for this backup.
     pub turned_on_aof: bool,
     /// Did no AOF files exist before, so that they must be removed afterwards?
     pub removes_aof: bool,
-    /// Is it to be sealed at the end of the turn? (BACKUP SEAL in a transaction)
+    /// Whether to seal the backup at the end of this event loop iteration, for BACKUP SEAL in a transaction.
     pub seals_after_turn: bool,
 }

@@ -25,7 +25,7 @@ pub struct Claims {
 
 struct Claim {
     file: PathBuf,
-    /// None where files cannot be locked.
+    /// The lock, or None if the file system does not support locking.
     _lock: Option<FileLock>,
 }
 

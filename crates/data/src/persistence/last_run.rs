@@ -1,5 +1,6 @@
-//! The record that a cluster node keeps beside nodes.conf, to find out at its next start whether it crashed or was shut down,
-//! and whether its data files were replaced in between. A missing or unreadable record only disables that distinction.
+//! The record that a cluster node keeps beside nodes.conf. At the next start, it shows whether the node crashed or shut
+//! down cleanly, and whether its data files were replaced in between. A missing or unreadable record only disables that
+//! detection.
 //!
 //! ```text
 //! <running|replica:<master's id>|stopped> <size and last bytes of the snapshot> <bytes of the incremental AOFs> <replid>
@@ -40,8 +41,8 @@ pub struct RunFiles {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunState {
     Running,
-    /// Running with an RDB file that may be much older than that of this master (a node id). An early promotion keeps this state
-    /// until the next save.
+    /// Running as a replica of the master with this node ID, so the local RDB file may be much older than the master's
+    /// data. After a promotion, this state is kept until the next save.
     Replica(String),
     Stopped,
 }
@@ -54,7 +55,7 @@ impl LastRun {
 }
 
 impl RunFiles {
-    /// Compares the record with the files.
+    /// Reads the record, and compares it with the data files to determine how the previous process terminated.
     pub fn read(&self, disk: &dyn Disk) -> LastRun {
         let mut text = String::new();
         if disk.open(&self.record).and_then(|file| file.take(RECORD_BYTES_MAX).read_to_string(&mut text)).is_err() {

@@ -26,9 +26,9 @@ const BATCHES_MAX: usize = 16;
 
 /// The metadata of an RDB file, available once its first key or its end is read.
 pub struct Head {
-    /// Its AUX fields.
+    /// The file's AUX fields.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Does it hold keys?
+    /// Whether the file contains keys.
     pub has_keys: bool,
 }
 
@@ -36,7 +36,7 @@ pub struct Head {
 pub enum Loaded {
     /// The metadata of a master's snapshot, sent before any of its data.
     Head(Head),
-    /// A preallocated table for a database, used if the database has no keys yet.
+    /// A preallocated table for a database. It is used if the database has no keys yet.
     Room(DbIndex, Box<Table>),
     /// Keys of an RDB file.
     Keys(Vec<LoadedKey>),
@@ -49,9 +49,9 @@ pub enum Loaded {
     Arrival(Vec<u8>, Vec<(u64, u64)>),
     /// Commands of an append-only file.
     Commands(CommandBatch),
-    /// Everything of this file was sent.
+    /// All items of this file have been sent.
     FileEnd(FileToLoad),
-    /// Everything was sent.
+    /// All items of all files have been sent.
     End(LoadReport),
     /// Loading has failed.
     Failed(LoadError),
@@ -68,7 +68,8 @@ pub trait LoadSource: Send {
     /// The memory usage that the current RDB file records for its server, if any.
     fn used_mem(&self) -> Option<u64>;
 
-    /// Is all input for `next` available? Otherwise `next` may block. Checked by jobs that run on the node's thread.
+    /// Whether all input for `next` is available; otherwise `next` may block. A job that runs on the node's thread
+    /// checks this first.
     fn is_ready(&self) -> bool {
         true
     }
@@ -80,7 +81,8 @@ pub struct RdbSource {
     /// The item that ended a partial batch of keys, to be returned next.
     next: Option<Loaded>,
     pub(crate) workers: Option<Workers>,
-    /// Keys that the workers decode. Later keys may overtake them, but no other item does.
+    /// Batches of keys that the workers are decoding. Later keys may be returned before them, but no other kind of item
+    /// may.
     pending: VecDeque<Pending<Decoded>>,
 }
 
@@ -124,7 +126,7 @@ impl RdbSource {
         true
     }
 
-    /// The oldest pending keys, together with `others`. None if there are neither.
+    /// Returns the oldest pending batch of keys, combined with `others`. None if there are no keys at all.
     fn join(&mut self, others: Vec<LoadedKey>) -> Option<Loaded> {
         let Some((workers, pending)) = self.workers.as_ref().zip(self.pending.pop_front()) else {
             return (!others.is_empty()).then_some(Loaded::Keys(others));
@@ -158,7 +160,7 @@ impl LoadSource for RdbSource {
                 Ok(Some(Item::Function(code))) => Loaded::Function(code),
                 Ok(Some(Item::Catalog(catalog))) => Loaded::Catalog(Arc::new(catalog)),
                 Ok(Some(Item::Arrival(name, ranges))) => Loaded::Arrival(name, ranges),
-                // These items were not requested.
+                // Skip AUX fields and database selections, which this source does not request.
                 Ok(Some(Item::Aux(..) | Item::Selected(_))) => continue,
                 Ok(None) => Loaded::End(LoadReport::default()),
                 Err(error) => Loaded::Failed(error),
@@ -181,7 +183,8 @@ impl LoadSource for RdbSource {
     }
 }
 
-/// Compresses the strings of another source, so that they never take their plain size all at once.
+/// Wraps another source and compresses its strings while loading, so that the dataset is never held uncompressed in
+/// full.
 pub struct CompressingSource {
     pub source: Box<dyn LoadSource>,
     pub codec: Arc<Codec>,

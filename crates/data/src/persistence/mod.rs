@@ -1,6 +1,6 @@
-//! Data on disk: RDB files, append-only files, snapshots and when they are taken. Deliberately absent: commands,
-//! threads (jobs are handed to the host), the disk itself (it is handed in). Called by `service`, `dispatch`, `node`,
-//! and by `commands` (DUMP, RESTORE).
+//! Data on disk: RDB files, append-only files, snapshots and their scheduling. Deliberately absent: commands, threads
+//! (the host runs the jobs), and the disk implementation (the caller passes it in). Called by `service`, `dispatch`,
+//! `node`, and by `commands` (DUMP, RESTORE).
 
 pub mod aof;
 pub mod backup;

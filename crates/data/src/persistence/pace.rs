@@ -1,20 +1,22 @@
-//! The share of the event loop's time that a snapshot's scan gets: all of it on an idle server, and a quarter on a
-//! saturated one, also beside slow commands.
+//! Limits the share of the event loop's time that a snapshot's scan gets: all of it on an idle server, and a quarter on
+//! a saturated server, even when commands are slow.
 //!
 //! Deliberately absent: a clock (times are passed in, in microseconds).
 
-/// A shorter turn is assumed to have processed no request.
+/// An event loop iteration shorter than this is assumed to have processed no request.
 const EMPTY_TURN_US: u64 = 5;
 /// The interval over which load is measured before the share is adjusted.
 const WINDOW_US: u64 = 2000;
-/// The scan's time for each unit of other time, in thousandths.
+/// The scan's time budget is measured in thousandths of the time spent on other work.
 const WHOLE: u64 = 1000;
 const SHARE_MIN: u64 = 333;
-/// Below this load a snapshot gets all the time that is left.
+/// Below this load, in thousandths, a snapshot may use all remaining time.
 const CALM: u64 = 150;
-/// The scan's maximum credit, and so the longest slice, unless the preceding turn alone has earned more.
+/// The maximum time credit that the scan can accumulate, which bounds the length of a slice. A single long event loop
+/// iteration can earn more.
 const CREDIT_MAX_US: i64 = 200;
-/// The longest slice after a long turn: about the time in which the scan fills its window.
+/// The maximum slice after a long event loop iteration. It is about the time in which the scan fills the writer's
+/// queue.
 const SLICE_MAX_US: i64 = 5000;
 
 /// The pace of one snapshot.
@@ -83,7 +85,8 @@ impl Default for Pace {
 mod tests {
     use super::*;
 
-    /// A snapshot's share of the time, in thousandths, beside turns of `turn_us` that are `pause_us` apart.
+    /// A snapshot's share of the time, in thousandths, when event loop iterations take `turn_us` and are `pause_us`
+    /// apart.
     fn part_beside(turn_us: u64, pause_us: u64) -> u64 {
         let (mut pace, mut now, mut spent) = (Pace::new(), 0, 0);
         for _ in 0..2000 {

@@ -1,7 +1,7 @@
 //! How files record `cluster-pinned-databases`. Other servers and older versions ignore both forms.
 //!
 //! An RDB file has an AUX field, unless no database is pinned. An AOF has annotations such as `#PINNED:1 2`. The last
-//! record holds for all keys, because every process has checked the earlier keys before it appended to the AOF.
+//! record applies to all keys, because every process has checked the earlier keys before it appended to the AOF.
 
 use crate::base::pinned::PinnedDatabases;
 

@@ -20,7 +20,7 @@ enum Order {
 
 /// The node's handle to the encoder.
 pub struct SlotStream {
-    /// None once all was sent.
+    /// The channel to the encoder job; None once all input has been sent.
     orders: Option<Sender<Order>>,
     made: Receiver<Made>,
     ledger: Ledger,
@@ -29,7 +29,7 @@ pub struct SlotStream {
 enum Made {
     /// A chunk of a piece's encoded commands. It may end within a command.
     Part(Vec<u8>, Charge),
-    /// The last part was the end of a command.
+    /// The previous part ended at a command boundary.
     Whole,
     End,
 }
@@ -72,7 +72,7 @@ impl SlotStream {
 
     /// Sends commands verbatim. They begin with a SELECT, unless they need none.
     pub fn send_commands(&self, commands: Vec<u8>) {
-        // The job copies them into its buffer.
+        // Charge for the commands twice, because the job copies them into its buffer.
         let charge = self.ledger.charge(Account::SlotMigration, commands.capacity() + commands.len());
         self.send(Order::Commands(commands, charge));
     }

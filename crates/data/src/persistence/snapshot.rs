@@ -14,11 +14,11 @@ use crate::storage::{Type, Value, alloc};
 
 /// A sink may buffer a string of up to this length. It passes longer ones on in chunks.
 pub(super) const BUFFERED_STRING_MAX: usize = 1 << 20;
-/// An upper bound of a sink's buffers while it writes only short values.
+/// An upper bound on a sink's buffer memory while it writes only short values.
 const BASE_BYTES: usize = 256 * 1024;
 
-/// Writes a piece, and charges for the sink's buffers before they are allocated: the event loop would otherwise take
-/// them for data.
+/// Writes a piece. The sink's buffers are charged before they are allocated, or the event loop would count them as
+/// data.
 pub(super) fn write_charged(
     sink: &mut dyn PieceSink,
     piece: &mut SnapshotPiece,
@@ -34,7 +34,7 @@ pub(super) fn write_charged(
         if let Value::Object(object) = entry.value()
             && sink.serializes_whole(entry.type_())
         {
-            // The text of a value can be longer than its memory, and its buffer grows by doubling.
+            // A serialized value can be larger than the value in memory, and its buffer grows by doubling.
             temporary = temporary.max(3 * object.memory_bytes());
         }
     }
@@ -53,12 +53,12 @@ pub trait PieceSink: Send {
     /// Any disk or link error.
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()>;
 
-    /// A counter of the bytes that it has written, which advances within a large value too.
+    /// A counter of the bytes that the sink has written. It also advances within a large value.
     fn written_bytes(&self) -> Arc<AtomicU64> {
         Arc::default()
     }
 
-    /// Does it build the whole serialization of a value of this type in memory?
+    /// Whether the sink builds the entire serialization of a value of this type in memory.
     fn serializes_whole(&self, type_: Type) -> bool {
         type_ == Type::Json
     }
@@ -85,7 +85,7 @@ pub enum SnapshotEnd {
     Failed(String),
 }
 
-/// Delays sleep in steps of this many microseconds, so that they can be interrupted.
+/// Artificial delays sleep in steps of this many microseconds, so that they can be interrupted.
 const SLEEP_STEP_US: i64 = 10_000;
 
 enum Order {
@@ -169,7 +169,7 @@ impl Snapshot {
         wake: Wake,
         sleep: Sleep,
     ) -> (Snapshot, Box<dyn Job>) {
-        // The sink has allocated its buffers already, and its first piece may take long to come.
+        // The sink has already allocated its buffers, so charge them now instead of waiting for the first piece.
         buffers.set(buffers.bytes().max(BASE_BYTES));
         let (sender, orders) = channel();
         let shared = Arc::new(Shared::default());
@@ -203,7 +203,7 @@ impl Snapshot {
         self.shared.keys.load(Ordering::Relaxed)
     }
 
-    /// A number that grows as long as the writer works.
+    /// A counter that increases whenever the writer makes progress.
     pub fn progress(&self) -> u64 {
         self.keys_written() as u64 + self.written_bytes.load(Ordering::Relaxed)
     }
@@ -229,7 +229,8 @@ struct SnapshotJob {
     orders: Receiver<Order>,
     /// None after a failure: further pieces are dropped.
     sink: Option<Box<dyn PieceSink>>,
-    /// Dropped after the queued pieces, for which the next snapshot waits: closing a large file takes long.
+    /// The sink of an aborted snapshot. Closing a large file is slow, so it is dropped only after the queued pieces,
+    /// which the next snapshot waits for.
     aborted: Option<Box<dyn PieceSink>>,
     buffers: Charge,
     shared: Arc<Shared>,
@@ -313,7 +314,8 @@ impl Job for SnapshotJob {
                 }
                 Received::Item(Order::Finish) => {
                     self.drop_unwanted();
-                    // After the next check, only removing the file can abort a save, so the file must exist by then.
+                    // After the next check, a save can be aborted only by removing its file, so the file must exist by
+                    // then.
                     self.sink.iter_mut().for_each(|sink| sink.create());
                     self.drop_unwanted();
                     if let Some(mut sink) = self.sink.take() {

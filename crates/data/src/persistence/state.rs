@@ -36,11 +36,11 @@ pub enum Purpose {
 pub struct Running {
     /// The handle to its writer.
     pub snapshot: Snapshot,
-    /// What it is for.
+    /// The snapshot's purpose.
     pub purpose: Purpose,
-    /// When it began.
+    /// When the snapshot began.
     pub started: MonoTime,
-    /// Keys it will hold.
+    /// The number of keys in the snapshot.
     pub keys: usize,
     /// The keyspace's change counter when it began.
     pub dirty: u64,
@@ -48,7 +48,7 @@ pub struct Running {
     pub all_taken: bool,
     /// The peak of the snapshot's working memory.
     pub copied_peak: usize,
-    /// Has no effect: `service::memory` watches the progress of the writer.
+    /// Unused: `service::memory` monitors the writer's progress instead.
     pub last_sign: (usize, u64),
 }
 
@@ -81,11 +81,11 @@ pub struct LoadingState {
     pub loading: Loading,
     /// The kind of source.
     pub from: LoadedFrom,
-    /// When it began.
+    /// When the load began.
     pub started: Now,
     /// When loading of the current file began.
     pub file_started: MonoTime,
-    /// The database that its commands selected.
+    /// The database that the replayed commands have selected.
     pub db: DbIndex,
     /// Bytes of all files.
     pub total_bytes: u64,
@@ -95,7 +95,7 @@ pub struct LoadingState {
     pub commands: Option<CommandBatch>,
     /// Did the last slice run out of time, so that more input may be ready?
     pub has_more: bool,
-    /// The policy that decided what the keys' access bits mean.
+    /// The eviction policy under which the loaded keys' access bits were computed.
     pub access: AccessPolicy,
     /// Holds the loaded keys while they must not be visible.
     pub aside: Option<LoadedAside>,
@@ -110,9 +110,9 @@ impl LoadingState {
 
 /// The state of saving and loading.
 pub struct Persistence {
-    /// Have the files been loaded that this process started with?
+    /// Whether the initial load at startup has completed.
     pub has_started: bool,
-    /// How the previous process of this cluster node ended, until this one serves or syncs.
+    /// How the previous process of this cluster node terminated. It is kept until this process serves clients or syncs.
     pub last_run: LastRun,
     /// The inputs of the last written run record: files, state, replid, and the times of the last save and last sync.
     pub recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
@@ -134,9 +134,9 @@ pub struct Persistence {
     pub rdb_scheduled: bool,
     /// Is a save waiting for the scan of an aborted snapshot to finish?
     pub rdb_waits: bool,
-    /// Has no effect: `working-memory` bounds a snapshot.
+    /// Unused: the `working-memory` directive limits a snapshot's memory instead.
     pub copies_max: usize,
-    /// Is a command running whose changes are in the dataset, but not yet in the log?
+    /// Whether a running command has changed the dataset, but has not been propagated yet.
     pub is_ahead: bool,
     /// When a save that was aborted for lack of memory may begin again.
     pub saves_resume_at: MonoTime,
@@ -197,7 +197,7 @@ impl Persistence {
         }
     }
 
-    /// Do writes fail, to the RDB file or the append-only file?
+    /// Whether writes to the RDB file or the AOF are failing.
     #[inline]
     pub fn is_failing(&self) -> bool {
         !self.last_bgsave_ok || self.aof.trust != Trust::Good
@@ -213,7 +213,8 @@ impl Persistence {
         self.rdb_waits || self.is_running(Purpose::Rdb)
     }
 
-    /// Does a running snapshot prevent a save? A save waits for an automatic AOF rewrite, which clients cannot foresee.
+    /// Whether a running snapshot makes save commands fail. During an automatic AOF rewrite, which clients cannot
+    /// foresee, a save waits instead.
     pub fn refuses_saves(&self) -> bool {
         let is_automatic = self.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.is_automatic);
         self.running.is_some() && !(self.is_running(Purpose::AofRewrite) && is_automatic)

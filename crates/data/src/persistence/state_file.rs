@@ -37,7 +37,8 @@ struct Results {
 }
 
 impl StateFile {
-    /// Starts the job. `waiting` names what waits while the file cannot be written, for the log.
+    /// Starts the job. `waiting` describes, for log messages, the operations that are blocked while the file cannot be
+    /// written.
     ///
     /// # Errors
     /// If the system cannot start a thread.

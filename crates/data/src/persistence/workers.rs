@@ -1,5 +1,5 @@
-//! Further threads for a job that encodes or decodes a file. The job runs queued tasks itself while it waits for a
-//! result, so it depends on no worker having started.
+//! Worker threads for a job that encodes or decodes a file. The job runs queued tasks itself while it waits for a
+//! result, so it makes progress even if no worker has started.
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,7 +50,7 @@ impl Workers {
 
     pub(crate) fn submit<T: Send + 'static>(&self, task: impl FnOnce() -> T + Send + 'static) -> Pending<T> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-        // Sending a task cannot fail, and an aborted job wants no result.
+        // Sending the task cannot fail. Sending its result can, if the job was aborted, and that is ignored.
         let _ = self.sender.send(Box::new(move || drop(sender.send(task()))));
         Pending(receiver)
     }
@@ -62,7 +62,7 @@ impl Workers {
                 Err(TryRecvError::Empty) => {}
                 result => break result.ok(),
             }
-            // A worker that holds the lock is idle, and takes the next task itself.
+            // If the lock is taken, an idle worker holds it and will run the next task itself.
             let Some(task) = self.queue.try_lock().ok().and_then(|queue| queue.try_recv().ok()) else {
                 break receiver.recv().ok();
             };

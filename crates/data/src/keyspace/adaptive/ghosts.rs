@@ -1,4 +1,4 @@
-//! The history of recently evicted keys: a directly mapped table with about one slot per resident key.
+//! The history of recently evicted keys (*ghosts*): a direct-mapped table with about one slot per resident key.
 //!
 //! The table grows and shrinks by one page at a time (linear hashing), so resizing never pauses the server.
 //!
@@ -30,7 +30,8 @@ impl Ghosts {
     pub(super) fn grow(&mut self, keys: usize) {
         if self.slots() < keys {
             if let Some(level) = self.pages.len().checked_ilog2() {
-                // Half of this page's ghosts become unreachable, and would count as keys that never return.
+                // Clear the page that is split. Half of its ghosts become unreachable, and would be counted as evicted
+                // keys that are never requested again.
                 let split = self.pages.len() - (1 << level);
                 self.pages[split].fill(0);
             }

@@ -1,7 +1,7 @@
 //! `allkeys-adaptive`: evicts the sampled key that is expected to yield the fewest hits for its memory.
 //!
-//! This file connects the pure `Model` to the databases. The released enums have no variant for the policy, so it runs
-//! as LFU with `Keyspace::adaptive` present. Called by `db`, `load` and `evict`.
+//! This file connects the pure `Model` to the databases. The public policy enums have no variant for this policy, so it
+//! is represented as LFU with `Keyspace::adaptive` set. Called by `db`, `load` and `evict`.
 
 mod ghosts;
 mod model;
@@ -17,11 +17,11 @@ use crate::base::time::UnixMillis;
 
 /// The clock also ticks at this interval, so that keys age while nothing is inserted.
 const TICK_MS: u64 = 60_000;
-/// The pages of ghosts that one periodic call may free.
+/// The maximum number of ghost table pages that one periodic call frees.
 const FREED_PAGES_MAX: usize = 1024;
 const ROUNDS_MAX: usize = 8;
 
-/// The policy's state in a keyspace. Keys of exempt databases are dated, but do not train the model.
+/// The adaptive policy's state in a keyspace. Keys of exempt databases get timestamps, but do not train the model.
 #[derive(Debug)]
 pub(super) struct Adaptive {
     model: Box<Model>,
@@ -58,12 +58,13 @@ impl Adaptive {
         self.model.undated(bits)
     }
 
-    /// The bits of a key that was written under another policy.
+    /// The access bits for a key whose history is unknown, because it was written under another policy.
     pub(super) fn unknown(&self) -> u32 {
         self.model.undated(0)
     }
 
-    /// Restarts with an untrained model. The clock continues, since keys that were loaded aside are dated by it.
+    /// Replaces the model with an untrained one, and returns the old model. The clock keeps running, because keys that
+    /// were loaded into staging databases carry its timestamps.
     pub(super) fn take_model(&mut self) -> Box<Model> {
         let successor = self.model.successor();
         std::mem::replace(&mut self.model, successor)
@@ -91,7 +92,8 @@ pub fn set_adaptive(keyspace: &mut Keyspace, is_adaptive: bool) {
     keyspace.reset_eviction_pool();
 }
 
-/// Follows the time and the number of keys while nothing is evicted. Called periodically.
+/// Advances the model's clock and updates its key count, which eviction does not do while memory is free. Called
+/// periodically.
 pub fn maintain_adaptive(keyspace: &mut Keyspace) {
     let Keyspace { adaptive: Some(adaptive), occupied, dbs, exempt, now, .. } = keyspace else { return };
     adaptive.model.set_keys(occupied.evictable_keys(dbs, exempt), FREED_PAGES_MAX);
@@ -158,7 +160,7 @@ impl Keyspace {
         }
     }
 
-    /// Takes the best candidate, holds its key and records its ghost.
+    /// Removes the best candidate from the pool, stores its key as the victim, and records it in the ghost table.
     fn choose_adaptively(&mut self) -> Option<Candidate> {
         let (model, pool) = (&mut self.adaptive.as_mut()?.model, &mut self.evict_pool);
         loop {
@@ -179,7 +181,7 @@ impl Keyspace {
     }
 }
 
-/// Distinguishes equal names in different databases.
+/// The hash of a key in the ghost table. It includes the database, to distinguish equal names in different databases.
 fn ghost_hash(db: DbIndex, hash: u64) -> u64 {
     hash ^ (u64::from(db.0) * 0x1_0001)
 }

@@ -16,28 +16,31 @@ use crate::keyspace::lru::LFU_INIT;
 use crate::storage::alloc::good_size;
 
 const CLASSES: usize = 8;
-/// Two ranges of ages per doubling.
+/// The number of age ranges. Each doubling of the age is divided into two ranges.
 const RANGES: usize = 32;
-/// Keys from this range on are evicted first, so that their ages do not wrap around.
+/// Keys in this age range or above are evicted first, so that their ages do not wrap around.
 const STALE_RANGE: usize = 31;
 const TURNOVER_TICKS: usize = 1024;
-/// A key that replaces an expired or deleted one displaces nothing, and advances the clock this much less. Otherwise
-/// short-lived keys, such as locks, would make the ages of all others wrap around.
+/// An insertion that replaces an expired or deleted key evicts nothing, so its advance of the clock is divided by this
+/// factor. Otherwise short-lived keys, such as locks, would make the ages of all other keys wrap around.
 const REPLACEMENT_DIVISOR: usize = 128;
-/// Uses within this many ticks are one burst, which predicts little about later uses.
+/// Accesses within this many ticks count as one burst, which predicts little about later accesses.
 const BURST_TICKS: u16 = 32;
-/// A key is evicted last for this many ticks, and for at least this many insertions.
+/// A freshly used or written key is evicted last for `FRESH_TICKS` ticks, and for at least `FRESH_INSERTIONS`
+/// insertions.
 const FRESH_TICKS: usize = 8;
 const FRESH_INSERTIONS: usize = 64;
 /// The assumed age of a key whose last use is unknown.
 const UNKNOWN_AGE: u16 = 128;
-/// Waiting is only measured by eviction's samples, so uses count only for this long after the last of them.
+/// Key accesses train the model only for this many ticks after the last eviction sample, because idle time is measured
+/// only by those samples.
 const OBSERVED_TICKS_MAX: u64 = 64;
 const GHOST_SAMPLES: usize = 16;
 const LEARNING_TICKS: u64 = 64;
-/// The weight that the statistics keep at each learning step.
+/// The factor by which the statistics decay at each learning step.
 const DECAY: f64 = 0.97;
-/// Larger keys are not penalized further, since they are also the most expensive to recreate.
+/// The size above which a key's eviction score stops growing, because large keys are also the most expensive to
+/// recreate.
 const WEIGHED_BYTES_MAX: usize = 256 << 10;
 /// The ghost table grows by at most one page for this many new keys.
 const GROWTH_KEYS: u32 = 32;
@@ -59,11 +62,11 @@ struct Cell {
 #[derive(Debug)]
 pub(crate) struct Model {
     tick: u64,
-    /// The clock ticks when this reaches the number of keys.
+    /// Progress toward the next clock tick, which occurs when this counter reaches the number of keys.
     progress: usize,
     /// The evictable keys at the last count, adjusted for insertions and evictions since.
     keys: usize,
-    /// Expired and deleted keys that no insertion has replaced yet.
+    /// The number of expired and deleted keys that no insertion has replaced yet.
     vacancies: usize,
     added: u32,
     fresh_ticks: u16,
@@ -77,7 +80,7 @@ pub(crate) struct Model {
 }
 
 impl History {
-    /// Accepts any bits, since those of the previous policy remain for a while.
+    /// Decodes access bits. Any value is accepted, because bits written under the previous policy remain for a while.
     #[inline]
     fn of(bits: u32) -> History {
         History { tick: (bits >> 8) as u16, class: (bits as u8).saturating_sub(LFU_INIT as u8).min(CLASSES as u8 - 1) }
@@ -128,7 +131,7 @@ impl Model {
         self.ghosts.shrink(keys, pages_max);
     }
 
-    /// The bits of a new key. A recently evicted key resumes its class.
+    /// The access bits of a new key. A recently evicted key regains its previous class.
     pub(crate) fn inserted(&mut self, hash: u64) -> u32 {
         self.count_key();
         self.advance(TURNOVER_TICKS / if self.vacancies > 0 { REPLACEMENT_DIVISOR } else { 1 });
@@ -136,14 +139,14 @@ impl Model {
         History { tick: self.tick as u16, class: self.ghosts.remove(hash).map_or(0, |ghost| ghost.class) }.bits()
     }
 
-    /// The bits after a use.
+    /// Records an access to a key, and returns its new access bits.
     pub(crate) fn used(&mut self, bits: u32) -> u32 {
         let history = History::of(bits);
         self.advance_for(history);
         self.count_use(history).bits()
     }
 
-    /// Counts the use that a key would have had if it had not been evicted.
+    /// Records a miss. If the key was recently evicted, the miss counts as an access that it would have received.
     pub(crate) fn missed(&mut self, hash: u64) {
         if let Some(ghost) = self.ghosts.remove(hash) {
             let ghost = self.count_use(ghost);
@@ -151,25 +154,27 @@ impl Model {
         }
     }
 
-    /// The bits after an overwrite, which is no evidence that the key is read.
+    /// The access bits after an overwrite. An overwrite does not count as an access, because it does not show that the
+    /// key is read.
     pub(crate) fn overwritten(&mut self, bits: u32) -> u32 {
         self.advance_for(History::of(bits));
         self.refreshed(bits)
     }
 
-    /// The same class, with the current tick.
+    /// Returns access bits with the same class and the current tick.
     pub(super) fn refreshed(&self, bits: u32) -> u32 {
         History { tick: self.tick as u16, ..History::of(bits) }.bits()
     }
 
-    /// The bits of a key of which only the class is known.
+    /// The access bits for a key whose class is known, but not its last access time.
     pub(super) fn undated(&self, bits: u32) -> u32 {
         History { tick: (self.tick as u16).wrapping_sub(UNKNOWN_AGE), ..History::of(bits) }.bits()
     }
 
     pub(crate) fn evicted(&mut self, hash: u64, bits: u32) {
         self.keys = self.keys.saturating_sub(1);
-        // Vacancies that were too small for the new keys must not stop the clock.
+        // An eviction despite a vacancy means that the deleted key was smaller than the new ones. Consume the vacancy
+        // and advance the clock, which would otherwise stall.
         if self.vacancies > 0 {
             self.vacancies -= 1;
             self.advance(TURNOVER_TICKS);
@@ -177,7 +182,8 @@ impl Model {
         self.ghosts.insert(hash, History::of(bits));
     }
 
-    /// A greater score is evicted sooner. The order is that of cost x sqrt(bytes), and then that of age.
+    /// The eviction score of a key; a greater score is evicted sooner. Keys are ranked by cost * sqrt(bytes), and then
+    /// by age.
     #[inline]
     pub(crate) fn score(&self, bits: u32, bytes: usize) -> u64 {
         let history = History::of(bits);
@@ -221,8 +227,8 @@ impl Model {
         self.tick += 1;
     }
 
-    /// Accesses to old keys advance the clock too, so that they are ordered while nothing is inserted. The weight is
-    /// too small for accesses alone to keep the clock running.
+    /// Advances the clock slightly for an access to an old key, so that keys are still ordered by recency while nothing
+    /// is inserted. The advance is too small for accesses alone to keep the clock running.
     fn advance_for(&mut self, history: History) {
         self.advance(usize::from(self.age(history)).min(TURNOVER_TICKS) / 16);
     }
@@ -250,16 +256,18 @@ impl Model {
             self.cell(history).uses += 1.0;
         }
         let class = history.class.max(1);
-        // From class 4 on, each promotion takes twice as many uses.
+        // From class 4 on, each promotion needs twice as many accesses as the previous one.
         let is_promoted = self.age(history) >= BURST_TICKS
             && usize::from(class) < CLASSES - 1
             && (class < 4 || self.rng.below(1 << (class - 3)) == 0);
         History { tick: self.tick as u16, class: class + u8::from(is_promoted) }
     }
 
-    /// Computes each cell's ticks per hit, assuming that its keys are kept until the age that minimizes them.
+    /// Computes each cell's cost in ticks of residence per hit, assuming that its keys are evicted at the age that
+    /// minimizes this cost.
     fn learn(&mut self) {
-        /// The expectations for a key that is kept from the start of one range to the start of the range `end`.
+        /// The expected hits and ticks of residence for a key that is kept from the start of one age range to the start
+        /// of the range `end`.
         #[derive(Clone, Copy, Default)]
         struct Stay {
             hits: f64,
@@ -272,7 +280,8 @@ impl Model {
             let mut best = [Stay::default(); STALE_RANGE];
             for range in (range_of(0)..STALE_RANGE).rev() {
                 let (cell, age) = (&mut cells[range], first_age(range));
-                // One assumed use at this rate makes an untrained model prefer recent and frequent keys.
+                // The prior counts as one access at this rate. It makes an untrained model keep recently and frequently
+                // used keys.
                 let prior = 0.1 * (class + 1) as f64 / (age + 128.0) / (1.0 + age / 16_384.0);
                 let rate = (cell.uses + 1.0) / (cell.waited_ticks + 1.0 / prior);
                 *cell = Cell { uses: cell.uses * DECAY, waited_ticks: cell.waited_ticks * DECAY };
@@ -293,7 +302,7 @@ impl Model {
 
 #[inline]
 fn range_of(age: u16) -> usize {
-    // The exponent and the first bit of the mantissa.
+    // The range index is the float's exponent and first mantissa bit, which gives two ranges per doubling.
     ((f32::from(age.max(2)).to_bits() >> 22) as usize - 2 * 127) % RANGES
 }
 

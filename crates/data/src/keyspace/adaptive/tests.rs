@@ -28,7 +28,7 @@ fn write(keyspace: &mut Keyspace, db: DbIndex, key: u64, bytes: usize) {
     }
 }
 
-/// Refills the key after a miss.
+/// Reads a key, and inserts it after a miss. Returns whether the read was a hit.
 fn read(keyspace: &mut Keyspace, key: u64) -> bool {
     let is_hit = keyspace.db(DB).lookup_read(&key.to_le_bytes()).is_some();
     if !is_hit {
@@ -53,7 +53,7 @@ fn keys_in_use_and_fresh_keys_outlast_a_scan_and_the_wrap_of_the_clock() {
                 read(keyspace, rng.below(1000));
             }
         }
-        // LRU keeps about 350.
+        // For comparison, LRU keeps about 350 of these keys.
         assert!(survivors(keyspace, 0..1000) > 850, "{order:?}");
     }
 }

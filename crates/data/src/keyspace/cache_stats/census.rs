@@ -8,7 +8,7 @@ use crate::storage::EntryRef;
 
 /// The number of sampled buckets, which hold up to seven keys each.
 const BUCKETS: usize = 192;
-/// So many keys are counted exactly.
+/// Up to this number of keys, all keys are counted instead of a sample.
 const EXACT_KEYS_MAX: usize = 4 * BUCKETS;
 
 pub(super) fn add_to(report: &mut Report, keyspace: &Keyspace) {
@@ -38,7 +38,8 @@ pub(super) fn add_to(report: &mut Report, keyspace: &Keyspace) {
     }
     places.iter().for_each(|(table, place)| table.prefetch_place(*place));
     for (index, (table, place)) in places.into_iter().enumerate() {
-        // Each bucket stands for the same number of keys, because the buckets of small slots are emptier than others.
+        // Give every sampled bucket the same total weight, because the buckets of small slots hold fewer keys than
+        // others.
         let (mut len, mut position) = (0, 0);
         table.sample(place, 1, |_| len += 1);
         table.sample(place, 1, |entry| {

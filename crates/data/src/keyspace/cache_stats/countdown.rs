@@ -1,21 +1,21 @@
-//! Samples one kind of event. The gaps grow within each second, so light traffic is counted exactly and heavy traffic
-//! cheaply. They are random, so that they do not follow a pattern in the requests.
+//! Samples one kind of event. The gap between samples grows within each second, so light traffic is counted exactly and
+//! heavy traffic cheaply. The gaps are random, so that they do not correlate with patterns in the requests.
 
 use super::prefixes::Prefixes;
 use super::report::Figure;
 use crate::base::rng::Rng;
 
-/// So many events in each second are all sampled.
+/// The number of events at the start of each second that are all sampled.
 const EXACT_EVENTS: u32 = 32;
 const GAP_MAX: u32 = 512;
 
 pub(super) struct Countdown {
-    /// Events until the next sample. It wraps around while the statistics are off.
+    /// The number of events until the next sample. It wraps around while the statistics are disabled.
     left: u32,
     /// The value of `left` when events were last counted.
     gap: u32,
     samples: u32,
-    /// The counter of the last sample.
+    /// The counter to which the last sampled event was added.
     pub(super) target: Option<Target>,
 }
 
@@ -40,14 +40,14 @@ impl Countdown {
         self.left == 0
     }
 
-    /// Chooses the next sample. Returns the number of events that the current one stands for.
+    /// Chooses the gap to the next sample. Returns the number of events that the current sample represents.
     pub(super) fn restart(&mut self, rng: &mut Rng) -> u32 {
         self.samples = self.samples.saturating_add(1);
         self.left = 1 + rng.below(self.samples.saturating_sub(EXACT_EVENTS).clamp(1, GAP_MAX).into()) as u32;
         std::mem::replace(&mut self.gap, self.left)
     }
 
-    /// Counts the events since the last sample like that sample, which makes the total exact.
+    /// Adds the events since the last sample to that sample's counter, which makes the total exact.
     pub(super) fn settle(&mut self, prefixes: &mut Prefixes) {
         if let Some(target) = self.target {
             target.add(prefixes, self.gap - self.left);

@@ -32,18 +32,20 @@ const PERIOD_SECONDS: i64 = 120;
 
 pub(super) struct CacheStats {
     is_enabled: bool,
-    /// One for each `Event`.
+    /// One sampling countdown for each kind of `Event`.
     countdowns: [Countdown; 5],
     prefixes: Prefixes,
     removals: Removals,
     uses: Uses,
-    /// The sampled key that the running command changes, with its hash. Its size is known only afterwards.
+    /// The database and hash of the sampled key that the running command is changing. The key's size is known only
+    /// after the command.
     changing: Option<(DbIndex, u64)>,
-    /// The result of `count`, if that key is a sampled insertion.
+    /// The prefix row and event count that `count` returned, if the key being changed is a sampled insertion.
     insertion: Option<(usize, u32)>,
-    /// The identity of each database's content. A flush replaces it, which invalidates the records of its keys.
+    /// A random salt for each database, mixed into its key IDs. A flush replaces the salt, which invalidates the
+    /// records of the database's keys.
     salts: Vec<u64>,
-    /// The Unix time of the last `advance`, and the one since which the counters run.
+    /// The Unix time of the last `advance`, and the Unix time at which counting started.
     second: i64,
     since_second: i64,
     rng: Rng,
@@ -52,7 +54,7 @@ pub(super) struct CacheStats {
 
 /// The memory limit that the sizing advice refers to.
 pub struct Limit {
-    /// None if the server evicts nothing.
+    /// The eviction policy; None if eviction is disabled.
     pub eviction: Option<EvictionPolicy>,
     pub limit_bytes: usize,
     /// The part of the limit that an empty server uses.
@@ -63,14 +65,15 @@ pub struct Limit {
 enum Event {
     Hit,
     Miss,
-    /// A miss of a key that `Removals` covers.
+    /// A miss on a key that is in the `Removals` sample, so that its cause can be determined.
     ExplainedMiss,
     Insertion,
     Eviction,
 }
 
-/// A key in the samples by hash. The high half decides whether a sample includes the key, and is the low half of its
-/// hash in the table, which begins with the slot. The low half distinguishes keys and databases.
+/// Identifies a key in the hash-based samples. The high half decides whether a sample includes the key. It is taken
+/// from the low half of the key's table hash, because the high half of that hash starts with the slot. The low half
+/// distinguishes keys and databases.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct KeyId(u64);
 
@@ -88,9 +91,11 @@ pub fn configure(keyspace: &mut Keyspace, is_enabled: bool, prefixes: &[&[u8]]) 
     reset(keyspace);
 }
 
-/// Follows the clock, the number of keys and the eviction settings. Called periodically, and after `configure`.
+/// Updates the statistics for the current time, number of keys and eviction settings. Called periodically, and after
+/// `configure`.
 ///
-/// Only these two functions free memory. Eviction would mistake memory that a command frees for room for data.
+/// Only this function and `configure` free the statistics' memory. If that happened during a command, eviction would
+/// mistake the freed bytes for space available to data.
 pub fn cron(keyspace: &mut Keyspace, Limit { eviction, limit_bytes, fixed_bytes }: Limit) {
     if !keyspace.cache_stats.is_enabled {
         return;
@@ -121,8 +126,8 @@ pub fn report(keyspace: &mut Keyspace) -> Option<Report> {
     Some(report)
 }
 
-/// As `report`, for metrics: only configured prefixes are named. Also returns their counts since the last reset, in the
-/// same order.
+/// Like `report`, for metrics: only configured prefixes are listed by name. Also returns their counts since the last
+/// reset, in the same order.
 pub fn metrics(keyspace: &mut Keyspace) -> Option<(Report, Vec<Figures>)> {
     let mut report = keyspace.cache_stats.report(keyspace.now)?;
     let prefixes = &keyspace.cache_stats.prefixes;
@@ -138,7 +143,8 @@ pub fn memory_bytes(keyspace: &Keyspace) -> usize {
     keyspace.cache_stats.charge.bytes()
 }
 
-/// Notes a request to delete a missing key. If that key was evicted, more memory would not have kept it any longer.
+/// Records a request to delete a missing key. If the key had been evicted, later misses are attributed to this
+/// deletion, since more memory would not have prevented them.
 pub fn note_absent_deletion(db: &mut Db<'_>, key: &[u8]) {
     let hash = db.keyspace.hash_of(db.index, key);
     let stats = &mut db.keyspace.cache_stats;
@@ -186,7 +192,7 @@ impl CacheStats {
         }
     }
 
-    /// Must a read that counts as a use of this key be passed to `feed_read`?
+    /// Whether a read of this key is sampled, and so must be passed to `feed_read`.
     #[inline(always)]
     pub(super) fn wants_read(&self, db: DbIndex, hash: u64) -> bool {
         self.uses.wants_read(db, hash)
@@ -225,7 +231,8 @@ impl CacheStats {
         if self.uses.covers(hash) { self.uses.remove(self.id(db, hash), cause) } else { None }
     }
 
-    /// The sizing advice survives the flush of a small database, whose keys the miniatures evict in time.
+    /// Records the flush of one database. The sizing simulation restarts only if the database was large; otherwise the
+    /// simulated caches eventually evict its keys.
     pub(super) fn note_flush(&mut self, db: DbIndex, key_count: usize, total_keys: usize) {
         self.salts[usize::from(db.0)] = self.rng.next_u64();
         if key_count > total_keys / 16 {
@@ -233,7 +240,8 @@ impl CacheStats {
         }
     }
 
-    /// Notes a flush of all databases. Unlike a deletion of all keys, it lets the sample widen at once.
+    /// Records a flush of all databases. Unlike deleting every key individually, a flush lets the sampling rate rise
+    /// immediately.
     pub(super) fn note_flush_all(&mut self) {
         if self.is_enabled {
             self.removals.clear();
@@ -290,8 +298,8 @@ impl CacheStats {
         }
     }
 
-    /// Counts a sampled event, and those skipped before it, `scale` times each. Returns the row of the key's prefix,
-    /// and the number of events.
+    /// Adds a sampled event and the unsampled events before it to a counter, each weighted by `scale`. Returns the row
+    /// of the key's prefix, and the number of events.
     #[cold]
     fn count(&mut self, event: Event, key: &[u8], figure: Figure, scale: f64) -> Option<(usize, u32)> {
         if !self.is_enabled {
@@ -372,7 +380,7 @@ impl Keyspace {
 
     #[inline]
     pub(super) fn note_deletion(&mut self, db: DbIndex, hash: u64, entry: EntryRef<'_>) {
-        // A master and an AOF express expiry and eviction as DEL too.
+        // A master and an AOF also send expiry and eviction as DEL, so a DEL does not identify the cause.
         let cause = match self.policy.on_due {
             OnDue::Ignore if is_due(entry.expire_at(), self.now.0) => Cause::Expired,
             OnDue::Ignore => Cause::Unknown,

@@ -16,7 +16,7 @@ const OTHER: usize = 0;
 pub(super) struct Prefixes {
     rows: Vec<Row>,
     first_automatic: usize,
-    /// The automatic row that the last new prefix competed with.
+    /// The index of the automatic row that the most recent new prefix tried to replace.
     hand: usize,
     periods: u64,
 }
@@ -25,20 +25,21 @@ struct Row {
     name: [u8; PREFIX_BYTES_MAX],
     name_len: usize,
     fingerprint: u64,
-    /// The row's recent events, less those of the prefixes that have competed with it.
+    /// The row's recent event count, minus the events of the prefixes that have tried to replace it.
     score: u32,
     current: Period,
     previous: Period,
-    /// Earlier periods, which supply the causes while a large keyspace yields few samples.
+    /// The counts of earlier periods. They supply the miss causes when a large keyspace yields few samples.
     older: Period,
     lifetime: Figures,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Period {
-    /// The causes do not add up to the misses yet.
+    /// The raw counts. The miss causes are sampled, and are not yet scaled to add up to the misses.
     counts: Figures,
-    /// One bit for each missed key whose cause is counted, which gives a lower bound of their number.
+    /// A hash bitmap of the missed keys whose cause was counted. Its set bits are a lower bound on the number of
+    /// distinct keys.
     missed_keys: u64,
     idle_ms: Mean,
     inserted_size: Mean,
@@ -54,8 +55,8 @@ impl Prefixes {
         self.rows[OTHER + 1..self.first_automatic].iter().map(Row::name)
     }
 
-    /// The longest configured prefix of a key, or else the key up to the first colon that follows a name: Django's keys
-    /// begin with `:1:`. Empty if it has neither.
+    /// The longest configured prefix of a key. Without one, the key up to the first colon that follows a name, which
+    /// skips the leading `:1:` of Django's keys. Empty if the key has neither.
     pub(super) fn prefix_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         let configured = self.configured().filter(|name| name.first() == key.first() && key.starts_with(name));
         let automatic = || {
@@ -183,14 +184,14 @@ impl Period {
         self.missed_keys.count_ones().into()
     }
 
-    /// The misses that the hash sample accounts for, as a multiple of all misses.
+    /// The ratio of the misses extrapolated from the sample to the actual number of misses.
     fn coverage(&self) -> f64 {
         Figure::CAUSES.iter().map(|&cause| self.counts[cause] as f64).sum::<f64>()
             / self.counts[Figure::Misses].max(1) as f64
     }
 
-    /// Divides the misses among the causes. Misses beyond the sample's margin of error have an unknown cause: they come
-    /// from a few hot keys outside the sample, which need not resemble the others.
+    /// Divides the misses among the causes. Misses that the sample cannot explain within its margin of error get an
+    /// unknown cause, because they come from a few hot keys outside the sample, which need not resemble the others.
     fn figures(&self, older: &Period) -> Figures {
         let (mut figures, mut evidence, misses) = (self.counts, *self, self.counts[Figure::Misses]);
         if misses > 0 && self.missed_key_count() < SAMPLES_MIN && self.coverage() != 1.0 {
@@ -207,7 +208,7 @@ impl Period {
             assigned += figures[cause];
         }
         figures[Figure::MissesUnknown] += misses - assigned;
-        // Far too many misses in the sample come from a hot key, which then decides the result alone.
+        // If the sample has far too many misses, one hot key dominates the result, so report a sample size of one.
         figures[Figure::SampledMisses] = if coverage > 2.0 { 1 } else { key_count };
         figures[Figure::EvictedIdleMs] = self.idle_ms.value();
         figures[Figure::InsertedBytes] = self.inserted_size.value().saturating_mul(figures[Figure::InsertedKeys]);

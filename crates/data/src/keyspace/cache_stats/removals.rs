@@ -1,12 +1,12 @@
-//! Why the keys of a hash sample were last removed. Each bucket keeps its newest records. A key that returns needs no
-//! update: it cannot miss again before its next removal.
+//! Records why each key in a hash-based sample was last removed. Each bucket keeps its newest records. Re-creating a
+//! key needs no update, because the key cannot miss again before its next removal.
 
 use super::KeyId;
 use super::report::Figure;
 use crate::base::time::UnixMillis;
 use crate::keyspace::footprint;
 
-/// The sample includes about this many of the existing keys, so the table holds eight removals for each of them.
+/// The target number of existing keys in the sample. The table then holds eight removal records per sampled key.
 const SAMPLED_KEYS: usize = 4096;
 const BUCKETS_MAX: usize = 4096;
 const WAYS: usize = 8;
@@ -19,17 +19,17 @@ pub(in crate::keyspace) enum Cause {
     Unknown,
 }
 
-/// The default samples no key.
+/// The table of removal records. The default value samples no key.
 #[derive(Default)]
 pub(super) struct Removals {
-    /// Empty, or a power of two. The newest record of a bucket comes first.
+    /// The buckets, whose number is zero or a power of two. Within a bucket, the newest record is first.
     buckets: Vec<[Record; WAYS]>,
     /// Removals are recorded if the low half of the key's hash is below this.
     recorded_below: u32,
-    /// The keys below this have been recorded for as long as the table remembers. After the number of keys has fallen,
-    /// it follows `recorded_below` only once the table has been refilled.
+    /// Keys whose hash is below this threshold have been sampled for the table's whole history. When the number of keys
+    /// falls and `recorded_below` rises, this threshold follows only after the table has been refilled.
     covered_below: u32,
-    /// The lowest `recorded_below` during the last `insertions`.
+    /// The lowest value of `recorded_below` during the insertions counted by `insertions`.
     next_covered_below: u32,
     insertions: usize,
     /// Were all databases flushed after the last insertion?
@@ -64,12 +64,12 @@ impl Removals {
         (hash as u32) < self.covered_below
     }
 
-    /// The number of keys that each covered key stands for.
+    /// The factor from sampled keys to all keys: the inverse of the sampling rate.
     pub(super) fn scale(&self) -> f64 {
         f64::from(u32::MAX) / f64::from(self.covered_below.max(1))
     }
 
-    /// The caller has invalidated all IDs.
+    /// Marks all records as obsolete. The caller must already have invalidated all key IDs.
     pub(super) fn clear(&mut self) {
         *self = Removals { buckets: std::mem::take(&mut self.buckets), is_obsolete: true, ..Removals::new() };
     }
@@ -84,7 +84,7 @@ impl Removals {
         self.next_covered_below = self.next_covered_below.min(self.recorded_below);
     }
 
-    /// True if the table has grown.
+    /// Records the removal of a key. Returns true if the table has grown.
     pub(super) fn insert(&mut self, id: KeyId, cause: Cause) -> bool {
         let state = match cause {
             Cause::Evicted { expire_at: Some(ms) } => (ms / 1000).clamp(EXPIRED.into(), u32::MAX.into()) as u32,
@@ -115,14 +115,14 @@ impl Removals {
         must_grow
     }
 
-    /// Turns an eviction into a deletion.
+    /// Changes the recorded cause of a key's removal from eviction to deletion.
     pub(super) fn invalidate(&mut self, id: KeyId) {
         if let Some(record) = self.find(id).filter(|record| record.state > EXPIRED) {
             record.state = DELETED;
         }
     }
 
-    /// The figure in which a miss of this key is counted.
+    /// The miss-cause counter to which a miss on this key is attributed.
     pub(super) fn explain(&mut self, id: KeyId, now: UnixMillis) -> Figure {
         match self.find(id).map_or(VACANT, |record| record.state) {
             VACANT => Figure::MissesNeverSeen,

@@ -8,25 +8,25 @@ use russet_core::internal::PREFIXES_MAX;
 
 use super::prefixes::AUTOMATIC_MAX;
 
-/// A figure that rests on fewer samples is marked as uncertain. The console repeats this number.
+/// A figure based on fewer samples than this is marked as uncertain. The web console has a copy of this constant.
 pub(super) const SAMPLES_MIN: u64 = 30;
 
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The time that the counters cover.
     pub seconds: u64,
-    /// By prefix. The empty prefix stands for all other keys.
+    /// The figures of each prefix. The empty prefix holds all other keys.
     pub rows: BTreeMap<Vec<u8>, Figures>,
     pub sizing: Option<Curve>,
 }
 
-/// The expected hit ratio by memory.
+/// The expected hit ratio as a function of the memory limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Curve {
     pub maxmemory: u64,
-    /// At `FACTORS` times `maxmemory`.
+    /// The hit ratio for each multiple of `maxmemory` in `FACTORS`.
     pub hit_ratios: [f64; 4],
-    /// The reads that the ratios refer to.
+    /// The number of reads on which the ratios are based.
     pub reads: u64,
     pub is_reliable: bool,
 }
@@ -43,7 +43,7 @@ pub(super) struct Mean {
 
 macro_rules! figures {
     ($($variant:ident $name:literal,)*) => {
-        /// `docs/misses.md` defines each.
+        /// The figures of a report, which are defined in `docs/misses.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Figure { $($variant,)* }
 
@@ -119,7 +119,7 @@ impl Report {
         total
     }
 
-    /// Counts the prefixes that fail the test among the other keys.
+    /// Merges the prefixes that `is_named` rejects into the row for all other keys.
     pub fn retain(&mut self, is_named: impl Fn(&[u8]) -> bool) {
         let mut other: Option<Figures> = None;
         for (_, figures) in self.rows.extract_if(.., |name, _| name.is_empty() || !is_named(name)) {
@@ -151,8 +151,8 @@ impl Figures {
         self[Figure::Hits].saturating_add(self[Figure::Misses])
     }
 
-    /// Each group of figures, and whether it is extrapolated from few samples. If the total is sampled, even a
-    /// zero is uncertain.
+    /// For each group of figures, its name and whether it is extrapolated from too few samples. If the total is
+    /// sampled, even a zero is uncertain.
     pub fn uncertainty(&self, total: &Figures) -> [(&'static str, bool); 4] {
         let groups = [
             ("reads", Figure::SampledReads, total[Figure::SampledReads] < total.reads()),

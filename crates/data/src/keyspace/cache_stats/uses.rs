@@ -1,5 +1,5 @@
-//! Reads and writes of the keys that the sizing engine samples. They feed that engine, and give the idle time of
-//! evicted keys under policies whose access bits hold no time.
+//! Tracks reads and writes of the keys that the sizing engine samples. They feed that engine, and provide the idle time
+//! of evicted keys under policies whose access bits hold no time.
 
 use super::report::Curve;
 use super::{Cause, KeyId};
@@ -22,11 +22,12 @@ pub(super) struct Uses {
     is_obsolete: bool,
     setup: Option<Setup>,
     exempt: Vec<DbIndex>,
-    /// The reads that are not fed again until `epoch` changes. This bounds the cost of hot keys.
+    /// Tags of recent reads, whose repetitions are not passed to the sizing engine until `epoch` changes. This bounds
+    /// the cost of hot keys.
     repeats: Vec<u32>,
     epoch: u32,
-    /// Keys with the Unix time of their last use. A key keeps its slot until it is removed: replacing it would favor
-    /// short idle times.
+    /// Sampled keys with the Unix time of their last access. A key keeps its slot until it is removed, because
+    /// replacing entries would bias the sample toward short idle times.
     last_uses: Vec<(KeyId, i64)>,
 }
 
@@ -40,7 +41,7 @@ impl Uses {
         self.apply_setup();
     }
 
-    /// False if the engine was started before.
+    /// Starts the sizing engine. Returns false if it was already started.
     pub(super) fn start(&mut self) -> bool {
         let is_first = !std::mem::replace(&mut self.is_started, true);
         if is_first {
@@ -67,7 +68,7 @@ impl Uses {
         }
     }
 
-    /// True if repeating the read would change nothing.
+    /// Records a read. Returns true if an immediate repetition of the read can be skipped.
     pub(super) fn read(
         &mut self,
         id: KeyId,
@@ -99,7 +100,7 @@ impl Uses {
         if matches!(cause, Cause::Deleted | Cause::Unknown) {
             self.sizing.delete(id.0);
         }
-        // The removal affects no other key's reads.
+        // Clear only this key's entry in `repeats`, because the removal does not affect reads of other keys.
         if let Some(tag) = self.repeats.get_mut((id.0 >> 32) as usize % REPEAT_SLOTS) {
             *tag = 0;
         }
@@ -117,7 +118,7 @@ impl Uses {
         self.threshold = self.threshold.min(self.sizing.threshold());
     }
 
-    /// None if the server evicts nothing.
+    /// The expected hit ratio by memory limit. None if eviction is disabled.
     pub(super) fn curve(&self) -> Option<Curve> {
         let setup = self.setup.filter(|setup| setup.eviction.is_some() && setup.limit_bytes > 0)?;
         let advice = self.sizing.advice().filter(|_| !self.is_obsolete);

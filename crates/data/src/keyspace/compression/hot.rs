@@ -1,7 +1,8 @@
-//! Frequently read strings, which are kept plain.
+//! Frequently read (*hot*) strings, which are kept uncompressed.
 //!
-//! A few reads of compressed strings are sampled. The first marks its string and the second expands it, so that reading all
-//! keys once expands none. Expanded strings form a CLOCK queue: one that was not read between two visits is compressed again.
+//! A few reads of compressed strings are sampled. The first sampled read marks a string and the second decompresses it,
+//! so reading every key once decompresses nothing. Decompressed strings form a CLOCK queue: a string that was not read
+//! between two visits is compressed again.
 
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
@@ -13,7 +14,7 @@ use crate::types::string;
 use super::{Compression, RECORDS_MAX, Record, find};
 
 const READS_PER_SAMPLE: u64 = 16;
-/// The most strings that wait for free memory. Newer ones displace them.
+/// The maximum number of strings that wait for free memory to be decompressed. Newer requests displace older ones.
 const WANTED_MAX: usize = 256;
 const VISIT_US: u64 = 20_000_000;
 
@@ -36,12 +37,12 @@ impl Compression {
         }
     }
 
-    /// Does any string wait to be expanded?
+    /// Whether any string is waiting to be decompressed.
     pub fn wants_memory(&self) -> bool {
         !self.wanted.is_empty()
     }
 
-    /// The length of the strings that are kept plain.
+    /// The total length of the hot strings, which are kept uncompressed.
     pub fn hot_bytes(&self) -> usize {
         self.hot_bytes
     }
@@ -53,8 +54,8 @@ impl Compression {
 }
 
 impl Keyspace {
-    /// Decompresses the most recently requested string, if `reserve_bytes` of `free_bytes` remain. False if nothing can
-    /// be done.
+    /// Decompresses the most recently requested string, provided that at least `reserve_bytes` of `free_bytes` remain
+    /// afterwards. Returns false if no progress is possible.
     pub fn expand_one(&mut self, free_bytes: usize, reserve_bytes: usize, now: MonoTime) -> bool {
         let state = &mut self.compression;
         let Some(record) = state.wanted.pop_back() else { return false };
@@ -74,7 +75,8 @@ impl Keyspace {
         true
     }
 
-    /// Visits the oldest hot string, if that is due or all of them exceed `bytes_max`. False otherwise.
+    /// Checks whether the oldest hot string should be compressed again. Returns false, and does nothing, unless its
+    /// check is due or the hot strings exceed `bytes_max`.
     pub fn cool_one(&mut self, bytes_max: usize, now: MonoTime) -> bool {
         let state = &mut self.compression;
         let is_full = state.hot_bytes > bytes_max || state.hot.len() >= RECORDS_MAX || !state.is_enabled();
@@ -84,7 +86,7 @@ impl Keyspace {
         let Some(mut entry) = found.filter(|entry| entry.read().is_hot()) else { return true };
         let is_referenced = entry.read().is_referenced();
         entry.set_referenced(false);
-        // The key may have got another value since.
+        // The key's value may have been replaced since it was queued.
         let len =
             string::compressible(entry.read()).filter(|plain| state.admits(plain)).map(|plain| plain.len() as u32);
         entry.set_hot(is_referenced && len.is_some());

@@ -13,7 +13,7 @@ use crate::types::compression::{Codec, prefix_hash};
 
 use super::Record;
 
-/// The job yields its CPU after this many plain bytes.
+/// The job yields the CPU after compressing this many input bytes.
 const YIELD_BYTES: usize = 16 * 1024;
 
 /// The event loop's handle to the job. Dropping it stops the job.
@@ -44,7 +44,7 @@ enum Source {
     Inline(Box<[u8]>),
     /// While this reference exists, any change reallocates the key's string, so comparing addresses detects it.
     Blob(Shared<Vec<u8>>),
-    /// Compressed before its class had a dictionary.
+    /// A value that was compressed before its class had a trained dictionary.
     Untrained(Compressed),
 }
 
@@ -77,7 +77,7 @@ impl Worker {
 }
 
 impl Item {
-    /// None if the value is not to be compressed.
+    /// Creates a work item for an entry. None if its value is not eligible for compression.
     pub(super) fn new(record: Record, predecessor: Option<Predecessor>, entry: EntryRef<'_>) -> Option<Item> {
         let source = match may_replace(entry).then(|| entry.value())? {
             Value::Bytes(bytes) => Source::Inline(bytes.into()),
@@ -114,7 +114,7 @@ impl Item {
         self.result.filter(|_| is_unchanged && may_replace(entry))
     }
 
-    /// The memory of its copy and its result.
+    /// The memory of the item's copy of the value and of its compressed result.
     pub(super) fn memory_bytes(&self) -> usize {
         let copied = match &self.source {
             Source::Inline(plain) => plain.len(),

@@ -1,8 +1,9 @@
 //! Compression of the strings in the keyspace (`value-compression`). Written keys are queued, a job compresses their values
 //! in batches, and each result replaces its value if that is unchanged. A scan finds the values that were not queued.
 //!
-//! Replacing a value by another form of itself is not a change: it bypasses `before_change`, and keeps the entry's flags,
-//! expiry and access bits. Deliberately absent: time budgets and free memory (`dispatch::compression`).
+//! Replacing a value with its compressed or decompressed form does not count as a change: it bypasses `before_change`,
+//! and keeps the entry's flags, expiry and access bits. Deliberately absent: time budgets and free memory
+//! (`dispatch::compression`).
 
 mod hot;
 mod job;
@@ -23,24 +24,25 @@ use super::slot_import::Arrivals;
 use super::{DbIndex, DbState, Keyspace};
 use job::{Batch, Item, Worker};
 
-/// A batch is complete with this many plain bytes, or keys. Cron sends smaller ones.
+/// A batch is sent once it has this many uncompressed bytes, or this many keys. The periodic task sends smaller
+/// batches.
 const BATCH_BYTES: usize = 64 * 1024;
 const BATCH_KEYS: usize = 256;
 const IN_FLIGHT_BYTES_MAX: usize = 8 * BATCH_BYTES;
-/// The longest queue of keys. A scan finds the written keys beyond it.
+/// The maximum length of the queue of keys. Keys that are written while it is full are found later by a scan.
 const RECORDS_MAX: usize = 1 << 18;
-/// The buckets of one step of a scan.
+/// The number of buckets that one scan step visits.
 const SCAN_BUCKETS: usize = 8;
-/// How long a class without writes keeps its samples and an unused dictionary: at least this, and at most twice as long.
+/// A class without writes keeps its samples and its unused dictionary for between one and two times this interval.
 const IDLE_US: u64 = 3_600_000_000;
 
 /// The state of compression in one keyspace.
 #[derive(Default)]
 pub struct Compression {
-    /// None while compression is disabled.
+    /// The shared dictionaries; None while compression is disabled.
     codec: Option<Arc<Codec>>,
     pub totals: Arc<Totals>,
-    /// When there is work for the event loop.
+    /// When the event loop next has compression work to do.
     pub due_at: Option<MonoTime>,
     /// When the scan may continue.
     pub scan_at: MonoTime,
@@ -57,19 +59,20 @@ pub struct Compression {
     /// The database and cursor of the running scan.
     scan: Option<(usize, u64)>,
     wants_scan: bool,
-    /// Is the scan for values that were never queued, rather than for another attempt with a new dictionary?
+    /// Whether the scan looks for values that were never queued, as opposed to retrying values with a new dictionary.
     has_unqueued_values: bool,
     /// Has a scan run while slots were being imported?
     has_skipped_import: bool,
-    /// Keys whose values are to be expanded.
+    /// Keys whose values are waiting to be decompressed.
     wanted: VecDeque<Record>,
-    /// Keys marked as hot, each with the time of its next visit.
+    /// The keys marked as hot, each with the time at which it is next checked for recompression.
     hot: VecDeque<(Record, MonoTime)>,
     hot_bytes: usize,
     idle_check_at: MonoTime,
 }
 
-/// A key, which may have been deleted or changed since, and the length that its string had.
+/// A queued key, with the length that its string had when it was queued. The key may have been deleted or changed
+/// since.
 #[derive(Clone, Copy)]
 struct Record {
     db: DbIndex,
@@ -100,7 +103,8 @@ impl Compression {
         }
     }
 
-    /// Forgets the samples, and uses the present dictionaries only for keys that have them already.
+    /// Discards the training samples and starts over. The current dictionaries remain in use only for keys that are
+    /// already compressed with them.
     pub fn retire_dictionaries(&mut self) {
         if self.is_enabled() {
             self.restart(self.thresholds());
@@ -152,7 +156,7 @@ impl Compression {
         self.scan.is_some() || self.wants_scan
     }
 
-    /// Is the scan likely to free much memory?
+    /// Whether the scan is looking for values that were never queued, in which case it is likely to free much memory.
     pub fn has_unqueued_values(&self) -> bool {
         self.has_unqueued_values
     }
@@ -189,7 +193,7 @@ impl Compression {
         }
     }
 
-    /// Updates the state after SWAPDB. A scan rediscovers the keys of the other queues.
+    /// Updates the queue of hot keys after SWAPDB. The other queues are not updated; a scan finds their keys again.
     pub(super) fn note_swap(&mut self, a: DbIndex, b: DbIndex) {
         for (record, _) in self.hot.iter_mut().filter(|(record, _)| [a, b].contains(&record.db)) {
             record.db = if record.db == a { b } else { a };
@@ -242,7 +246,8 @@ impl Compression {
 }
 
 impl Keyspace {
-    /// Sends a batch to the job. False if there is none, or the job has enough.
+    /// Sends a batch to the compression job. Returns false if there is nothing to send, or the job already has enough
+    /// work.
     pub fn send_compression_batch(&mut self) -> bool {
         let state = &mut self.compression;
         let has_space = state.worker.as_ref().is_some_and(|worker| worker.bytes_in_flight < IN_FLIGHT_BYTES_MAX);
@@ -343,7 +348,8 @@ impl Keyspace {
         let (record, predecessor) = self.compression.pending.pop_front()?;
         self.compression.pending_bytes -= record.len as usize;
         let entry = find(&mut self.dbs, &mut self.arrivals, record)?.into_ref();
-        // If the length has changed, the new value has its own later queue entry, provided it is eligible.
+        // If the length has changed, the value was overwritten. The new value has its own, later queue entry if it is
+        // eligible.
         (string::len(entry) == record.len as usize).then(|| Item::new(record, predecessor, entry))?
     }
 
@@ -352,14 +358,14 @@ impl Keyspace {
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return };
         let Some(compressed) = item.into_result_for(entry.read()) else { return };
         if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
-            // A snapshot or a reply may still refer to it.
+            // A snapshot or a reply may still refer to the uncompressed string.
             self.garbage.discard_object(entry.read().key(), blob, false);
         }
         self.cache_stats.note_resize(db, hash, entry.read());
     }
 }
 
-/// The entry of a record, also in a slot that is being imported.
+/// Finds the entry of a queued key, including in slots that are being imported.
 fn find<'a>(dbs: &'a mut [DbState], arrivals: &'a mut Arrivals, record: Record) -> Option<EntryMut<'a>> {
     let state = arrivals.db_for(record.hash, record.db).unwrap_or(&mut dbs[usize::from(record.db.0)]);
     state.entry_to_reencode(record.hash)

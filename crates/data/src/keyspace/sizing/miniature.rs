@@ -1,4 +1,5 @@
-//! A scaled-down cache without values, which keeps the same access bits as the real one and evicts by the same scores.
+//! A *miniature*: a scaled-down simulation of the cache, without values. It keeps the same access bits as the real
+//! cache, and evicts by the same scores.
 
 use super::sample::{NONE, Sample};
 use crate::base::rng::Rng;
@@ -10,13 +11,13 @@ use crate::keyspace::{DbIndex, KeyspacePolicy, footprint, lru};
 
 /// The expiry time of a key without a TTL.
 pub(super) const NEVER: i64 = i64::MAX;
-/// The keys that each write checks for expiry.
+/// The number of keys that each write checks for expiry.
 const SWEPT_KEYS: usize = 16;
 /// Bounds on the work of one write. Later writes evict any excess.
 const EVICTIONS_MAX: usize = 256;
 const ATTEMPTS_MAX: usize = 32;
 
-/// A key in a miniature.
+/// A key in a simulated cache.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resident {
     pub expire_at: i64,
@@ -38,9 +39,10 @@ pub(super) struct Context {
 
 #[derive(Debug)]
 pub(super) struct Miniature {
-    /// Its index in `Record::positions`.
+    /// This simulated cache's index in `Record::positions`.
     number: usize,
-    /// In random order, so that adjacent keys are a fair sample. Never reallocated.
+    /// The resident keys, in random order so that adjacent keys form an unbiased sample. The vector is never
+    /// reallocated.
     residents: Vec<Resident>,
     bytes: usize,
     pub capacity_bytes: usize,
@@ -168,7 +170,7 @@ impl Miniature {
 
     /// Takes one sample, and returns the position of the victim if there is one.
     fn choose(&mut self, cx: &mut Context, attempt: usize) -> Option<usize> {
-        // The larger sample substitutes for the real cache's pool of candidates.
+        // Sample twice as many keys, to compensate for lacking the real cache's pool of candidates.
         let (keys, count) = (self.keys(), cx.eviction.samples * 2);
         let first = cx.rng.below(keys as u64) as usize / count * count;
         let first = first.min(keys.saturating_sub(count));

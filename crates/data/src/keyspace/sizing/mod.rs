@@ -20,28 +20,32 @@ use sample::{NONE, Sample};
 
 /// The simulated multiples of the memory limit.
 pub const FACTORS: [f64; 4] = [0.5, 1.0, 2.0, 4.0];
-/// The index of the factor 1.
+/// The index in `FACTORS` of the current memory limit (factor 1).
 const CURRENT: usize = 1;
 
-/// The most keys in the miniature of the current size. The sampling rate falls when any miniature is full.
+/// The maximum number of keys in the simulated cache of the current size. The sampling rate is lowered when any
+/// simulated cache is full.
 const KEYS_MAX: usize = 2048;
-/// With fewer keys in that miniature, the simulation restarts at a higher rate.
+/// If the simulated cache of the current size holds fewer keys than this, the simulation restarts at a higher sampling
+/// rate.
 const KEYS_MIN: usize = KEYS_MAX / 8;
 const RECORDS_MAX: usize = 16_384;
 const _: () = assert!(RECORDS_MAX < NONE as usize && RECORDS_MAX.is_power_of_two());
-/// The size of a key that the initial rate assumes.
+/// The key size that is assumed when choosing the initial sampling rate.
 const ASSUMED_BYTES: usize = 4096;
-/// One key takes at most this fraction of a miniature, which it would otherwise empty.
+/// One key may occupy at most 1/`KEY_DIVISOR` of a simulated cache. A larger key would evict all others.
 const KEY_DIVISOR: usize = 4;
 
-/// Counting restarts once this multiple of the limit has been inserted, since larger caches gain nothing until they fill.
+/// The warm-up period, as inserted bytes in multiples of the memory limit. The counts restart after it, because larger
+/// caches show no gain until they are full.
 const WARM_TURNOVERS: f64 = 2.0;
-/// The evidence that reliable advice needs.
+/// The minimum amount of observation before the advice is marked as reliable.
 const RELIABLE_TURNOVERS: f64 = 5.0;
 const RELIABLE_READS: f64 = 2000.0;
-/// The most by which the hit ratios of the real cache and of its miniature may differ.
+/// For reliable advice, the hit ratios of the real cache and of its simulation may differ by at most this much.
 const DEVIATION_MAX: f64 = 0.05;
-/// The share of the real keys that the miniature must represent. It lacks unused keys that predate the simulation.
+/// For reliable advice, the simulation must represent this fraction of the real keys. It lacks older keys that have not
+/// been accessed since it began.
 const COVERAGE_MIN: f64 = 0.75;
 /// The counts are halved after this time or this many sampled reads.
 const WINDOW_MS: u64 = 6 * 3_600_000;
@@ -70,10 +74,11 @@ pub(crate) struct Setup {
 /// The expected hit ratios of the recent reads.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Advice {
-    /// From 0 to 1, for each of `FACTORS`. The ratio at the factor 1 is the observed one.
+    /// The expected hit ratio, from 0 to 1, for each multiple of the memory limit in `FACTORS`. The ratio for factor 1
+    /// is the observed one.
     pub hit_ratios: [f64; FACTORS.len()],
     pub reads: u64,
-    /// False while there is too little evidence.
+    /// Whether the simulation has observed enough traffic for the ratios to be reliable.
     pub is_reliable: bool,
 }
 
@@ -89,7 +94,7 @@ struct Simulation {
     threshold: u32,
     cx: Context,
     miniatures: [Miniature; FACTORS.len()],
-    /// The bytes inserted into the miniature of the current size, in multiples of its capacity.
+    /// The bytes inserted into the simulated cache of the current size, in multiples of its capacity.
     turnovers: f64,
     window: Window,
 }
@@ -97,12 +102,13 @@ struct Simulation {
 /// The counts of the recent reads.
 #[derive(Debug, Default)]
 struct Window {
-    /// The server's counters at the first and the last sampled read. Halving moves the first toward the last.
+    /// The server's counters at the first and the last sampled read. When the counts are halved, the first moves
+    /// halfway toward the last.
     first: Totals,
     last: Totals,
     halved_at: i64,
     sampled_reads: f64,
-    /// Each miniature's hits less those of the real cache, scaled up to all keys.
+    /// For each simulated cache, its hits minus the real cache's hits, extrapolated to all keys.
     gains: [f64; FACTORS.len()],
 }
 
@@ -114,7 +120,7 @@ struct Totals {
 }
 
 impl Sizing {
-    /// Follows the configuration, and restarts if the evidence no longer applies. Called periodically.
+    /// Applies the configuration, and restarts the simulation if its results no longer apply. Called periodically.
     pub(crate) fn configure(&mut self, setup: Setup) {
         let rate = match self.0.as_deref_mut().filter(|simulation| simulation.setup.resembles(&setup)) {
             None => setup.initial_rate(),
@@ -221,7 +227,8 @@ impl Simulation {
             threshold: 0,
             cx: Context { sample, eviction, access: setup.access, now: UnixMillis(0), rng: Rng::new(0) },
             miniatures: std::array::from_fn(|number| {
-                // Where the fixed part dominates, a larger limit holds disproportionately more keys.
+                // Allow twice the proportional number of keys: if the server's fixed overhead dominates, a larger limit
+                // holds disproportionately more keys.
                 let keys_max = FACTORS[number] * KEYS_MAX as f64 * if number == CURRENT { 1.0 } else { 2.0 };
                 Miniature::new(number, keys_max as usize, setup.is_adaptive.then(Model::new))
             }),
@@ -265,7 +272,7 @@ impl Simulation {
         }
     }
 
-    /// Are the keys so large that the sample holds too few, although there is space for more?
+    /// Whether the sample holds too few keys because they are large, although it has capacity for more.
     fn is_sparse(&self) -> bool {
         let [_, current, _, largest] = &self.miniatures;
         let is_few = current.keys() < KEYS_MIN && largest.keys() < KEYS_MAX;
@@ -277,7 +284,8 @@ impl Simulation {
         let positions = record.map_or([NONE; _], |record| self.cx.sample[record].positions);
         let hits: [bool; FACTORS.len()] =
             std::array::from_fn(|number| self.miniatures[number].read(&mut self.cx, id, positions[number]));
-        // Only the first miss before a refill counts: one polled key must not outweigh the rest of the sample.
+        // Count only the first miss before the key is refilled, so that one repeatedly polled key cannot outweigh the
+        // rest of the sample.
         let had_missed =
             record.is_some_and(|record| std::mem::replace(&mut self.cx.sample[record].awaits_refill, found.is_none()));
         if hits == [found.is_some(); FACTORS.len()] || (had_missed && found.is_none()) {
@@ -285,7 +293,8 @@ impl Simulation {
         }
         let weight = if found.is_some() { -1.0 } else { 1.0 } / self.rate();
         for ((gain, miniature), is_hit) in self.window.gains.iter_mut().zip(&self.miniatures).zip(hits) {
-            // An unknown key predates the simulation, unless the miniature may have evicted it.
+            // Ignore a key without a record, since it predates the simulation, unless this simulated cache may have
+            // evicted it.
             if is_hit != found.is_some() && (record.is_some() || miniature.has_evicted) {
                 *gain += weight;
             }
@@ -303,11 +312,13 @@ impl Simulation {
         let Context { sample, now, .. } = &mut self.cx;
         let index = sample.find(id).unwrap_or_else(|| sample.insert(id));
         let record = &mut sample[index];
-        // Where the read hit, the application would not have refilled the key, nor renewed its TTL.
+        // In a simulated cache where the read was a hit, the application would not have rewritten the key or renewed
+        // its TTL, so skip the write there.
         let skipped = std::array::from_fn(|number| {
             record.awaits_refill && self.miniatures[number].live(record.positions[number], *now).is_some()
         });
-        // A refill may set the TTL with a second command.
+        // The application may set the TTL of a refilled key with a second command, which is then still part of the
+        // refill.
         record.awaits_refill &= record.ttl_ms > 0 && item.expire_at.is_none();
         record.ttl_ms = item.expire_at.and_then(|at| at.saturating_sub(now.0).try_into().ok()).unwrap_or(0);
         self.store(index, item, skipped);
@@ -329,7 +340,7 @@ impl Simulation {
         if was_cold && self.turnovers >= WARM_TURNOVERS {
             self.window = Window::default();
         }
-        // All writes come first, because an eviction may free the record.
+        // Write to all simulated caches before evicting, because an eviction may free the record.
         let numbers = (0..FACTORS.len()).filter(|&number| !skipped[number]);
         numbers.clone().for_each(|number| self.miniatures[number].write(&mut self.cx, key));
         numbers.for_each(|number| self.miniatures[number].reclaim(&mut self.cx));
@@ -342,7 +353,7 @@ impl Simulation {
 impl Window {
     fn count_read(&mut self, stats: &KeyspaceStats, now: UnixMillis) {
         let totals = Totals { hits: stats.keyspace_hits, misses: stats.keyspace_misses, evictions: stats.evicted_keys };
-        // CONFIG RESETSTAT lowers the counters.
+        // Restart the window if the counters have decreased, as after CONFIG RESETSTAT.
         if self.sampled_reads == 0.0 || totals.hits < self.last.hits || totals.misses < self.last.misses {
             *self = Window { first: totals, halved_at: now.0, ..Window::default() };
         }

@@ -5,7 +5,7 @@ use std::ops::{Index, IndexMut, Range};
 use super::FACTORS;
 use crate::keyspace::footprint;
 
-/// No record, or no position. It exceeds every valid index.
+/// The sentinel value for a missing record or position. It exceeds every valid index.
 pub(super) const NONE: u16 = u16::MAX;
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,7 @@ impl Sample {
         footprint::of_vec(&self.records) + footprint::of_vec(&self.heads)
     }
 
-    /// Includes free records, which have no positions.
+    /// The indexes of all records, including free records, which have no positions.
     pub(super) fn indexes(&self) -> Range<u16> {
         0..self.records.len() as u16
     }
@@ -55,7 +55,7 @@ impl Sample {
         Some(index)
     }
 
-    /// The table must not be full.
+    /// Adds a record for this key ID, and returns its index. The table must not be full.
     pub(super) fn insert(&mut self, id: u64) -> u16 {
         let (bucket, mut index) = (self.bucket(id), self.free);
         let record = Record { id, ttl_ms: 0, awaits_refill: false, positions: [NONE; _], next: self.heads[bucket] };

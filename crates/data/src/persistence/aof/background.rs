@@ -1,6 +1,6 @@
 //! The AOF's slow disk operations: fsyncs, manifest updates and file removal. One job executes them in submission
-//! order, so the fsync of a file that only a new manifest lists never counts before that manifest is durable. The node
-//! sends orders and polls their progress.
+//! order, so the fsync of a file that only a new manifest lists is never reported as complete before that manifest is
+//! durable. The node sends orders and polls their progress.
 //!
 //! For a removal, only the unlink is ordered. Freeing the content can be slow, so the file stays open until a second
 //! job closes it. No fsync waits for that, and a name that a new file has reused is never unlinked.
@@ -36,7 +36,8 @@ impl NewManifest {
         disk.sync_dir(parent(&self.path))
     }
 
-    /// The old manifest stays in effect until this succeeds. Until the directory is synced, a crash may leave either.
+    /// Renames the new manifest into place. The old manifest stays in effect until this succeeds, and a crash before
+    /// the directory is synced may leave either.
     fn put_in_place(&self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.create(&self.temp)?;
         append_all(&*file, &self.text)?;
@@ -74,7 +75,7 @@ pub struct Pin {
 /// Why files could not be pinned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinFailure {
-    /// The files are not trusted, because an earlier fsync failed.
+    /// The files may be incomplete, because an earlier fsync failed.
     Distrust,
     /// Creating a hard link failed.
     Link,
@@ -88,9 +89,9 @@ pub enum Order {
     Sync {
         /// The file.
         file: Arc<dyn DiskFile>,
-        /// The last epoch it holds.
+        /// The last commit epoch whose writes are in the file.
         epoch: CommitEpoch,
-        /// The propagation offset up to which it holds everything.
+        /// The propagation offset up to which the file holds all writes.
         offset: PropagationOffset,
     },
     /// Install a manifest.
@@ -105,7 +106,7 @@ pub enum Order {
     SyncDir(PathBuf),
     /// Close an unlinked file.
     Free(Unlinked),
-    /// Trust the disk again after a failure: later orders concern only unaffected files.
+    /// Clears the failure state after a disk error. Later orders concern only files that the error did not affect.
     Trust,
 }
 
@@ -202,14 +203,14 @@ impl Background {
     }
 }
 
-/// Makes the names in the AOF directory durable, and the name of the directory itself.
+/// Fsyncs the AOF directory and its parent, which makes the directory entries durable.
 ///
 /// # Errors
 /// Any disk error.
 pub fn sync_names(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir)?;
     match disk.sync_dir(parent(dir)) {
-        // The AOF directory may be the only one that the server has access to.
+        // The server may have no access to the parent of the AOF directory.
         Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
             Ok(())
         }
@@ -241,9 +242,10 @@ struct BackgroundJob {
     removed: Sender<Unlinked>,
     shared: Arc<Shared>,
     wake: Wake,
-    /// Something failed: no sync counts until `Order::Trust`.
+    /// Whether a disk operation has failed. No fsync is reported as successful until `Order::Trust`.
     distrusts: bool,
-    /// The files of commits that failed after installing their manifest. A restart may load them until a commit succeeds.
+    /// The files of commits that failed after installing their manifest. A restart may load them, so they are kept
+    /// until a later commit succeeds.
     unconfirmed: Vec<PathBuf>,
 }
 
@@ -256,7 +258,7 @@ impl BackgroundJob {
 
     fn execute(&mut self, order: Order) {
         match order {
-            // A manifest must not list a new file after one whose end may be missing.
+            // After a failure the current file may have lost its tail, so a manifest must not list a new file after it.
             Order::Sync { .. } | Order::Persist(_) if self.distrusts => {}
             Order::Sync { file, epoch, offset } => match file.sync() {
                 Ok(()) => {
@@ -305,7 +307,7 @@ impl BackgroundJob {
         let renamed = renames.try_for_each(|(from, to)| self.disk.rename(from, to));
         let synced = renamed.and_then(|()| sync_names(&*self.disk, dir));
         if let Err(error) = synced.and_then(|()| commit.manifest.put_in_place(&*self.disk)) {
-            // No manifest lists these files: they would be an unused copy of the dataset.
+            // No manifest lists these files, so remove them: they would remain as an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));
                 self.remove(std::slice::from_ref(to));
@@ -515,7 +517,7 @@ mod tests {
             cleaned: Some(manifest("without")),
         })));
         job.run(Wait::Never);
-        // The old files are gone: no manifest may list them as current again.
+        // The old files have been removed, so no manifest may list them as current again.
         assert_eq!(background.take_commit(), Some(Ok(())));
         assert!(disk.size(Path::new("base")).is_err() && disk.size(Path::new("manifest")).unwrap() == 12);
     }

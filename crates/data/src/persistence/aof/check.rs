@@ -22,7 +22,7 @@ pub enum Mode {
     TruncateTo(i64),
 }
 
-/// Bytes of a command's name that are compared: no name that matters here is longer.
+/// The maximum length of a command name that is kept for comparison. All names that the check looks for are shorter.
 const NAME_MAX: usize = 64;
 
 /// Prints the report and prompts the operator.
@@ -47,7 +47,7 @@ type Tail = (Vec<u8>, Box<dyn Read + Send>, u64);
 /// The check ends here, with this exit code.
 struct End(u8);
 
-/// One run of the program.
+/// The state of one run of `russet check-aof`.
 pub struct Check<'a> {
     /// The disk.
     pub disk: &'a dyn Disk,
@@ -245,7 +245,7 @@ enum Problem {
 struct Scan {
     source: BufReader<Box<dyn Read>>,
     at: u64,
-    /// The offset at which the last read began.
+    /// The file offset at which the last read began.
     mark: u64,
     line: u64,
 }

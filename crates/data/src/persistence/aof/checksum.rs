@@ -1,9 +1,9 @@
-//! The checksum that proves the replication position of an AOF.
+//! The checksum that validates the replication position recorded in an AOF.
 //!
-//! A position (see `position`) is true only for the exact bytes that the server wrote. While a position is known, every
-//! write therefore ends with an annotation `#SUM:xxxxxxxx`, which covers all earlier bytes of this file and all files
-//! before it in the manifest. The loader accepts a position only from a file that ends with a matching annotation. A
-//! mismatch never prevents loading: it costs a full sync.
+//! A position (see `position`) is valid only for the exact bytes that the server wrote. While a position is known,
+//! every write therefore ends with an annotation `#SUM:xxxxxxxx`, which covers all earlier bytes of this file and all
+//! files before it in the manifest. The loader accepts a position only from a file that ends with a matching
+//! annotation. A mismatch never prevents loading: it costs a full sync.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_64_with_seed};
 use crate::base::disk::Disk;
 use crate::persistence::rdb::writer::ByteSink;
 
-/// Begins the annotation.
+/// The prefix of a checksum annotation.
 pub(super) const PREFIX: &[u8] = b"#SUM:";
 const LINE_BYTES: usize = PREFIX.len() + 8 + 2;
 
@@ -75,7 +75,7 @@ impl Checksum {
     pub(crate) fn finish_file(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<bool> {
         let covered = disk.size(path)?.saturating_sub(LINE_BYTES as u64);
         if self.len > covered {
-            // A torn tail was hashed and then truncated.
+            // A torn tail was hashed and then truncated, so hash the file again from the start.
             *self = Checksum { preceding: self.preceding, ..Checksum::default() };
         }
         let mut stream = disk.open_at(path, self.len)?;

@@ -20,11 +20,11 @@ use super::reader::{ARGUMENT_MAX, CommandReader, Source, Stop};
 /// A file to load.
 #[derive(Clone, Debug)]
 pub struct FileToLoad {
-    /// Its name as logs show it.
+    /// The file's name, as logs show it.
     pub name: Arc<str>,
-    /// Its path.
+    /// The file's path.
     pub path: PathBuf,
-    /// Is it the base?
+    /// Whether this is the base file.
     pub is_base: bool,
 }
 
@@ -116,7 +116,7 @@ pub struct AofSource {
     report: LoadReport,
     /// The replication position of the loaded data.
     position: Option<Position>,
-    /// Does the checksum prove `position`?
+    /// Whether the checksum matches, which validates `position`.
     is_intact: bool,
     checksum: SharedChecksum,
     pub(crate) workers: Option<crate::persistence::workers::Workers>,
@@ -247,7 +247,7 @@ impl AofSource {
                         return Some(Loaded::Failed(error));
                     }
                     let mut checksum = self.checksum.lock();
-                    // The commands are loaded; a read error here only costs the position.
+                    // The commands are already loaded, so a read error here only invalidates the replication position.
                     let is_intact = checksum.finish_file(&*self.disk, &file.path).unwrap_or(false);
                     if !self.files.is_empty() {
                         *checksum = checksum.next_file();
@@ -297,7 +297,7 @@ impl AofSource {
                     log::warning(&format!("!!! Truncating the AOF {shown} at offset {valid} (remaining {rest}) !!!"));
                     return self.cut_off(file, valid, "aof-load-corrupt-tail-max-size");
                 }
-                // Only the last file may be truncated.
+                // Suggest the directive only for the last file, because no other file may be truncated.
                 let other = match is_last {
                     true => format!(
                         " Alternatively you can set the 'aof-load-corrupt-tail-max-size' configuration option to {rest} and \

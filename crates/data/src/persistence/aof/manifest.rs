@@ -46,11 +46,11 @@ impl FileKind {
 /// One file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Its name in the directory of the manifest.
+    /// The file's name in the directory of the manifest.
     pub name: Vec<u8>,
-    /// Its sequence number among files of its kind.
+    /// The file's sequence number among files of its kind.
     pub seq: u64,
-    /// Its role.
+    /// The file's role in the AOF.
     pub kind: FileKind,
     /// Replication offsets of its first byte and of the byte after its last, where they are known.
     pub offsets: (Option<i64>, Option<i64>),
@@ -335,9 +335,9 @@ impl Names {
         [b"temp-", self.file.as_slice(), b".incr"].concat()
     }
 
-    /// The base of a rewrite while it is written. Each rewrite has a name of its own: the writer of an earlier one may
-    /// still be about to remove its file. The file is in its final directory, because a rename cannot cross file
-    /// systems.
+    /// The name of a rewrite's base file while it is being written. Each rewrite uses a unique name, because the writer
+    /// thread of an earlier rewrite may still be about to delete its own file. The file is created in its final
+    /// directory, because a rename cannot cross file systems.
     pub fn temp_base(&self, process: u32, number: u64) -> Vec<u8> {
         [b"temp-", self.file.as_slice(), format!(".{process}.{number}.base").as_bytes()].concat()
     }

@@ -23,7 +23,7 @@ use checksum::SharedChecksum;
 use manifest::{Manifest, Names};
 use writer::Writer;
 
-/// Is there an append-only file?
+/// Whether the AOF is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AofState {
     /// The AOF is disabled.
@@ -34,7 +34,7 @@ pub enum AofState {
     WaitRewrite,
 }
 
-/// Can the file be written?
+/// Whether the AOF can be written, and the reason if it cannot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
     /// The file is writable.
@@ -52,11 +52,11 @@ pub struct Rewrite {
     pub base_is_rdb: bool,
     /// Do concurrent writes go to a file that takes effect only if the rewrite succeeds?
     pub incremental_is_temp: bool,
-    /// The last epoch, and the propagation offset, that the base holds.
+    /// The last commit epoch whose writes the base file contains.
     pub epoch: CommitEpoch,
-    /// See `epoch`.
+    /// The propagation offset up to which the base file contains all writes.
     pub offset: PropagationOffset,
-    /// When it began.
+    /// When the rewrite began.
     pub started: MonoTime,
     /// The path of the base until it is committed.
     pub temp_base: std::path::PathBuf,
@@ -69,22 +69,22 @@ pub struct Rewrite {
 /// A rewrite whose files are complete and whose manifest is being installed.
 #[derive(Clone, Debug)]
 pub struct Committing {
-    /// The rewrite.
+    /// The rewrite that produced the files.
     pub rewrite: Rewrite,
     /// The new manifest.
     pub manifest: Manifest,
     /// Bytes of the new base.
     pub base_bytes: u64,
-    /// Are its files to be discarded?
+    /// Whether the rewrite's files are to be discarded.
     pub is_unwanted: bool,
 }
 
-/// Bounds automatic rewrites after failures.
+/// The backoff for automatic rewrites after failures.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limit {
     /// Failures since the last success.
     pub consecutive_failures: u64,
-    /// Minutes to wait between attempts; grows.
+    /// The delay between attempts, in minutes. It grows with repeated failures.
     minutes: u64,
     /// When the next attempt may begin.
     next: Option<MonoTime>,
@@ -128,7 +128,7 @@ pub struct Aof {
     pub writer: Option<Writer>,
     /// Executes slow disk operations.
     pub background: Option<Background>,
-    /// Can it be written?
+    /// Whether the AOF can be written, and the reason if it cannot.
     pub trust: Trust,
     /// The last epoch whose replies may be sent.
     pub released: CommitEpoch,
@@ -140,12 +140,12 @@ pub struct Aof {
     pub synced_offset: PropagationOffset,
     /// When the running fsync began, if any.
     pub syncing_since: Option<MonoTime>,
-    /// With appendfsync `always`, the next fsync is delayed until this many clients wait for it, or until this time:
-    /// clients that just got a reply are likely to write again.
+    /// With `appendfsync always`, the next fsync is delayed until this many clients wait for it, or until this time.
+    /// Clients that have just received a reply are likely to write again.
     pub gathering: (usize, MonoTime),
-    /// Until this time fsyncs count as slow, and no turn waits for its own fsync.
+    /// Until this time, fsyncs are considered slow, and the event loop does not wait for the fsync of its own writes.
     pub slow_until: MonoTime,
-    /// How far ahead the next slow fsync sets `slow_until`, in microseconds.
+    /// The interval by which the next slow fsync extends `slow_until`, in microseconds.
     pub sync_wait_pause_us: u64,
     /// Was anything written since the last fsync request?
     pub unsynced: bool,
@@ -161,13 +161,14 @@ pub struct Aof {
     pub loaded_checksum: SharedChecksum,
     /// Is a rewrite scheduled to start as soon as possible?
     pub rewrite_scheduled: bool,
-    /// The AOF was turned off, and its writes are durable once the background job has executed this many orders.
+    /// Set while the AOF is being turned off. Its writes are durable once the background job has executed this many
+    /// orders.
     pub turning_off: Option<u64>,
     /// The running rewrite.
     pub rewrite: Option<Rewrite>,
     /// The rewrite that is being committed.
     pub committing: Option<Committing>,
-    /// Bounds automatic rewrites.
+    /// The backoff for automatic rewrites after failures.
     pub limit: Limit,
     /// Rewrites that succeeded.
     pub rewrites: u64,
@@ -243,7 +244,8 @@ impl Aof {
         self.writer.is_some() && (!matches!(self.trust, Trust::Lost(_)) || self.is_mending())
     }
 
-    /// Is a rewrite running or being committed whose files are independent of the distrusted files?
+    /// Whether a rewrite that will repair the AOF after a disk failure is running or being committed. Its files do not
+    /// depend on the damaged ones.
     fn is_mending(&self) -> bool {
         let committing = self.committing.as_ref().map(|committing| &committing.rewrite);
         self.rewrite.as_ref().or(committing).is_some_and(|rewrite| rewrite.incremental_is_temp)
@@ -260,7 +262,8 @@ impl Aof {
         (self.unsynced && self.syncing_since.is_none() && waiting < wanted).then_some(until)
     }
 
-    /// May replies of this epoch be sent? An epoch after `ended` has written nothing, and depends on the earlier ones.
+    /// Whether the replies of this epoch may be sent. An epoch after `ended` has written nothing, so it waits only for
+    /// the earlier epochs.
     pub fn is_released(&self, epoch: CommitEpoch, ended: CommitEpoch) -> bool {
         !self.holds_replies || self.released >= epoch.min(ended)
     }

@@ -15,9 +15,9 @@ const PREFIX: &str = "#REPL:";
 pub struct Position {
     /// The replication ID.
     pub replid: String,
-    /// The offset of the stream up to which it is applied.
+    /// The replication offset up to which the stream has been applied.
     pub offset: u64,
-    /// The database that the stream has selected there.
+    /// The database that is selected in the replication stream at that offset.
     pub db: u16,
 }
 
@@ -50,7 +50,7 @@ impl Position {
 pub struct Tracker {
     /// The last annotated position, and the file offset of the annotation's end.
     last: Option<(Position, u64)>,
-    /// Bytes of other annotations since then.
+    /// The total size of other annotations since the last position annotation.
     notes: u64,
     /// The end offset of the last annotation. Some annotations are read twice.
     noted_to: u64,

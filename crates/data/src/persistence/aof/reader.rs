@@ -17,13 +17,13 @@ const BATCH_COMMANDS: usize = 256;
 const BATCH_BYTES: usize = 128 * 1024;
 /// How much is read at a time.
 const STEP_BYTES: usize = 256 * 1024;
-/// How many buffered bytes are scanned for the end of a transaction before the file is opened a second time.
+/// The number of buffered bytes that are searched for the end of a transaction before a second reader is opened.
 const AHEAD_BYTES: usize = 32 * 1024;
 /// The maximum lengths of a line that holds a number, and of an annotation.
 const LINE_MAX: usize = 128;
 const NOTE_MAX: usize = 64 * 1024;
 
-/// The length of the longest string, unless the configuration allows more.
+/// The maximum length of an argument, unless `proto-max-bulk-len` is higher.
 pub const ARGUMENT_MAX: u64 = 512 << 20;
 
 /// Commands in replay order. MULTI and EXEC are omitted, since no client can see intermediate states.
@@ -35,7 +35,7 @@ pub struct CommandBatch {
     args: Vec<(usize, usize)>,
     /// The argument count of each command.
     commands: Vec<usize>,
-    /// Commands and arguments that were visited.
+    /// The numbers of commands and of arguments already visited.
     visited: (usize, usize),
 }
 
@@ -102,7 +102,7 @@ pub trait Source: Send + Sync {
     /// Any disk error.
     fn open_at(&self, offset: u64) -> io::Result<Box<dyn Read + Send>>;
 
-    /// Bytes of the file.
+    /// The size of the file, in bytes.
     fn bytes(&self) -> u64;
 }
 
@@ -126,7 +126,8 @@ impl Read for Later {
 /// A transaction that has begun.
 #[derive(Clone, Copy, Debug)]
 enum Multi {
-    /// Its offset in the window, and the numbers of arguments and commands before it. No part has been returned yet.
+    /// A transaction of which no part has been returned yet: its offset in the buffer, and the numbers of arguments and
+    /// commands before it.
     Begun(usize, usize, usize),
     /// A look-ahead found its EXEC, so its commands can be returned as they are read.
     Whole,
@@ -219,7 +220,7 @@ impl CommandReader {
                     }
                     self.multi = Some(Multi::Whole);
                 }
-                // The transaction may be short: parse it again at the start of the next batch.
+                // The transaction may fit into one batch, so parse it again at the start of the next batch.
                 Some(Multi::Begun(at, args, commands)) => {
                     self.multi = None;
                     self.at = at;
@@ -280,7 +281,7 @@ impl CommandReader {
         }
     }
 
-    /// Is this the name of the command whose arguments are those from `args` on?
+    /// Whether the last parsed command has this name. Its arguments start at index `args`.
     fn is_last_named(&self, name: &[u8], args: usize) -> bool {
         let first = self.args.get(args).and_then(|&(start, len)| self.window.get(start..start + len));
         first.is_some_and(|first| first.eq_ignore_ascii_case(name))
@@ -446,7 +447,7 @@ mod tests {
 
     use super::*;
 
-    /// A file of bytes; counts how often it is opened.
+    /// An in-memory file that counts how often it is opened.
     struct Bytes(Vec<u8>, AtomicUsize);
 
     impl Source for Bytes {

@@ -1,4 +1,5 @@
-//! A base made of commands: the keys of a snapshot as the fewest commands that recreate them (aof-use-rdb-preamble no).
+//! Writes an AOF base file as commands (`aof-use-rdb-preamble no`): the fewest commands that recreate the keys of a
+//! snapshot.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -228,9 +229,9 @@ impl CommandSink {
     }
 }
 
-/// Module types.
+/// Rewriting of module types.
 impl CommandSink {
-    /// The header, then every chunk that is not all zeros.
+    /// Writes a Bloom or cuckoo filter as its header chunk, followed by every chunk that is not all zeros.
     fn filter<T: Sketch + Layered>(&mut self, command: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(filter) = sketch::read::<T>(entry) else { return Ok(()) };
         self.command(&[command, entry.key(), b"1", &filter.header()]);
@@ -249,7 +250,7 @@ impl CommandSink {
         Ok(())
     }
 
-    /// A value that only RESTORE can recreate.
+    /// Writes a RESTORE command, for a value that no other command can recreate.
     fn restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let Some(value) = module::value(entry) else { return Ok(()) };
         let payload = encode::dump_snapshot(entry.type_(), value);

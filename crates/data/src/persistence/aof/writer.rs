@@ -23,11 +23,11 @@ pub struct Writer {
     pending: Vec<u8>,
     /// The last `#TS`, seconds since the epoch.
     timestamp: i64,
-    /// The position that a reader of the file finds at its end.
+    /// The replication position that a loader would compute at the current end of the file.
     position: Option<Position>,
     /// Might the file end with a position that this writer does not know?
     has_unknown_position: bool,
-    /// Covers the file, `pending` included.
+    /// The checksum of the file, including the bytes in `pending`.
     checksum: Checksum,
     /// Has this writer added a `#PINNED` annotation?
     has_noted_pinned: bool,
@@ -57,13 +57,14 @@ impl Writer {
         &self.checksum
     }
 
-    /// A rewrite has replaced the files before this one by `base`.
+    /// Updates the checksum after a rewrite has replaced the preceding files with `base`.
     pub fn rebase(&mut self, base: &Checksum) {
         self.checksum.rebase(base);
         self.annotate_checksum();
     }
 
-    /// The file was written by another process, and a reader finds a position at its end.
+    /// Records that an earlier process left a replication position in effect at the end of the file, whose value this
+    /// writer does not know.
     pub fn note_unknown_position(&mut self) {
         self.has_unknown_position = true;
     }
@@ -100,8 +101,8 @@ impl Writer {
         (self.position, self.has_unknown_position) = (None, true);
     }
 
-    /// Buffers a turn's commands, which lead to this position. `is_stream`: the bytes are those of the replication
-    /// stream.
+    /// Buffers the commands of one event loop iteration, after which the replication stream is at this position.
+    /// `is_stream` is true if the bytes are identical to the replication stream.
     pub fn gather_at(
         &mut self,
         commands: &mut Vec<u8>,
@@ -117,7 +118,7 @@ impl Writer {
             (None, None) => !self.has_unknown_position,
             (Some(known), Some((replid, offset, db))) if is_stream => {
                 known.offset += len;
-                // If the database has changed, the commands include the SELECT.
+                // If the selected database has changed, the commands already include the SELECT.
                 known.db = db;
                 known.offset == offset && known.replid == replid
             }
@@ -226,7 +227,7 @@ impl Writer {
                  time it starts. ftruncate: {}",
                 reason(&error)
             ));
-            // The partial write stays in the file, and the retry continues after it.
+            // Truncation failed, so the partial write stays in the file, and the retry continues after it.
             self.pending.drain(..written);
             self.len += written as u64;
         }

@@ -33,12 +33,12 @@ pub struct BuildLimits {
     idmp: (u32, u32),
     array: (u32, SliceLimits),
     seed: HashSeed,
-    /// The most bytes that the arrays of one filter or sketch may take.
+    /// The maximum memory of the arrays of one filter or sketch, in bytes.
     pub paged_bytes_max: usize,
 }
 
 impl BuildLimits {
-    /// A per-process secret.
+    /// A per-process secret for seeding hashes.
     pub fn salt(&self) -> u64 {
         self.seed.hash(b"salt")
     }
@@ -62,7 +62,7 @@ impl BuildLimits {
         }
     }
 
-    /// How many indexes a slice of an array covers, and when its form changes.
+    /// The number of indexes per array slice, and the thresholds between sparse and dense slices.
     pub fn array(&self) -> (u32, SliceLimits) {
         self.array
     }
@@ -78,7 +78,7 @@ impl BuildLimits {
 pub struct Head<'a> {
     /// The key.
     pub key: &'a [u8],
-    /// Its expiry.
+    /// The key's expiry time.
     pub expire: Option<i64>,
     /// The key's LRU or LFU bits.
     pub lru: u32,
@@ -94,27 +94,27 @@ impl Head<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Duplicate;
 
-/// A stream.
+/// Builds the entry for a stream.
 pub fn stream_entry(head: Head<'_>, stream: Stream) -> OwnedEntry {
     head.entry(Type::Stream, crate::types::stream::new_value(stream))
 }
 
-/// An array.
+/// Builds the entry for an array.
 pub fn array_entry(head: Head<'_>, array: Array) -> OwnedEntry {
     head.entry(Type::Array, crate::types::array::new_value(array))
 }
 
-/// A value of a module type.
+/// Builds the entry for a value of a module type.
 pub(super) fn module_entry(head: Head<'_>, type_: Type, value: Box<dyn ModuleValue>) -> OwnedEntry {
     head.entry(type_, crate::types::module::new_value(value))
 }
 
-/// A string.
+/// Builds the entry for a string.
 pub fn string_entry(head: Head<'_>, bytes: &[u8]) -> OwnedEntry {
     head.entry(Type::String, string::new_value(bytes, None))
 }
 
-/// A string that takes ownership of its bytes.
+/// Builds the entry for a string, taking ownership of its bytes.
 pub fn owned_string_entry(head: Head<'_>, bytes: Vec<u8>) -> OwnedEntry {
     if bytes.len() <= string::INLINE_MAX || bytes.capacity() > bytes.len() {
         return head.entry(Type::String, string::new_value(&bytes, None));
@@ -130,7 +130,8 @@ pub struct Building<'l> {
 }
 
 impl<'l> Building<'l> {
-    /// A collection of this type that will have about `count` elements, of which `first` is one.
+    /// Starts a collection of this type with about `count` elements. `first` is one of them, and helps to choose the
+    /// encoding.
     pub fn new(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l> {
         let seed = limits.seed;
         let value = match type_ {
@@ -219,7 +220,8 @@ impl<'l> Building<'l> {
 
     /// Completes the collection and returns its entry.
     pub fn finish(mut self) -> OwnedEntry {
-        // Spare capacity depends on the hash seed, so it could make a full cache larger than before its restart.
+        // Free the spare capacity. It depends on the hash seed, so it could make a full cache larger than it was before
+        // the restart.
         if let Some(Object::Dict(dict)) = self.entry.edit().object_mut() {
             russet_core::internal::shrink_dict(dict);
         }
@@ -280,7 +282,7 @@ pub fn small_hash(
     if !fits {
         return None;
     }
-    // Field names in template order are distinct.
+    // Names that match a template are strictly sorted, so they need no check for duplicates.
     if pairs.len() > 2
         && let Some(template) = Template::recognize(pairs.iter().step_by(2))
     {

@@ -1,5 +1,5 @@
-//! Checking a file: everything is read and decoded, counted and dropped; no keyspace is built. The output matches that
-//! of redis-check-rdb, for tools that parse it.
+//! Checks an RDB file by decoding, counting and discarding every key, without building a keyspace. The output matches
+//! that of redis-check-rdb, for tools that parse it.
 
 use crate::base::time::UnixMillis;
 

@@ -23,7 +23,7 @@ pub(super) fn check_envelope(envelope: [u8; 4]) -> Result<(), &'static str> {
 
 pub(super) type Frame<'a> = FrameDecoder<FrameInput<'a>>;
 
-/// The file under a frame decoder, which reads nothing beyond its frame.
+/// The input of a frame decoder: the underlying file. The decoder reads nothing beyond its frame.
 pub(super) struct FrameInput<'a> {
     pub(super) file: Box<dyn Read + Send + 'a>,
     pub(super) offset: u64,
@@ -33,7 +33,7 @@ impl Read for FrameInput<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read(buffer)?;
         if count == 0 && !buffer.is_empty() {
-            // The decoder would take the end of the file for the end of the frame, and skip the checksum.
+            // Otherwise the decoder would mistake the end of the file for the end of the frame, and skip the checksum.
             return Err(io::Error::other("the file is truncated"));
         }
         self.offset += count as u64;

@@ -17,7 +17,7 @@ use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::Reader;
 use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, stream};
 
-/// Elements that are read before they are added to a collection.
+/// The number of elements that are read before they are added to a collection.
 const BATCH: usize = 512;
 
 /// Does a DUMP payload end in a version that is known here and (unless skipped) the right checksum? Servers that send values to each
@@ -69,7 +69,7 @@ enum FieldForm {
     Plain,
     /// Valkey's format: an expiry after each field.
     Expiry,
-    /// Redis's format: an expiry before each field, relative to the earliest expiry.
+    /// Redis's format: each field is preceded by its expiry, relative to the hash's earliest expiry.
     Relative(i64),
 }
 
@@ -239,7 +239,7 @@ impl Decoder {
         }
     }
 
-    /// Reads the names of a template of Redis's, to which hashes of the same file refer by its number.
+    /// Reads the field names of a Redis hash template. Hashes in the same file refer to the template by its number.
     ///
     /// # Errors
     /// As `value`.
@@ -258,7 +258,8 @@ impl Decoder {
         Ok(Arc::new(std::mem::take(&mut self.elements)))
     }
 
-    /// A hash of these names and the elements that were read: the number of its template, and the values.
+    /// Builds a hash from these field names and the elements that were read, which are the template's number followed
+    /// by the values.
     fn hash_of_template(
         &mut self,
         reader: &Reader<'_>,
@@ -276,7 +277,7 @@ impl Decoder {
         self.hash_of_pairs(reader, head)
     }
 
-    /// A hash of these names, whose values follow one by one.
+    /// Builds a hash with these field names, reading its values one by one.
     fn values_of_template(
         &mut self,
         reader: &mut Reader<'_>,

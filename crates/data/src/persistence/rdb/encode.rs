@@ -1,4 +1,4 @@
-//! Values to RDB bytes, in the oldest types that hold them.
+//! Encodes values as RDB bytes, using the oldest RDB type that can represent each value.
 
 use crate::base::{crc, lzf};
 use crate::storage::array::Item;
@@ -28,9 +28,9 @@ pub enum Compression {
 /// The server whose type codes are used, where servers differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Redis's types, as new as the value requires.
+    /// Redis's type codes. The oldest type that can represent the value is used.
     Redis,
-    /// Valkey's types, as new as the value requires.
+    /// Valkey's type codes. The oldest type that can represent the value is used.
     Valkey,
     /// The types that Redis 7.0 reads. They cannot hold field expiries.
     Redis70,
@@ -50,10 +50,10 @@ pub trait Out {
         self.buffer().extend_from_slice(bytes);
     }
 
-    /// Appends a compressed string, if that saves anything.
+    /// Appends a string in compressed form. Returns false, and appends nothing, if compression saves no space.
     fn compressed(&mut self, bytes: &[u8]) -> bool;
 
-    /// Notes that the caller has compressed this many bytes, which took time that the size of the output does not show.
+    /// Records that the caller has compressed this many bytes, since the output size does not reflect that work.
     fn count_compressed(&mut self, _bytes: usize) {}
 }
 
@@ -147,7 +147,7 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
     }
 }
 
-/// Appends the body of a value of this type byte, which `kind_of` named.
+/// Appends the body of a value. `kind` is the type byte that `kind_of` returned for it.
 pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Compression) {
     let mut writer = Writer { out, compression };
     match entry.type_() {
@@ -196,7 +196,7 @@ pub fn value_of_copy(
     }
 }
 
-/// Appends a string as keys are written.
+/// Appends a string in the RDB string encoding, as used for keys.
 pub fn string(out: &mut impl Out, bytes: &[u8], compression: Compression) {
     Writer { out, compression }.string(bytes);
 }

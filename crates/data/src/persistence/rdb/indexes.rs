@@ -16,7 +16,7 @@ const MODULE_TYPE: &str = "ft_index0";
 pub(super) const VERSION_FIELD: &[u8] = b"search-catalog-version";
 /// The first field of a module AUX record that precedes the keys.
 const BEFORE_KEYS: u64 = 1;
-/// No index within the limits has a larger payload.
+/// The maximum size of a payload. Every index definition within the limits is smaller.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
 /// Writes nothing for an empty catalog, because a server without the module rejects the record.
@@ -49,12 +49,13 @@ pub(super) fn read(reader: &mut Reader<'_>, id: u64, version: u64) -> Result<Cat
     Ok(Catalog::new(version, or_warn(definitions, "the RDB file")))
 }
 
-/// Reads the payload of `_FT._RESTOREIFNX`: the fields of one index, as in the record. None after a warning.
+/// Parses the payload of `_FT._RESTOREIFNX`, which holds one index definition in the format of the AUX record. On
+/// failure, logs a warning and returns None.
 pub fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
     if payload.len() > PAYLOAD_BYTES_MAX {
         return or_warn(Err("a definition is too large"), "a slot migration").pop();
     }
-    // Whether or not the payload has a terminator, `read_aux` stops at the first one.
+    // Append a terminator in case the payload lacks one; `read_aux` stops at the first.
     let (payload, mut fields) = ([payload, &[0]].concat(), vec![AuxField::Number(1)]);
     let definitions = module::read_aux(&mut Reader::of_bytes(&payload), |field| fields.push(field))
         .map_err(|_| "corrupt module data")

@@ -24,7 +24,7 @@ use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, co
 /// The first version that ends in a checksum.
 const VERSION_CHECKSUM: u32 = 5;
 
-/// The most keys to preallocate for when the file size is unknown. Beyond that, tables grow on demand.
+/// The maximum number of keys to preallocate for when the file size is unknown. Beyond that, tables grow on demand.
 const ROOM_MAX: u64 = 1 << 20;
 
 /// A shorter run of keys is not worth passing to another thread.
@@ -127,7 +127,7 @@ pub struct LoadOptions {
     pub hasher: KeyHasher,
     /// How many databases there are.
     pub databases: usize,
-    /// Keys that expired before this time are skipped. A master without replicas does so; a replica waits for its
+    /// Keys that expired before this time are skipped. A master without replicas sets this; a replica waits for its
     /// master to delete them. Expired hash fields are always loaded, and are then due for deletion.
     pub drop_before: Option<i64>,
     /// Is the checksum verified? (rdbchecksum)
@@ -145,7 +145,7 @@ pub struct LoadOptions {
 /// The AUX field of a replica whose replication stream originates from Redis 8.
 pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
 
-/// What was found in a file.
+/// The statistics and metadata of a loaded file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadReport {
     /// Keys that were created.
@@ -158,7 +158,7 @@ pub struct LoadReport {
     pub notes_idle: bool,
     /// Did the file record access frequencies?
     pub notes_frequency: bool,
-    /// Does it end in a checksum? None until the end is read, and for versions that have none.
+    /// Whether the file ends in a checksum. None until the end is read, and for RDB versions without checksums.
     pub has_checksum: Option<bool>,
     /// AUX fields in file order.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
@@ -171,12 +171,12 @@ pub struct LoadReport {
 }
 
 impl LoadReport {
-    /// Has the file an AUX field of this name?
+    /// Whether the file has an AUX field of this name.
     pub fn has_aux(&self, name: &str) -> bool {
         self.aux.iter().any(|(field, _)| field == name.as_bytes())
     }
 
-    /// Does the file name an older Redis as its writer?
+    /// Whether the file's metadata shows that a Redis older than version 8 wrote it.
     pub fn predates_redis_8(&self) -> bool {
         self.aux.iter().any(|(name, version)| name == b"redis-ver" && matches!(version[..], [..b'8', b'.', ..]))
     }
@@ -194,9 +194,9 @@ pub enum Item {
     Catalog(Catalog),
     /// Slots that the file's writer was importing: the migration's name, and the first and last slot of each range.
     Arrival(Vec<u8>, Vec<(u64, u64)>),
-    /// An AUX field, only after `tell_all`.
+    /// An AUX field. Yielded only if `tell_all` was called.
     Aux(Vec<u8>, Vec<u8>),
-    /// The database of the keys that follow, only after `tell_all`.
+    /// The database of the keys that follow. Yielded only if `tell_all` was called.
     Selected(DbIndex),
 }
 
@@ -247,11 +247,12 @@ pub struct RdbLoader<'a> {
     decoder: Decoder,
     db: DbIndex,
     notes: Notes,
-    /// The number of keys preallocated for so far.
+    /// The number of keys for which tables have been preallocated so far.
     promised: u64,
     key: Vec<u8>,
     begun: bool,
-    /// Can replicas partially resync from the file's history? They hold the expired keys, and need their deletions.
+    /// Whether replicas may partially resync from the file's replication history. They still hold the expired keys, so
+    /// their deletions must be propagated.
     has_replicas: bool,
     catalog_version: u64,
     report: LoadReport,
@@ -259,12 +260,12 @@ pub struct RdbLoader<'a> {
     doing: Doing,
     /// The type byte of the current value; initially that of a string.
     kind: Option<u8>,
-    /// The offset before which `split_off` would find nothing.
+    /// The file offset before which `split_off` is not attempted, because it would find no keys to split off.
     unsplit_until: u64,
 }
 
 impl<'a> RdbLoader<'a> {
-    /// A loader of what `reader` reads.
+    /// Creates a loader that reads from `reader`.
     pub fn new(reader: Reader<'a>, options: LoadOptions) -> RdbLoader<'a> {
         RdbLoader {
             reader,
@@ -285,7 +286,7 @@ impl<'a> RdbLoader<'a> {
         }
     }
 
-    /// What was found so far.
+    /// The statistics and metadata collected so far.
     pub fn report(&self) -> LoadReport {
         LoadReport { bytes: self.reader.offset(), ..self.report.clone() }
     }
@@ -321,12 +322,12 @@ impl<'a> RdbLoader<'a> {
         self.doing
     }
 
-    /// The key whose value was being read when it failed.
+    /// The key whose value was being read when loading failed.
     pub fn key_in_hand(&self) -> Option<&[u8]> {
         (self.doing == Doing::ReadValue).then_some(&self.key)
     }
 
-    /// The type of that value.
+    /// The type byte of the value that was being read when loading failed.
     pub fn kind_in_hand(&self) -> Option<u8> {
         self.kind
     }
@@ -336,7 +337,7 @@ impl<'a> RdbLoader<'a> {
         self.reader.is_at_end()
     }
 
-    /// The reader, after the end: what follows an RDB preamble is read from it.
+    /// Returns the reader after the end of the RDB data, for reading the commands that follow an RDB preamble.
     pub fn into_reader(self) -> Reader<'a> {
         self.reader
     }
@@ -373,7 +374,7 @@ impl<'a> RdbLoader<'a> {
             self.unsplit_until = self.reader.offset() + len as u64;
             return None;
         }
-        // Without a header its version is zero, so no checksum follows its end.
+        // The new loader reads no header, so its version is zero and it expects no checksum after the EOF opcode.
         let part = RdbLoader::new(self.reader.split_off(len, opcode::EOF), self.options);
         Some(RdbLoader { begun: true, db: self.db, has_replicas: self.has_replicas, ..part })
     }
@@ -566,7 +567,7 @@ impl<'a> RdbLoader<'a> {
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }
-        // Redis gives these numbers to other types.
+        // These type bytes are Valkey's here; Redis uses the same numbers for other types.
         if kind > code::HASH_2 && self.report.version > u32::from(VERSION_VALKEY) {
             return Err(LoadError::ValkeyType { kind, key: self.key.clone() });
         }

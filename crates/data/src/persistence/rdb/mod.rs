@@ -1,5 +1,6 @@
-//! The RDB format: values and files to bytes and back. One value is a type byte and a body; DUMP adds a footer of two bytes of
-//! version and eight of CRC-64. <https://rdb.fnordig.de/file_format.html> describes the older types.
+//! The RDB format: serialization and parsing of values and files. A value is a type byte and a body; DUMP adds a footer
+//! with a two-byte version and an eight-byte CRC-64. <https://rdb.fnordig.de/file_format.html> describes the older
+//! types.
 
 pub mod build;
 pub mod check;
@@ -25,7 +26,7 @@ pub const VERSION_OLDEST: u16 = 10;
 pub const VERSION_SET_LISTPACK: u16 = 11;
 /// The version that added fields with an expiry.
 pub const VERSION_FIELD_TTL: u16 = 12;
-/// The newest version of Redis's that is read.
+/// The newest Redis RDB version that can be loaded.
 pub const VERSION_MAX: u16 = 15;
 /// The version that added idempotency records and released pending entries to streams.
 pub const VERSION_STREAM_5: u16 = 15;

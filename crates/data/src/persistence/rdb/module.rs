@@ -104,7 +104,7 @@ impl FieldReader for AuxFields {
         if let Some(AuxField::Double(number)) = self.0.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
     }
 
-    /// No AUX record has such a field.
+    /// Always fails, because no AUX record has a paged string field.
     fn paged(&mut self) -> Result<PagedBytes, &'static str> {
         Err(UNEXPECTED_FIELD)
     }
@@ -150,8 +150,8 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
             return self.out.spill();
         }
         length(self.out, STRING);
-        // Hashing fills an array evenly, so its start shows whether it is sparse. Redis cannot decompress 4 GiB or
-        // more.
+        // Hashing fills the array evenly, so its first bytes show whether it compresses well. Redis cannot decompress a
+        // string of 4 GiB or more.
         let may_compress = self.compression == Compression::Lzf && u32::try_from(bytes.len()).is_ok();
         if may_compress && lzf::compress(&head, head.len() / 2).is_some() {
             return write_compressed(self.out, bytes);
@@ -168,7 +168,8 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
     }
 }
 
-/// Writes one LZF string as the concatenation of compressed chunks. Its length comes first, so it is compressed twice.
+/// Writes one LZF string as a sequence of compressed chunks. The compressed length must be written first, so the data
+/// is compressed twice.
 fn write_compressed(out: &mut impl Out, bytes: PagedBytes) {
     let (mut compressor, mut packed_len) = (lzf::Compressor::default(), 0);
     bytes.chunks(|chunk| {
@@ -188,7 +189,7 @@ fn write_compressed(out: &mut impl Out, bytes: PagedBytes) {
 
 struct TaggedReader<'a, 'r> {
     reader: &'a mut Reader<'r>,
-    /// Bytes that paged strings may still take.
+    /// The remaining memory budget for paged strings, in bytes.
     bytes_left: usize,
 }
 

@@ -27,7 +27,7 @@ pub struct Reader<'a> {
     start: u64,
     /// Offset of the end, if it is known.
     end: Option<u64>,
-    /// The checksum of all bytes before the window and of its first `summed` bytes.
+    /// The checksum of all bytes before the buffer, and of the first `summed` bytes in it.
     crc: u64,
     summed: usize,
     failure: Option<std::io::Error>,
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
         Reader::of_bytes(&self.window[self.at..])
     }
 
-    /// Moves `count` buffered bytes to a reader of their own, in which `last` follows them.
+    /// Moves `count` buffered bytes into a new reader, and appends the byte `last` to them.
     pub(super) fn split_off(&mut self, count: usize, last: u8) -> Reader<'static> {
         let (start, window) = (self.offset(), [&self.window[self.at..][..count], &[last]].concat());
         self.at += count;
@@ -132,7 +132,7 @@ impl<'a> Reader<'a> {
         self.crc
     }
 
-    /// Makes `count` bytes from `at` on part of the window, if they exist.
+    /// Ensures that `count` bytes from the current position are buffered, if the input has that many.
     #[cold]
     fn fill(&mut self, count: usize) -> Result<(), BadFormat> {
         if (self.source.is_none() && self.frame.is_none()) || count as u64 > self.left() {
@@ -312,7 +312,7 @@ impl<'a> Reader<'a> {
                 if stream.is_at_end() { Ok(bytes) } else { Err(CORRUPT) }
             }
             Length::Encoded(_) => {
-                // The bytes happen to be the digits of an integer.
+                // The bytes happened to form a decimal integer, so the writer stored them in the integer encoding.
                 self.at -= 1;
                 let digits = self.string().map_err(what)?;
                 let mut bytes = PagedBytes::zeroed(digits.len()).map_err(|_| TOO_LARGE)?;

@@ -10,7 +10,8 @@ use crate::base::log;
 
 use super::writer::ByteSink;
 
-/// Writeback is started after this many bytes. That takes about 200 us of CPU time, in which the writer cannot yield.
+/// Writeback is started after this many bytes. Starting it takes about 200 us of CPU time, during which the writer
+/// cannot yield.
 const SYNC_STEP_BYTES: u64 = 1 << 20;
 
 /// A file that gets its final name once it is complete.

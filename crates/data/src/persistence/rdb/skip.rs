@@ -3,8 +3,8 @@
 use super::reader::Reader;
 use super::{code, opcode};
 
-/// Skips a key with its expiry and access notes, and returns the plain size of its strings. None if the next item is
-/// anything else, incomplete or malformed.
+/// Skips a key with its expiry and access metadata, and returns the uncompressed size of its strings. None if the next
+/// item is not a key of a common type, or is incomplete or malformed.
 pub(super) fn key(reader: &mut Reader<'_>) -> Option<usize> {
     let kind = loop {
         match reader.array().ok()? {

@@ -12,7 +12,7 @@ use crate::storage::OwnedEntry;
 use super::encode::{self, Compression, Form, Out};
 use super::version_of;
 
-/// The encoder does not recurse. Only the pages that it touches take memory.
+/// The size of the coroutine's stack. The encoder does not recurse, and only the pages that it touches become resident.
 const STACK_BYTES: usize = 256 * 1024;
 /// A chunk ends after this many bytes, counted before compression.
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -38,7 +38,7 @@ struct Chunks<'y> {
     yielder: &'y Yielder<(), Vec<u8>>,
     chunk: Vec<u8>,
     lzf: lzf::Compressor,
-    /// Input of the compressor for this chunk.
+    /// The number of bytes passed to the compressor for this chunk.
     lzf_bytes: usize,
     /// The checksum of the earlier chunks.
     checksum: u64,

@@ -1,4 +1,5 @@
-//! Streams from RDB bytes. The input is untrusted: nodes are checked in depth, and every pending entry has one owner.
+//! Decodes streams from RDB bytes. The input is untrusted, so nodes are fully validated, and each pending entry is
+//! checked to have one owner.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ pub fn read(reader: &mut Reader<'_>, kind: u8, defaults: (u32, u32), blob: &mut 
     if kind == code::STREAM {
         stream.entries_added = stream.len();
     } else {
-        // The first ID follows from the entries.
+        // Skip the stored first ID, which is derived from the entries instead.
         stream_id(reader)?;
         stream.max_deleted_id = stream_id(reader)?;
         stream.entries_added = reader.number()?;
@@ -70,7 +71,7 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
         i64::try_from(reader.number()?).ok().map(|count| count.unsigned_abs().min(stream.entries_added))
     };
     let mut group = ConsumerGroup::new(last, entries_read);
-    // Pending entries come first without their owners.
+    // The group's pending entries are stored first; their owners follow with the consumers.
     let mut pending: BTreeMap<StreamId, (i64, u64)> = BTreeMap::new();
     for _ in 0..reader.count(25)? {
         let id = StreamId::from_bytes(reader.array()?);

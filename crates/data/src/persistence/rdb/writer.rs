@@ -33,7 +33,8 @@ use super::{
     opcode,
 };
 
-/// The buffer is flushed at this size: a few hundred microseconds of work at most, since the sink yields only then.
+/// The buffer is flushed at this size. The sink yields the CPU only on a flush, so this limits uninterrupted work to a
+/// few hundred microseconds.
 const SPILL_BYTES: usize = 32 * 1024;
 
 /// A string above `BUFFERED_STRING_MAX` is written in chunks of this size.
@@ -91,8 +92,8 @@ pub struct RdbOptions {
     pub access: AccessNote,
     /// The access tracking settings, which `access` needs.
     pub policy: KeyspacePolicy,
-    /// Is the file for a server without vector sets, filters, sketches and indexes, which would reject a file that has one?
-    /// JSON documents are never omitted: Valkey and Redis 7 have modules that load them.
+    /// Whether to omit vector sets, filters, sketches and indexes, for a server that would reject a file containing
+    /// them. JSON documents are never omitted, because Valkey and Redis 7 have modules that load them.
     pub omits_module_types: bool,
     /// How values that buffer their input are stored.
     pub fidelity: Fidelity,
@@ -101,7 +102,7 @@ pub struct RdbOptions {
 }
 
 impl RdbOptions {
-    /// The first nine bytes: the oldest version that holds the data.
+    /// The file's nine-byte signature, with the oldest RDB version that can represent the data.
     pub fn signature(&self) -> String {
         match (self.form, self.size.has_field_expiry) {
             (Form::Redis70, _) => format!("REDIS{VERSION_OLDEST:04}"),
@@ -216,7 +217,8 @@ impl RdbWriter {
         }
     }
 
-    /// Writes a long string as one LZF stream without buffering it. The length comes first, so it is compressed twice.
+    /// Writes a long string as one LZF stream without buffering it. The compressed length must be written first, so the
+    /// string is compressed twice.
     #[cold]
     fn compressed_in_chunks(&mut self, bytes: &[u8]) -> bool {
         let packed_len: usize = bytes.chunks(CHUNK_BYTES).map(|chunk| self.lzf.compress_chunk(chunk).len()).sum();
@@ -280,7 +282,7 @@ impl RdbWriter {
         for code in std::mem::take(&mut self.options.functions) {
             functions::write(self, &code);
         }
-        // Create the file now, however long the first keys take.
+        // Create the file now, because encoding the first keys may take long.
         self.flush();
     }
 
