@@ -12,9 +12,9 @@ use crate::resp::CommandError;
 /// A change of a slot by CLUSTER SETSLOT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotAction {
-    /// The slot leaves this node for another.
+    /// The slot is migrating from this node to the given node.
     Migrating(NodeKey),
-    /// The slot comes from another node.
+    /// The slot is being imported from the given node.
     Importing(NodeKey),
     /// The slot is neither migrating nor importing.
     Stable,
@@ -50,12 +50,12 @@ impl Cluster {
     /// CLUSTER FORGET.
     ///
     /// # Errors
-    /// If the node is unknown, this one, or its master.
+    /// If the node is unknown, is this node itself, or is this node's master.
     pub fn forget(&mut self, now: Now, id: &[u8]) -> Result<(), CommandError> {
         self.now = now;
         let id_known = NodeId::parse(id);
         let Some(key) = id_known.and_then(|id| self.nodes.find(&id)) else {
-            // Gossip from another node may have removed it already.
+            // Gossip about the same CLUSTER FORGET may have removed the node already, which counts as success.
             return match id_known.filter(|id| self.banned.contains_key(id)) {
                 Some(_) => Ok(()),
                 None => Err(self.find_node(id).err().unwrap_or(CommandError::Syntax)),
@@ -203,7 +203,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER FLUSHSLOTS: gives up all slots of this node.
+    /// CLUSTER FLUSHSLOTS: unassigns all slots of this node.
     pub fn flush_slots(&mut self, now: Now) {
         self.now = now;
         self.migrating.clear();
@@ -212,10 +212,10 @@ impl Cluster {
         self.settle();
     }
 
-    /// Validates a SETSLOT action. `has_keys`: are there keys in it?
+    /// Validates a SETSLOT action. `has_keys` is whether this node stores any key in the slot.
     ///
     /// # Errors
-    /// If the slot or the node is not what the action needs.
+    /// If the slot's state or the target node does not allow the action.
     pub fn check_slot(&self, slot: Slot, action: SlotAction, has_keys: bool) -> Result<(), CommandError> {
         let not_master = || CommandError::err("Target node is not a master");
         if self.nodes.myself().is_replica() {
@@ -241,7 +241,7 @@ impl Cluster {
         }
     }
 
-    /// CLUSTER SETSLOT. `has_keys`: are there keys in the slot?
+    /// Executes CLUSTER SETSLOT. `has_keys` is whether this node stores any key in the slot.
     ///
     /// # Errors
     /// See `check_slot`.
@@ -294,7 +294,8 @@ impl Cluster {
             }
         }
         if was_importing {
-            // The claim must win against the former owner's. No election is needed: the slot is empty there.
+            // Take a new epoch, so that this claim wins against the former owner's. No election is needed, because the
+            // former owner has no keys left in the slot.
             self.bump();
             self.announce_claim();
         }
@@ -303,7 +304,7 @@ impl Cluster {
     /// CLUSTER SET-CONFIG-EPOCH.
     ///
     /// # Errors
-    /// If this node knows others, or has an epoch.
+    /// If this node already knows other nodes, or already has a configuration epoch.
     pub fn set_config_epoch(&mut self, now: Now, epoch: u64) -> Result<(), CommandError> {
         self.now = now;
         if self.nodes.len() > 1 {
@@ -322,7 +323,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER BUMPEPOCH: makes this master's claim the newest. Returns whether that took a new epoch, and the epoch.
+    /// CLUSTER BUMPEPOCH: ensures that this master has the highest configuration epoch. Returns whether the epoch was
+    /// incremented, and its value.
     pub fn bump_epoch(&mut self, now: Now) -> (bool, u64) {
         self.now = now;
         let has_bumped = self.bump();
@@ -352,8 +354,8 @@ impl Cluster {
         self.now = now;
         let myself = self.nodes.myself();
         if myself.is_master() {
-            // Stopping a master and then forcing its replica's promotion works on Redis. Here the replica is already
-            // promoted, so report success.
+            // With Redis, an operator can stop a master and then force its replica's promotion. Russet has already
+            // promoted the replica by then, so report success.
             let is_recent = |at| now.mono.since(at) < self.settings.node_timeout_us();
             if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
                 return Ok(());

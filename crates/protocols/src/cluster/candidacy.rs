@@ -1,4 +1,4 @@
-//! May this replica stand for election, and why?
+//! Decides whether this replica may start a failover election, and for which reason.
 
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeFlags};
@@ -13,11 +13,11 @@ pub(super) enum Reason {
     Manual,
     /// A majority has been unable to reach the master for the node timeout.
     Failed,
-    /// The master's process has exited, and this replica has every write that it acknowledged.
+    /// The master's process has exited, and this replica has every write that the master acknowledged.
     Exited,
     /// The master has restarted with less data than this replica has.
     Yielded,
-    /// The master is outside the in-sync set, and this replica is in it.
+    /// The master is not in the in-sync set, and this replica is.
     Excluded,
 }
 
@@ -27,11 +27,12 @@ enum Origin {
     /// The replica loaded its own files, and has not synced since it started.
     #[default]
     Files,
-    /// A master of this shard, to which it was last connected at this time.
+    /// The replica has synced from a master of this shard, and was last connected to it at this time.
     Synced(MonoTime),
-    /// The replica was this shard's master. Its successor may have accepted any number of writes since.
+    /// The replica was this shard's master, and was demoted. Its successor may have accepted any number of writes
+    /// since.
     Demoted,
-    /// Another shard.
+    /// The data came from another shard.
     Foreign,
 }
 
@@ -39,11 +40,12 @@ enum Origin {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Candidacy {
     origin: Origin,
-    /// Has its master refused it over `cluster-pinned-databases` since its last sync?
+    /// Whether the master has refused this replica since its last sync, because their `cluster-pinned-databases`
+    /// differ.
     is_refused: bool,
     /// When a voter last reported `REPLACED_EARLY`.
     pub(super) returned_in_time_at: Option<MonoTime>,
-    /// The last reason against an election that was logged.
+    /// The most recently logged reason for not starting an election.
     logged: Option<&'static str>,
 }
 
@@ -107,7 +109,7 @@ impl Cluster {
         self.nodes.get(self.nodes.myself().master?)
     }
 
-    /// Does this replica take over without an operator's command?
+    /// Whether this replica may fail over automatically, without an operator's command.
     pub(super) fn is_willing(&self) -> bool {
         !self.settings.replica_no_failover && !self.readiness.is_shutting_down
     }
@@ -122,7 +124,8 @@ impl Cluster {
         self.can_replace_empty_master() && self.settings.fail_on_refused && !self.readiness.is_not_durable
     }
 
-    /// Has this replica restarted too, or did its master announce its shutdown? Older files may be a restored backup then.
+    /// Whether this replica has restarted too, or its master announced its shutdown. In that case, older data on the
+    /// master may be a deliberately restored backup.
     pub fn follows_planned_stop(&self) -> bool {
         let was_shut_down =
             |master: &Node| master.process.was_shut_down || master.process.pushed.has(StatusFlags::SHUTTING_DOWN);
@@ -132,7 +135,7 @@ impl Cluster {
     /// The condition, if any, that forbids every automatic election.
     fn obstacle(&self) -> Option<&'static str> {
         if self.has_in_sync_set() {
-            // A member has every acknowledged write, however long its link has been down.
+            // A member of the in-sync set has every acknowledged write, however long its link has been down.
             let why = "this replica is not in the in-sync set, and may lack acknowledged writes. Waiting for a member to return; \
                        CLUSTER FAILOVER TAKEOVER accepts the loss.";
             return (self.in_sync.is_member == Some(false)).then_some(why);
@@ -154,11 +157,12 @@ impl Cluster {
                 );
             }
             Origin::Files | Origin::Demoted if self.is_last_resort() => return None,
-            // A sibling may be promoted and fail before this replica has connected to it.
+            // Use the last sync with any master of this shard, because a sibling may be promoted and fail before this
+            // replica has connected to it.
             Origin::Synced(at) => Some(at),
             _ if has_synced => None,
             Origin::Files if !self.readiness.has_no_data => None,
-            // The operator prefers availability, whatever the age of the data.
+            // With `cluster-replica-validity-factor 0`, the operator prefers availability regardless of the data's age.
             Origin::Demoted if factor == 0 && !self.readiness.has_no_data => None,
             Origin::Files | Origin::Demoted | Origin::Foreign => {
                 return Some("this replica has not synced with its master yet.");
@@ -173,9 +177,10 @@ impl Cluster {
         )
     }
 
-    /// May this former master replace a successor that it has not synced with? Without the early failover it would still
-    /// be the master, with the data that it has now. The successor gets the validity period to return, and unlimited
-    /// time if its files hold the writes that it has acknowledged.
+    /// Whether this former master may replace a failed successor that it has never synced with. This is allowed
+    /// because, without the early failover, it would still be the master with its current data. It first waits one
+    /// validity period for the successor to return, and waits indefinitely if the successor has persisted its
+    /// acknowledged writes.
     fn is_last_resort(&self) -> bool {
         let Some((returned_at, master)) = self.candidacy.returned_in_time_at.zip(self.master_node()) else {
             return false;
@@ -188,7 +193,8 @@ impl Cluster {
             && self.now.mono.since(master.failed_at) >= validity_us
     }
 
-    /// The condition, if any, that forbids an election before the node timeout, within which the master could return with more data.
+    /// The condition, if any, that forbids an election before the node timeout. Until that timeout, the master could
+    /// still return with more data.
     fn obstacle_before_timeout(&self, master: &Node) -> Option<&'static str> {
         let has_all = self.readiness.has_complete_stream && master.process.pushed.has(StatusFlags::IN_SYNC);
         if !has_all && !self.has_in_sync_set() {
@@ -202,7 +208,8 @@ impl Cluster {
         self.readiness.is_not_durable.then_some("this replica cannot persist writes yet. Waiting for the node timeout.")
     }
 
-    /// Has a majority of the voters seen the same process exit, while no node that was heard after `since` is still linked with it?
+    /// Whether a majority of the voters has seen the same master process exit, and no node heard from after `since`
+    /// still has a link to that process.
     pub(super) fn is_exit_witnessed(&self, since: MonoTime) -> bool {
         let run = self.master_node().and_then(|master| self.exited_run(master));
         let mut witnesses = 0;

@@ -8,7 +8,8 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
 impl Cluster {
-    /// Has a majority of masters answered a ping lately? Others replace this master no sooner than the node timeout after that.
+    /// Whether a majority of the masters has answered a ping recently. If so, this master cannot have been replaced,
+    /// because that takes at least the node timeout after the answer.
     ///
     /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
     /// already serves.
@@ -25,7 +26,7 @@ impl Cluster {
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
         self.now = now;
         slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
-        // The claim must win against the former owner's.
+        // Take a new epoch, so that this claim wins against the former owner's.
         self.bump();
         log::notice(&format!("Imported slots {slots} with their keys"));
         self.touch(SaveNeed::Synced);
@@ -33,7 +34,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Makes this master's claim newer than any epoch that it has heard of, unless it is already.
+    /// Raises this master's configuration epoch above every epoch that it knows of, unless it is already the highest.
     pub fn renew_claim(&mut self, now: Now) {
         self.now = now;
         if self.nodes.myself().is_voter() && self.bump() {
@@ -42,7 +43,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Asks all nodes whether they know of a newer claim to slots of this master: each that does answers with an UPDATE.
+    /// Asks all nodes whether they know a newer claim to this master's slots. A node that does replies with an UPDATE.
     pub fn ask_about_slots(&mut self, now: Now) {
         self.now = now;
         self.linked_nodes().into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
@@ -60,7 +61,7 @@ impl Cluster {
         if answers < self.nodes.quorum() {
             return false;
         }
-        // The other master can have claimed them with the next epoch at most.
+        // The other master can have claimed the slots with at most the next epoch, so skip that epoch.
         let highest = self.nodes.iter().map(|(_, node)| node.config_epoch).max().unwrap_or(0);
         self.current_epoch = self.current_epoch.max(highest) + 2;
         self.nodes.myself_mut().config_epoch = self.current_epoch;

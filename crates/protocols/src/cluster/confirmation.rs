@@ -1,8 +1,8 @@
 //! A master that starts serves nothing until a majority of the voters has confirmed its slots.
 //!
-//! Confirmation and election quorums always intersect. A voter that has voted for one of the master's replicas confirms nothing
-//! until that election is over, and a voter that has heard the new process casts no early vote. So a restart and a failover never
-//! both succeed.
+//! Confirmation and election quorums always intersect. A voter that has voted for one of the master's replicas confirms
+//! nothing until that election is over, and a voter that has heard from the new process casts no early vote. So a
+//! restart and a failover never both succeed.
 //!
 //! Until it serves, a master can *yield*: if a replica has data that the master has lost, the master asks for that replica's election.
 
@@ -16,19 +16,21 @@ use super::wire::{Header, Kind, Status, StatusFlags};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
-/// Other servers do not confirm; they answer a stale claim with an UPDATE on their own link. Their pong counts after this time.
+/// Redis and Valkey nodes send no confirmation; they answer a stale claim with an UPDATE on their own link. Their pong
+/// therefore counts as a confirmation only after this delay.
 const UPDATE_US: u64 = 500_000;
-/// How long a master waits for the election of the replica that it yields to, and an empty master for a live replica to connect.
+/// How long a yielding master waits for its replica's election, and how long an empty master waits for a live replica
+/// to connect.
 const YIELD_US: u64 = 10_000_000;
 
 /// The state of a master that waits for confirmation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Confirmation {
-    /// Has this process served nothing yet?
+    /// Whether this process has not served since it started.
     is_restart: bool,
-    /// When loading had finished.
+    /// When this master finished loading its files.
     loaded_at: Option<MonoTime>,
-    /// The nodes that have confirmed, and from when that counts.
+    /// The nodes that have confirmed this master's slots, each with the time from which its confirmation counts.
     confirmed_by: BTreeMap<NodeKey, MonoTime>,
     /// Replicas whose sync request showed that they have no more data than this master.
     compared: BTreeSet<NodeKey>,
@@ -56,7 +58,8 @@ impl Cluster {
         self.confirmation.as_ref().and_then(|waiting| waiting.yield_until).is_some_and(|until| self.now.mono < until)
     }
 
-    /// Yields to a replica that has more data. False if this master has served since its start, or has yielded in vain.
+    /// Asks for the election of a replica that has more data. Returns false if this master has already served since it
+    /// started, or an earlier attempt timed out.
     pub fn yield_to(&mut self, now: Now, replica: &str) -> bool {
         self.now = now;
         if let Some(waiting) =
@@ -72,15 +75,15 @@ impl Cluster {
         self.is_yielding()
     }
 
-    /// Notes that there is no reason to yield to this replica.
+    /// Records that this replica has no more data than this master, so there is no reason to yield to it.
     pub fn note_compared(&mut self, replica: &NodeId) {
         if let Some(waiting) = &mut self.confirmation {
             waiting.compared.extend(self.nodes.find(replica));
         }
     }
 
-    /// Stops serving if a replica and a majority of the voters have closed their links. A proxy in front of this master may have
-    /// died, which looks to them as if this process had exited.
+    /// Stops serving if a replica and a majority of the voters have closed their links. A proxy in front of this master
+    /// may have died, which those nodes cannot distinguish from an exit of this process.
     pub(super) fn fence_if_abandoned(&mut self) {
         if self.is_unconfirmed() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
             return;
@@ -98,7 +101,8 @@ impl Cluster {
 
     /// Pings the nodes that have not confirmed.
     pub(super) fn confirmation_cron(&mut self) {
-        // Without a majority no election can succeed, and this master could not serve either.
+        // Keep yielding while no majority is reachable: no election can succeed then, and this master could not serve
+        // either.
         let extends_yield = self.is_yielding() && !self.has_linked_majority();
         let Some(waiting) = self.confirmation.as_mut().filter(|_| !self.readiness.is_loading_files) else { return };
         if extends_yield {
@@ -110,7 +114,7 @@ impl Cluster {
         due.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
     }
 
-    /// Does this node confirm the claim in a ping?
+    /// Whether this node confirms the slots that the sender of a ping claims.
     pub(super) fn confirms(&mut self, sender: NodeKey, header: &Header) -> bool {
         if !header.status.has(StatusFlags::UNCONFIRMED) {
             return false;
@@ -123,7 +127,7 @@ impl Cluster {
         true
     }
 
-    /// Counts a pong.
+    /// Records a pong as a possible confirmation of this master's slots.
     pub(super) fn note_confirmation(&mut self, sender: NodeKey, status: Status) {
         if self.wants_confirmation()
             && let Some(waiting) = &mut self.confirmation
@@ -145,7 +149,8 @@ impl Cluster {
         }
         let now = self.now.mono;
         let Some(waiting) = &mut self.confirmation else { return };
-        // Redis would not have failed over, and would wait for the former master and its newer file.
+        // If this node crashed right after an early promotion, wait for the former master, whose file is newer. Redis
+        // would not have failed over, and would wait for it too.
         let former_master = self.readiness.former_master.and_then(|id| self.nodes.find(&id));
         let is_pending = former_master.is_some_and(|key| !waiting.compared.contains(&key));
         let factor = if is_pending { self.settings.replica_validity_factor } else { 0 };
@@ -169,7 +174,7 @@ impl Cluster {
             || waiting.is_restart
                 && self.readiness.may_have_lost_data
                 && self.nodes.replicas_of(MYSELF).any(is_awaited);
-        // A slot migration changes the owner without votes, so the nodes outside the majority get some time to object.
+        // A slot migration changes the owner without votes, so give the nodes outside the majority some time to object.
         let is_unanimous = self.nodes.iter().all(|(key, _)| has_confirmed(key));
         if voters < self.nodes.quorum() || awaits_replica || !is_unanimous && now.since(self.started) < START_US {
             return;

@@ -2,8 +2,8 @@
 //!
 //! The replica with the newest data should win, so each replica's delay grows with its rank: the number of siblings
 //! ahead of it. Siblings that know of the failure report it in their headers, with their offsets. Once all have, the
-//! best-ranked replica need not wait. Masters that fail together would split the votes of one epoch, so their replicas
-//! begin one after another.
+//! best-ranked replica need not wait. If several masters fail together, their replicas would split the votes of one
+//! epoch, so these elections are staggered.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +19,16 @@ use crate::base::time::MonoTime;
 const DELAY_US_MAX: u64 = 500_000;
 /// The delay between the elections for masters that failed together. It exceeds the time for an epoch to propagate.
 const STAGGER_US: u64 = 30_000;
-/// How long the first attempt waits for votes. Each further one waits twice as long, up to four node timeouts.
+/// How long the first election attempt waits for votes. Each further attempt waits twice as long, up to four node
+/// timeouts.
 const FIRST_PATIENCE_US: u64 = 1_000_000;
-/// The number of epochs that a replica skips when it replaces a master without its agreement. A master takes one or two
-/// epochs without votes when it claims slots, and may crash or be partitioned before any node learns of them. If it
-/// returns, it must not win against the successor.
+/// The number of epochs that a replica skips when it replaces a master without its agreement. A master can increment
+/// its epoch once or twice without votes when it claims slots, and may crash or be partitioned before any node learns
+/// of that. If it returns, its epoch must still be lower than its successor's.
 pub(super) const EPOCHS_AHEAD: u64 = 8;
 
-/// How long an early candidate waits for other nodes to object, or to stop as well if the whole cluster is being stopped.
+/// How long a candidate waits before an early election. Other nodes can object during this time, or stop too if the
+/// whole cluster is being shut down.
 const EARLY_DELAY_US: u64 = 200_000;
 
 #[derive(Clone, Debug, Default)]
@@ -35,15 +37,15 @@ enum Phase {
     Idle,
     /// The replica waits for its election delay to pass.
     Planned { since: MonoTime, jitter_us: u64 },
-    /// Has asked for votes.
+    /// The replica has requested votes in this epoch.
     Asked { epoch: u64, until: MonoTime, votes: BTreeSet<NodeKey> },
 }
 
-/// This replica's attempts to take over.
+/// The state of this replica's election attempts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Election {
     phase: Phase,
-    /// How many attempts found no majority.
+    /// The number of attempts that failed to win a majority.
     attempts: u32,
     reason: Option<Reason>,
     /// When this node was promoted after its master's exit or shutdown, without the node timeout or an operator.
@@ -127,12 +129,12 @@ impl Cluster {
         self.send_pongs(&siblings);
     }
 
-    /// When this node was promoted, if Redis would have kept its master in that situation.
+    /// When this node was promoted by an early failover, in which case Redis would not have replaced the master yet.
     pub fn promoted_early_at(&self) -> Option<MonoTime> {
         self.election.won_early_at
     }
 
-    /// Is an early promotion so recent that the node timeout would not have led to the same result yet?
+    /// Whether this node was promoted by an early failover less than the node timeout ago.
     pub fn was_just_promoted_early(&self) -> bool {
         self.election.won_early_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us())
     }
@@ -174,7 +176,8 @@ impl Cluster {
         replicas.filter(move |(key, node)| *key != MYSELF && can_take_over(node) && competes(node))
     }
 
-    /// How many siblings are ahead of this replica? At equal offsets the smaller id is.
+    /// The number of sibling replicas that rank ahead of this replica. At equal offsets, the smaller node ID ranks
+    /// first.
     fn rank(&self) -> u64 {
         let mine = (std::cmp::Reverse(self.my_offset()), self.nodes.myself().id);
         self.siblings().filter(|(_, node)| (std::cmp::Reverse(node.repl_offset), node.id) < mine).count() as u64
@@ -198,11 +201,11 @@ impl Cluster {
         }
         let Some(master) = self.nodes.get(master) else { return };
         header.status.master_run = self.exited_run(master).filter(|_| reason == Reason::Exited);
-        // A stale failure flag is not broadcast again: the master may have recovered without this node noticing.
+        // Broadcast FAIL again only if the failure is recent: the master may have recovered without this node noticing.
         let has_just_failed = reason == Reason::Failed && self.now.mono.since(master.failed_at) < DELAY_US_MAX;
         let failed = master.id;
         for key in self.linked_nodes() {
-            // Redis and Valkey deny their vote if the request overtakes the FAIL message.
+            // Send FAIL first, because Redis and Valkey deny their vote if the request arrives before it.
             if has_just_failed && self.nodes.get(key).is_some_and(|node| node.process.status.run.is_none()) {
                 self.send_to(key, Body::Fail(failed));
             }
@@ -240,7 +243,8 @@ impl Cluster {
         let Some(master) = self.nodes.myself().master else { return };
         assert!(self.nodes.myself().is_replica(), "only a replica is promoted");
         assert!(config_epoch <= self.current_epoch, "no claim in a future epoch");
-        // With an in-sync set, an uncovered slot is better than a claim that makes the slot's new owner delete its keys.
+        // With an in-sync set, take over only the slots that the master still claimed. Leaving a slot uncovered is
+        // safer than a claim that makes its new owner delete its keys.
         let slots_of =
             |master: &Node| if self.has_in_sync_set() { master.claimed_slots() } else { master.slots.clone() };
         let mut slots = self.nodes.get(master).map(slots_of).unwrap_or_default();
@@ -258,7 +262,7 @@ impl Cluster {
         self.await_releases(assignments);
     }
 
-    /// Becomes a master, without slots so far.
+    /// Turns this node into a master, without assigning slots to it.
     pub(super) fn become_master(&mut self) {
         self.manual.predecessor = None;
         let myself = self.nodes.myself_mut();
@@ -291,7 +295,8 @@ impl Cluster {
         (self.local.is_master_link_up, self.local.master_link_down_since) = (false, None);
         (self.readiness.has_complete_stream, self.readiness.has_master_yielded) = (false, false);
         (self.in_sync.is_member, self.in_sync.is_excluded) = (None, false);
-        // This node may be promoted before it hears from its new master.
+        // Keep the migrating and importing slots within the same shard, because this node may be promoted before it
+        // hears from its new master.
         self.has_inherited_slots = former == shard_id;
         if !self.has_inherited_slots {
             self.close_slots();

@@ -1,15 +1,17 @@
 //! Failure detection. A node that is silent for the node timeout is marked `fail?` locally. Once a majority of the
 //! masters with slots agree, it is marked `fail`, and the first node to see that majority broadcasts it.
 //!
-//! A node without slots is `fail?` as soon as its process is gone, so that clients stop using it. A master with slots never is:
-//! `fail` would take the cluster down even if no election can succeed. Its replica is elected without the flag (`candidacy`).
+//! A node without slots is marked `fail?` as soon as its process is gone, so that clients stop using it. A master with
+//! slots is not marked early, because `fail` would take the cluster down even if no election can succeed. Its replica
+//! is elected without the flag (`candidacy`).
 
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, Kind};
 use super::{Cluster, Event, SaveNeed};
 use crate::base::log;
 
-/// Masters that are notified at once of a node whose process is gone. Each can find the majority.
+/// The number of masters that are notified immediately when a node's process is gone. Each of them can then collect a
+/// majority of failure reports.
 const COLLECTORS: usize = 3;
 /// A failed master that has restarted and still owns its slots is trusted again this many microseconds after it failed:
 /// a replica would have taken over by then.
@@ -22,7 +24,7 @@ impl Cluster {
         let timeout_us = self.settings.contact_us();
         for key in self.nodes.other_keys() {
             let Some(node) = self.nodes.get(key) else { continue };
-            // A node without an address is silent like any other.
+            // A node without an address is subject to the same timeout as any other node.
             let Some(ping) = node.ping_sent.filter(|_| !node.flags.has(NodeFlags::HANDSHAKE)) else { continue };
             let silence_us = now.since(ping.mono.max(node.data_received));
             let link = node.link.and_then(|link| self.links.get(link));
@@ -33,7 +35,7 @@ impl Cluster {
                 self.suspect(key);
             }
             if is_stuck {
-                // Perhaps only the connection is broken.
+                // Reconnect, in case only the connection is broken and the node is healthy.
                 self.reconnect(key);
             }
             self.suspect_if_gone(key);
@@ -48,7 +50,7 @@ impl Cluster {
         }
     }
 
-    /// Suspects a node without slots whose process is gone.
+    /// Marks a node without slots as `fail?` if its process is gone.
     pub(super) fn suspect_if_gone(&mut self, key: NodeKey) {
         let is_gone = self.nodes.get(key).is_some_and(|node| self.is_gone(node));
         let Some(node) = self.nodes.get_mut(key).filter(|node| is_gone && !node.flags.has(NodeFlags::HANDSHAKE)) else {
@@ -73,7 +75,8 @@ impl Cluster {
         self.fail_if_majority(key);
     }
 
-    /// Drops the failure flags that nodes.conf has for masters with slots. They may be of any age, and would start an election.
+    /// Clears the failure flags that nodes.conf recorded for masters with slots. They may be arbitrarily old, and would
+    /// trigger an election.
     pub(super) fn forget_saved_failures(&mut self) {
         self.nodes.others_mut().filter(|(_, node)| node.is_voter()).for_each(|(_, node)| forget_failure(node));
     }
@@ -121,7 +124,8 @@ impl Cluster {
     pub(super) fn handle_fail(&mut self, teller: NodeKey, id: &NodeId) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
         let Some((node, teller)) = self.nodes.get(key).zip(self.nodes.get(teller)) else { return };
-        // Detecting a failure takes the node timeout, so this report predates the restart.
+        // Detecting a failure takes the node timeout, so a report this soon after the node's slots were confirmed
+        // predates its restart.
         let is_outdated = node.is_voter()
             && node.confirmed_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us() / 2);
         if !node.flags.has(NodeFlags::FAIL.or(NodeFlags::HANDSHAKE)) && !is_outdated {
@@ -173,7 +177,7 @@ pub(super) fn forget_failure(node: &mut Node) {
     node.failure_reports.clear();
 }
 
-/// May this replica become a master on its own?
+/// Whether this replica may fail over automatically.
 pub(super) fn can_take_over(node: &Node) -> bool {
     !node.is_suspect() && !node.flags.has(NodeFlags::NOFAILOVER)
 }

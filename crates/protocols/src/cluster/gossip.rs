@@ -22,7 +22,7 @@ use crate::config::{check_hostname, check_human_nodename};
 
 /// Microseconds between two pings to random nodes.
 const RANDOM_PING_US: u64 = 1_000_000;
-/// The most consecutive pings that are skipped because a node is known to be healthy.
+/// The maximum number of consecutive pings that are skipped because a node is known to be healthy.
 const PINGS_SKIPPED_MAX: u64 = 7;
 /// How long every message gossips about a node whose address has changed, so that other nodes find it.
 const MOVED_US: u64 = 10_000_000;
@@ -102,7 +102,8 @@ impl Cluster {
         is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
     }
 
-    /// Prevents a replica that takes over without votes from treating masters whose pings it skipped as unreachable.
+    /// Counts gossip about other nodes as direct contact. Otherwise a replica that takes over without votes would treat
+    /// the masters whose pings it skipped as unreachable.
     pub(super) fn trust_gossip_for_skipped_pings(&mut self) {
         for key in self.nodes.other_keys() {
             if let Some(node) = self.nodes.get_mut(key).filter(|node| node.ping_sent.is_none()) {
@@ -164,8 +165,8 @@ impl Cluster {
         Body::Heartbeat { kind, gossip: self.gossip_for(to), extensions }
     }
 
-    /// Pongs without gossip, one for each link that a known node made. The ping responder thread sends them while the loop is busy.
-    /// Empty if the last ones still hold.
+    /// Builds a pong without gossip for each inbound link of a known node. The ping responder thread sends them while
+    /// the event loop is busy. Returns nothing if the previous pongs are still valid.
     pub fn take_answers(&mut self) -> Vec<(LinkId, Arc<[u8]>)> {
         if !std::mem::take(&mut self.has_new_answers) {
             return Vec::new();
@@ -253,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// Handles a message that came on this link.
+    /// Handles a message that arrived on this link.
     pub(super) fn handle_packet(&mut self, link: u64, packet: Packet) {
         self.received.count(packet.body.kind());
         if self.dropped_kind == Some(packet.body.kind()) {
@@ -384,13 +385,14 @@ impl Cluster {
         self.take_extensions(sender, header, extensions);
     }
 
-    /// Is this a replica's header from before its promotion? The two links of a node are not ordered, so it can arrive
-    /// after the claim.
+    /// Whether this header was sent by a replica before its promotion. Messages on a node's two links are not ordered,
+    /// so such a header can arrive after the node's claim.
     fn predates_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let Some(node) = self.nodes.get(sender).filter(|node| node.is_voter() && header.master.is_some()) else {
             return false;
         };
-        // A candidate's header already has the epoch that it wins. Redis and Valkey do not report their elections.
+        // A candidate's header already carries the epoch in which it will win. Redis and Valkey do not flag their
+        // elections, so use the time of their promotion instead.
         let may_be_candidate = match header.status.run {
             Some(_) => header.status.has(StatusFlags::ELECTING),
             None => node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us()),
@@ -412,7 +414,7 @@ impl Cluster {
         let answered_at = self.address_of(ip, header.port, header.other_port, header.bus_port);
         if node.flags.has(NodeFlags::HANDSHAKE) {
             if sender.is_some() || header.sender == self.nodes.myself().id || !header.sender.is_valid() {
-                // It is a node that is known under its id, or this node itself.
+                // The handshake reached an already known node, or this node itself, so remove the temporary entry.
                 self.remove_node(target);
                 // CLUSTER MEET is how an operator supplies the new address of a known node.
                 if let Some(sender) = sender {
@@ -523,7 +525,7 @@ impl Cluster {
         }
     }
 
-    /// Notes the address of a node. True if it has moved.
+    /// Records a node's address. Returns true if the address has changed.
     fn note_address(&mut self, key: NodeKey, address: Address) -> bool {
         let Some(node) = self.nodes.get_mut(key) else { return false };
         if node.address == address || address.bus_port == 0 {
@@ -550,7 +552,8 @@ impl Cluster {
         };
         let master = self.nodes.find(&master_id).filter(|master| *master != sender);
         if node.is_replica() && node.master == master {
-            // A late header of the new master may have sent this replica back to the former one.
+            // A delayed header from the new master may have made this replica follow the former master again, so
+            // correct that.
             if self.nodes.myself().master == Some(sender)
                 && master.and_then(|key| self.nodes.get(key)).is_some_and(Node::is_voter)
             {
@@ -587,7 +590,7 @@ impl Cluster {
         self.touch(SaveNeed::Lazy);
     }
 
-    /// Moves on to the master's master, if this node's master has become a replica.
+    /// If this node's master has become a replica, switches to replicating that node's master.
     fn leave_chain(&mut self) {
         let myself = self.nodes.myself();
         let master = myself.master.and_then(|master| self.nodes.get(master));
@@ -632,7 +635,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a node the claim of `owner`.
+    /// Sends a node an UPDATE with the slots and epoch of `owner`.
     pub(super) fn send_update(&mut self, to: NodeKey, owner: NodeKey) {
         if let Some(owner) = self.nodes.get(owner) {
             let slots = Box::new(owner.claimed_slots());
@@ -652,7 +655,7 @@ impl Cluster {
         self.touch(SaveNeed::Synced);
     }
 
-    /// Gives a master the slots that it claims, except those whose owner has a claim that is not older.
+    /// Assigns to a master the slots that it claims, except those whose current owner has an equal or higher epoch.
     fn take_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
         let is_older = |slot: Slot, owner: Option<NodeKey>| {
@@ -672,7 +675,8 @@ impl Cluster {
             return;
         }
         let is_mine = taken.iter().any(|slot| my_master.is_some() && self.nodes.owner(*slot) == my_master);
-        // A node was alive when it got its first slots. Earlier failure flags must not depose it.
+        // A node that receives its first slots is evidently alive, so earlier failure flags must not trigger its
+        // failover.
         if let Some(node) = self.nodes.get_mut(claimer).filter(|node| node.slot_count == 0) {
             forget_failure(node);
         }
@@ -683,9 +687,10 @@ impl Cluster {
                 self.migrating.remove(&slot);
             }
         }
-        // A master that comes back must not serve slots that it has lost.
+        // If this master has lost slots, fsync nodes.conf, so that it does not serve them again after a restart.
         self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Gathered });
-        // The shard's new master may have taken the other slots before another shard took the last one.
+        // Prefer a master of this shard as the node to follow. It may have taken the other slots before another shard
+        // took the last one.
         let shard_id = self.nodes.myself().shard_id;
         let is_heir = |(_, node): &(NodeKey, &Node)| node.is_voter() && node.shard_id == shard_id;
         let heir = self.nodes.iter().filter(is_heir).max_by_key(|(key, _)| *key == claimer);
@@ -694,7 +699,7 @@ impl Cluster {
         else {
             return;
         };
-        // A shard that has taken slots through its record claims them again.
+        // A shard whose in-sync record gives it slots will claim them again, so it does not follow another shard.
         let follows = self.settings.allow_replica_migration && !self.in_sync.has_taken_slots
             || master.shard_id == claimer_node.shard_id;
         if is_mine && master.slot_count == 0 && !follows && self.nodes.myself().is_master() {
@@ -709,12 +714,14 @@ impl Cluster {
         }
     }
 
-    /// Two masters with one epoch: the one with the smaller id takes a new one.
+    /// Resolves a configuration epoch collision between two masters: the one with the smaller node ID takes a new
+    /// epoch.
     fn resolve_collision(&mut self, sender: NodeKey, header: &Header) {
         let Some(other) = self.nodes.get(sender) else { return };
         let myself = self.nodes.myself();
         let collides = myself.is_master() && header.master.is_none() && header.config_epoch == myself.config_epoch;
-        // A new epoch would make a replaced master the owner of its former slots.
+        // An unconfirmed master must not take a new epoch: if it has been replaced, that would give it its former slots
+        // back.
         if !collides || myself.id >= other.id || self.is_unconfirmed() {
             return;
         }
@@ -741,15 +748,15 @@ impl Cluster {
         if self.nodes.get(teller).is_some_and(Node::is_voter) {
             self.handle_report(teller, key, entry.flags);
         }
-        // A node that does not answer here, but does elsewhere, may have another address.
+        // A node that does not answer this node, but answers others, may have changed its address.
         let is_well_there = !entry.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL).or(NodeFlags::NOADDR));
         let Some(node) = self.nodes.get_mut(key) else { return };
-        // A pong time in the future comes from a clock that runs ahead.
+        // Ignore a pong time in the future, which means that the sender's clock is ahead.
         let age_us = u64::try_from(self.now.unix_us - i64::from(entry.pong_received) * 1_000_000);
         if let (Ok(age_us), true) = (age_us, is_well_there && entry.ping_sent == 0) {
             node.answered_others = node.answered_others.max(MonoTime(self.now.mono.0.saturating_sub(age_us)));
         }
-        // Gossip may still carry the address that the node itself has just corrected.
+        // Gossip may still carry an old address that the node itself has just corrected.
         let has_told = node.told_address_at.is_some_and(|told| self.now.mono.since(told) < RANDOM_PING_US);
         let is_lost = node.is_suspect() && !has_told || node.flags.has(NodeFlags::NOADDR) || self.is_missed(key, entry);
         if is_lost && is_well_there && is_sound_ip(&entry.ip) {
@@ -786,7 +793,7 @@ impl Cluster {
         self.banned.get(id).is_some_and(|until| *until > self.now.mono)
     }
 
-    /// Keeps gossip from bringing a node back for this many seconds.
+    /// Prevents gossip from adding a node again for this many seconds.
     pub(super) fn ban(&mut self, id: NodeId, seconds: u64) {
         let until = self.now.mono.plus_us(seconds.saturating_mul(1_000_000));
         if until > self.now.mono && self.banned.len() < NODES_MAX {
@@ -796,7 +803,7 @@ impl Cluster {
 
     /// Applies the metadata in the sender's extensions.
     fn take_extensions(&mut self, sender: NodeKey, header: &Header, extensions: Vec<Extension>) {
-        // The first messages between two nodes never carry extensions, so their absence means nothing.
+        // The first messages between two nodes never carry extensions, so their absence must not clear the metadata.
         if extensions.is_empty() && header.message_flags.has(MessageFlags::EXTENSIONS) {
             return;
         }
@@ -842,7 +849,8 @@ impl Cluster {
         self.touch(SaveNeed::Lazy);
     }
 
-    /// The nodes of Redis 8 agree on the smallest secret that any of them began with.
+    /// Handles the internal secret that a Redis 8 node announces. All nodes converge on the smallest secret that any of
+    /// them started with.
     fn take_secret(&mut self, sender: NodeKey, data: &[u8]) {
         let Some(secret) = data.first_chunk::<ID_BYTES>().map(|secret| NodeId::from_wire(*secret)) else { return };
         self.secret = Some(self.secret.map_or(secret, |own| own.min(secret)));

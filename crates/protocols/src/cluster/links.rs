@@ -13,14 +13,14 @@ use crate::base::time::{MonoTime, Now};
 
 /// Microseconds from one attempt to open a link to the next.
 const RETRY_US: u64 = 100_000;
-/// Replaces `RETRY_US` after an established link has closed: either the peer accepts a new connection at once, or its
-/// process has exited.
+/// The retry delay after an established link has closed. It is shorter than `RETRY_US`, because either the peer accepts
+/// a new connection at once, or its process has exited.
 const FIRST_RETRY_US: u64 = 30_000;
 /// The interval between connection attempts by hostname, each of which queries DNS.
 const LOOK_UP_US: u64 = 1_000_000;
-/// The least silence after which an abandoned inbound link is closed.
+/// The minimum idle time after which an abandoned inbound link is closed.
 const ABANDONED_MIN_US: u64 = 10_000_000;
-/// The most bytes accepted from an unidentified peer: enough for a first message with its gossip.
+/// The maximum number of bytes accepted from an unidentified peer: enough for a first message with its gossip.
 const STRANGER_BYTES_MAX: usize = 1 << 20;
 
 /// A connection to another node.
@@ -38,12 +38,12 @@ pub(super) struct Link {
     pub(super) created: Now,
     /// When bytes last arrived, or when the link was created.
     last_received: MonoTime,
-    /// Whether a heartbeat of `node` has arrived on this link, and from which process.
+    /// Whether a heartbeat from `node` has arrived on this link, and the run ID of the process that sent it.
     pub(super) has_answered: bool,
     pub(super) run: Option<RunId>,
     /// Has an inbound link carried more than the one packet of a handshake?
     is_established: bool,
-    /// Has it carried a published message?
+    /// Whether a Pub/Sub message has been sent on this link.
     has_published: bool,
     /// The buffered start of an incomplete packet.
     received: Vec<u8>,
@@ -129,7 +129,7 @@ impl Cluster {
         link_id(self.links.add(link))
     }
 
-    /// A link that this node asked for is open.
+    /// Handles the successful opening of an outbound link.
     pub fn handle_connected(&mut self, now: Now, link: LinkId, peer_ip: IpAddr, local_ip: IpAddr) {
         self.now = now;
         let Some(open) = self.links.by_number.get_mut(&link.number) else { return };
@@ -206,14 +206,14 @@ impl Cluster {
         done
     }
 
-    /// A link has ended, or was not opened.
+    /// Handles a link that has closed or failed to open.
     pub fn handle_closed(&mut self, now: Now, link: LinkId, end: LinkEnd) {
         self.now = now;
         self.links_over_limit += u64::from(end == LinkEnd::Full);
         let Some(link) = self.forget_link(link.number) else { return };
         let Some(key) = link.node else { return };
         if self.lasting_link_beside(&link).is_some() {
-            // The end of a handshake is no evidence that the peer has exited.
+            // The link served only for a handshake, so its closing does not show that the peer has exited.
             return self.settle();
         }
         if let Some(node) = self.nodes.get_mut(key).filter(|_| end == LinkEnd::Eof && link.has_answered) {
@@ -227,7 +227,8 @@ impl Cluster {
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
         if link.is_by_name && !link.is_open {
-            // The name may be stale, or resolvable by clients only: this is no evidence about the node's last address.
+            // The hostname may be stale, or resolvable only by clients, so this failure says nothing about the node's
+            // last IP address.
             if !node.has_address() {
                 node.ping_sent.get_or_insert(now);
             }
@@ -371,7 +372,7 @@ impl Cluster {
     }
 
     /// If `closed` was an inbound link that served only for a handshake, another inbound link from the same process. A
-    /// peer opens such a second link when it is told to meet an address that turns out to be this node's.
+    /// peer opens such a second link when CLUSTER MEET names an address that turns out to be this node's.
     fn lasting_link_beside(&self, closed: &Link) -> Option<u64> {
         if !closed.is_inbound || closed.is_established {
             return None;
@@ -506,7 +507,8 @@ impl Cluster {
             if let Some(number) = self.open_link_to(key)
                 && let Some(link) = self.links.by_number.get_mut(&number)
             {
-                // A peer that learned of this node after the link's last heartbeat needs a header to identify the link.
+                // Send the first message with a full header: a peer that learned of this node after the link's last
+                // heartbeat needs it to identify the link.
                 let is_identified = std::mem::replace(&mut link.has_published, true);
                 let bytes = if reads_light && is_identified { light.clone() } else { full.clone() };
                 self.sent.count(packet.body.kind());

@@ -18,13 +18,13 @@ use crate::base::time::{MonoTime, Now};
 
 /// The polling interval while waiting for the server to pause writes.
 const LOOK_US: u64 = 1000;
-/// How long a replica that was asked to take over may take to begin, before the next one is asked.
+/// How long a replica has to start the requested failover before the master asks the next replica.
 const ANSWER_US: u64 = 1_000_000;
 /// How long a master that shuts down keeps serving before it fails over. If all nodes are being stopped, the others
 /// stop within this time, and every node keeps its role.
 pub const JOINT_STOP_US: u64 = 500_000;
 
-/// How a manual failover is asked for.
+/// The mode of CLUSTER FAILOVER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
     /// Coordinated with the master.
@@ -38,7 +38,7 @@ pub enum Failover {
 #[derive(Clone, Copy, Debug)]
 struct Replica {
     until: MonoTime,
-    /// The master's process that was asked to pause.
+    /// The run ID of the master process that was asked to pause.
     master_run: Option<RunId>,
     /// The offset at which the master has paused.
     master_offset: Option<u64>,
@@ -49,17 +49,17 @@ struct Replica {
 struct Master {
     until: MonoTime,
     replica: NodeKey,
-    /// The link on which the replica has asked.
+    /// The link on which the replica requested the failover.
     link: u64,
     has_told_offset: bool,
 }
 
-/// A master's attempts to find a successor.
+/// The state of a master that is shutting down and looking for a replica to fail over to.
 #[derive(Clone, Debug)]
 struct Leaving {
     /// Replicas that were already asked, or are ineligible.
     asked: BTreeSet<NodeKey>,
-    /// None during `JOINT_STOP_US`.
+    /// The replica that was asked last. None during the initial wait of `JOINT_STOP_US`.
     last: Option<NodeKey>,
     /// The deadline for the last replica asked to start its failover.
     until: MonoTime,
@@ -71,7 +71,7 @@ pub(super) struct ManualFailover {
     as_replica: Option<Replica>,
     as_master: Option<Master>,
     leaving: Option<Leaving>,
-    /// The master whose complete stream this node had at its last promotion.
+    /// The former master, if this node had its complete replication stream when it was last promoted.
     pub(super) predecessor: Option<NodeId>,
 }
 
@@ -96,7 +96,7 @@ impl ManualFailover {
         self.as_master.is_some()
     }
 
-    /// The replica for which this master holds writes back.
+    /// The replica for which this master has paused writes.
     pub(super) fn paused_for(&self) -> Option<NodeKey> {
         self.as_master.map(|master| master.replica)
     }
@@ -155,7 +155,7 @@ impl Cluster {
         }
     }
 
-    /// The replica with the newest data among those that were not asked yet.
+    /// The replica with the highest replication offset among those that have not been asked to take over yet.
     fn best_successor(&self, asked: &BTreeSet<NodeKey>) -> Option<(NodeKey, &Node)> {
         let replicas = self.nodes.replicas_of(MYSELF);
         let candidates =
@@ -206,7 +206,7 @@ impl Cluster {
         }
     }
 
-    /// This replica's master is shutting down, and asks it to take over.
+    /// Handles a request to take over from this replica's master, which is shutting down.
     fn succeed(&mut self, master: NodeKey) {
         let is_fit = self.local.is_master_link_up && self.is_willing() && !self.readiness.is_not_durable;
         if is_fit && self.manual.as_replica.is_none() {
@@ -215,7 +215,8 @@ impl Cluster {
         }
     }
 
-    /// A replica asks this master to hold writes back, or this replica's master asks for a successor.
+    /// Handles MFSTART: either a replica asks this master to pause writes, or this replica's master asks it to take
+    /// over.
     pub(super) fn handle_mfstart(&mut self, link: u64, sender: NodeKey) {
         if self.nodes.myself().master == Some(sender) {
             return self.succeed(sender);

@@ -1,10 +1,10 @@
 //! A node's cluster state: membership, slot ownership, failure detection and failover. A sans-I/O state machine that
-//! speaks the binary bus of Redis 7 and later and of Valkey. Deliberately absent: sockets, files and clocks (the node
-//! executes each `Output`), the keys themselves, and how a command is redirected (`dispatch`). Called by `commands`,
-//! `dispatch` and `node`.
+//! implements the binary cluster bus protocol of Redis 7 and later and of Valkey. Deliberately absent: sockets, files
+//! and clocks (the node executes each `Output`), the keys themselves, and how a command is redirected (`dispatch`).
+//! Called by `commands`, `dispatch` and `node`.
 //!
 //! After any function that takes `now`, the caller must poll all outputs, and `poll_timeout` for the next call of
-//! `handle_timeout`. `local` and `readiness` are brought up to date before each call.
+//! `handle_timeout`. `local` and `readiness` must be updated before each call.
 
 pub mod admin;
 mod candidacy;
@@ -53,7 +53,7 @@ const CRON_US: u64 = 100_000;
 /// The server state that the cluster state machine depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LocalState {
-    /// The offset of replication: what a master has sent, or a replica has applied.
+    /// The replication offset: what a master has sent, or what a replica has applied.
     pub repl_offset: u64,
     /// Is this replica's dataset incomplete, because a full sync is in progress or was aborted?
     pub is_incomplete: bool,
@@ -70,23 +70,24 @@ pub struct LocalState {
 pub struct Readiness {
     /// Is this node still loading its RDB file or AOF at start-up?
     pub is_loading_files: bool,
-    /// Did it start without data, and not sync since?
+    /// Whether this node started without data and has not synced since.
     pub has_no_data: bool,
-    /// Did it start without data, or after a crash?
+    /// Whether this node started without data, or after a crash.
     pub may_have_lost_data: bool,
-    /// The master that it replaced, if it then crashed with the RDB file that it had saved as a replica.
+    /// The master that this node replaced, if this node then crashed while its RDB file was still the one saved as a
+    /// replica.
     pub former_master: Option<NodeId>,
     /// Has a shutdown been requested?
     pub is_shutting_down: bool,
-    /// Its configured persistence.
+    /// This node's configured persistence level.
     pub durability: Durability,
-    /// Is its persistence failing, or its first AOF still being written?
+    /// Whether this node's persistence is failing, or its first AOF is still being written.
     pub is_not_durable: bool,
     /// Did this replica stop replicating because of a disk error that persists?
     pub has_dropped_writes: bool,
     /// Is this replica still applying what it received before its link closed?
     pub is_draining_stream: bool,
-    /// Did the replication link end with a clean EOF, and is all of it applied?
+    /// Whether the replication link ended with a clean EOF, and everything received on it has been applied.
     pub has_complete_stream: bool,
     /// Did the master answer the last PSYNC by yielding to this replica?
     pub has_master_yielded: bool,
@@ -101,7 +102,7 @@ pub enum Output {
         host: String,
         port: u16,
     },
-    /// Send these bytes. Those with `after_save` must not leave before the last `Save` is on disk.
+    /// Send these bytes. If `after_save` is set, they must not be sent before the last `Save` is on disk.
     Send {
         link: LinkId,
         bytes: Vec<u8>,
@@ -111,7 +112,8 @@ pub enum Output {
     Close {
         link: LinkId,
     },
-    /// Replace nodes.conf by this text. It must be synced if `sync`, since others will rely on it.
+    /// Replace nodes.conf with this text. If `sync` is set, the file must be fsynced, because other nodes will rely on
+    /// its content.
     Save {
         text: String,
         sync: bool,
@@ -122,12 +124,13 @@ pub enum Output {
 /// An event for the rest of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// This node replicates the master at this address from here on. `has_moved`: it did so before, at another address.
+    /// This node now replicates the master at this address. `has_moved` is true if it is the same master at a new
+    /// address.
     Replicate { host: String, port: u16, has_moved: bool },
-    /// This node is a master from here on.
+    /// This node has become a master.
     Promoted,
-    /// These slots are not this shard's any more: subscribers of their channels are told, and blocked clients redirected.
-    /// The keys in them are deleted if `delete_keys`: another master has them.
+    /// This shard no longer owns these slots. Subscribers of their shard channels are notified, and blocked clients are
+    /// redirected. If `delete_keys` is set, their keys are deleted, because another master has them.
     SlotsLost { slots: Box<SlotSet>, delete_keys: bool },
     /// The cluster state has changed between `ok` and `fail`.
     StateChanged { is_ok: bool },
@@ -145,7 +148,8 @@ pub enum Event {
     NodeStarted { id: NodeId },
     /// A message of synchronous replication.
     QuorumMessage { sender: NodeId, payload: Vec<u8> },
-    /// The preceding `Save` holds a new claim of this node. No packet may leave before it is on disk, since every header repeats it.
+    /// The preceding `Save` contains a new slot claim of this node. No packet may be sent before it is on disk, because
+    /// every header repeats the claim.
     ClaimChanged,
 }
 
@@ -153,8 +157,8 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SaveNeed {
     None,
-    /// At most once per cron run. Used for other nodes' slots: during resharding, every moved slot changes every node's
-    /// view, and gossip repeats the information.
+    /// Write at most once per cron run. Used for changes to other nodes' slots, which are frequent during resharding
+    /// and which gossip would restore after a crash.
     Gathered,
     Lazy,
     Synced,
@@ -179,9 +183,9 @@ impl MessageCounts {
 
 /// This node's cluster state machine.
 pub struct Cluster {
-    /// Set before each call.
+    /// The server's replication state. The caller updates it before each call.
     pub local: LocalState,
-    /// Set before each call.
+    /// The server's readiness to serve or be promoted. The caller updates it before each call.
     pub readiness: Readiness,
     run: RunId,
     /// The status flags that were last announced to all nodes.
@@ -208,15 +212,16 @@ pub struct Cluster {
     migrating: BTreeMap<Slot, NodeKey>,
     /// Slots being imported by this master, with their sources.
     importing: BTreeMap<Slot, NodeKey>,
-    /// Are this replica's open slots from before its restart or its change of master?
+    /// Whether this replica's migrating and importing slots date from before its restart or its change of master.
     has_inherited_slots: bool,
     /// On a replica: slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
     accepted: BTreeMap<Slot, open_slots::Assignment>,
-    /// On a replica: its master's offset when the shard lost each slot. Earlier assignments in the stream are outdated.
+    /// On a replica: the master's replication offset when the shard lost each slot. Assignments earlier in the stream
+    /// are outdated.
     lost_at: BTreeMap<Slot, u64>,
     /// Migrating slots whose target may have copies of keys that are still here.
     in_doubt: SlotSet,
-    /// Forgotten nodes, and until when gossip does not bring them back.
+    /// Nodes removed by CLUSTER FORGET, each with the time until which gossip must not add it again.
     banned: BTreeMap<NodeId, MonoTime>,
     links: links::Links,
     election: election::Election,
@@ -245,14 +250,14 @@ pub struct Cluster {
     told_slots: SlotSet,
     /// The slots whose requests are served here without further checks.
     served: SlotSet,
-    /// The same for reads of connections in READONLY.
+    /// The slots whose reads are served here without further checks for READONLY connections.
     served_reads: SlotSet,
     next_cron: MonoTime,
     next_gathered_save: MonoTime,
     next_random_ping: MonoTime,
     /// An extra wake-up time before the next cron run.
     alarm: Option<MonoTime>,
-    /// May the answers that `take_answers` gave be out of date?
+    /// Whether the cached pongs that `take_answers` returned may be out of date.
     has_new_answers: bool,
 }
 
@@ -269,7 +274,7 @@ impl Cluster {
         cluster
     }
 
-    /// The node that wrote this nodes.conf.
+    /// Restores a node's state from its nodes.conf.
     ///
     /// # Errors
     /// If the text is not a valid nodes.conf.

@@ -10,7 +10,7 @@ use crate::base::rng::Rng;
 use crate::base::slot::{SLOTS, Slot};
 use crate::base::time::{MonoTime, Now};
 
-/// Bytes of an id.
+/// The length of a node ID, in bytes.
 pub const ID_BYTES: usize = 40;
 
 /// The name of a node or of a shard: 40 hexadecimal digits in lower case.
@@ -26,33 +26,34 @@ impl NodeId {
         NodeId(std::array::from_fn(|_| b"0123456789abcdef"[rng.below(16) as usize]))
     }
 
-    /// The id in this text, if it is one.
+    /// Parses a node ID. None if the text is not a valid ID.
     pub fn parse(text: &[u8]) -> Option<NodeId> {
         let id = NodeId(text.try_into().ok()?);
         id.is_valid().then_some(id)
     }
 
-    /// The raw id field of a packet, which may be invalid (see `is_valid`).
+    /// Wraps the raw ID field of a packet, which may be invalid (see `is_valid`).
     pub fn from_wire(bytes: [u8; ID_BYTES]) -> NodeId {
         NodeId(bytes)
     }
 
-    /// Does it consist of digits and lower-case letters? Generated ids are hexadecimal, but Redis accepts these too.
+    /// Whether the ID consists of digits and lower-case letters. Generated IDs are hexadecimal, but Redis accepts any
+    /// letters.
     pub fn is_valid(&self) -> bool {
         self.0.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'))
     }
 
-    /// Is it `ZERO`?
+    /// Whether this is the missing ID, `ZERO`.
     pub fn is_zero(&self) -> bool {
         *self == NodeId::ZERO
     }
 
-    /// Its digits.
+    /// The ID as bytes.
     pub fn as_bytes(&self) -> &[u8; ID_BYTES] {
         &self.0
     }
 
-    /// Its digits as text.
+    /// The ID as a string.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or("?")
     }
@@ -70,7 +71,7 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// Flags of a node, with the bits of the bus.
+/// The flags of a node, with the same bit values as on the cluster bus.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeFlags(pub u16);
 
@@ -85,21 +86,21 @@ impl NodeFlags {
     pub const FAIL: NodeFlags = NodeFlags(8);
     /// This node itself.
     pub const MYSELF: NodeFlags = NodeFlags(16);
-    /// Its id is not known yet.
+    /// The node's ID is not known yet.
     pub const HANDSHAKE: NodeFlags = NodeFlags(32);
-    /// Its address is not known.
+    /// The node's address is not known.
     pub const NOADDR: NodeFlags = NodeFlags(64);
     /// The peer is sent MEET, so that it adds this node to its cluster.
     pub const MEET: NodeFlags = NodeFlags(128);
     /// A master that has had replicas, and is a target for replica migration when it has none left.
     pub const MIGRATE_TO: NodeFlags = NodeFlags(256);
-    /// It starts no failover of its own.
+    /// The node never starts an automatic failover.
     pub const NOFAILOVER: NodeFlags = NodeFlags(512);
-    /// It understands extensions.
+    /// The node understands ping extensions.
     pub const EXTENSIONS: NodeFlags = NodeFlags(1024);
-    /// It reads publish messages with the light header.
+    /// The node accepts Pub/Sub messages with the light header.
     pub const LIGHT_PUBLISH: NodeFlags = NodeFlags(2048);
-    /// It reads module messages with the light header.
+    /// The node accepts module messages with the light header.
     pub const LIGHT_MODULE: NodeFlags = NodeFlags(4096);
     /// A replica that knows that its master has failed.
     pub const MY_MASTER_FAILED: NodeFlags = NodeFlags(8192);
@@ -125,7 +126,7 @@ impl NodeFlags {
         NodeFlags(self.0 & other.0)
     }
 
-    /// Is one of these set?
+    /// Whether any flag of `other` is set.
     pub const fn has(self, other: NodeFlags) -> bool {
         self.0 & other.0 != 0
     }
@@ -174,7 +175,7 @@ pub const MYSELF: NodeKey = NodeKey(0);
 /// What is known of one node.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Random while the flag `HANDSHAKE` is set.
+    /// The node's ID. It is a random placeholder while the flag `HANDSHAKE` is set.
     pub id: NodeId,
     pub shard_id: NodeId,
     pub flags: NodeFlags,
@@ -182,11 +183,11 @@ pub struct Node {
     pub master: Option<NodeKey>,
     /// A master's configuration epoch, which versions its claim to its slots.
     pub config_epoch: u64,
-    /// The slots that this node owns (`Nodes::assign` keeps them).
+    /// The slots that this node owns, maintained by `Nodes::assign`.
     pub slots: SlotSet,
     pub slot_count: usize,
-    /// The owned slots that the node's latest claim lacks. They have moved to a node whose claim has not been heard yet, and which may
-    /// have a lower epoch by now.
+    /// The slots that the node owns but omits from its latest claim. They have moved to a node whose claim has not
+    /// arrived yet, and whose epoch may be lower by now.
     pub(super) unclaimed: Option<Box<SlotSet>>,
     pub address: Address,
     pub client_address: ClientAddress,
@@ -205,37 +206,37 @@ pub struct Node {
     pub failed_at: MonoTime,
     /// Masters that report this node as failing, with the time of their last report.
     pub failure_reports: BTreeMap<NodeKey, MonoTime>,
-    /// The number of the outbound link to it.
+    /// The number of the outbound link to the node.
     pub link: Option<u64>,
     /// The number of a pending connection to its hostname, which becomes `link` if it opens first.
     pub(super) link_by_name: Option<u64>,
-    /// The number of the inbound link from it.
+    /// The number of the inbound link from the node.
     pub inbound: Option<u64>,
     /// The earliest time of the next connection attempt.
     pub connect_after: MonoTime,
-    /// Was there a link to it since this server began?
+    /// Whether this server has had a link to the node since it started.
     pub was_linked: bool,
     /// Connections refused in a row since the last link.
     pub refusals: u32,
-    /// Attempts in a row that led to no link with this node.
+    /// The number of consecutive connection attempts that failed to reach this node.
     pub misses: u32,
     /// The earliest time of the next DNS lookup of its hostname.
     pub look_up_after: MonoTime,
     /// When the node itself last announced its address.
     pub told_address_at: Option<MonoTime>,
-    /// Has its address changed since it last answered here?
+    /// Whether the node's address has changed since it last answered this server.
     pub has_moved: bool,
-    /// When it answered at a new address.
+    /// When the node first answered at a new address.
     pub moved_at: Option<MonoTime>,
     /// Did its process exit or restart since it last answered?
     pub is_refusing: bool,
-    /// Since when a master has no replica that works.
+    /// Since when this master has had no working replica.
     pub orphaned_since: Option<MonoTime>,
     /// The secret that a Redis 8 node last announced.
     pub secret: Option<NodeId>,
     pub(super) process: Process,
     pub(super) open_vote: Option<OpenVote>,
-    /// When this node last confirmed its slots.
+    /// When this server last confirmed the node's slots.
     pub(super) confirmed_at: Option<MonoTime>,
     /// When this server learned of the node's promotion from replica to master.
     pub(super) promoted_at: Option<MonoTime>,
@@ -248,7 +249,7 @@ pub enum Dialect {
     Plain,
     /// The extensions of Redis 7.
     Redis,
-    /// The extensions of Redis 8: kind 4 is the secret by which nodes know each other.
+    /// The extensions of Redis 8, where type 4 is the internal secret with which nodes authenticate each other.
     Redis8,
     /// The extensions of Valkey: kind 4 is an address for clients.
     Valkey,
@@ -299,7 +300,7 @@ impl Node {
         }
     }
 
-    /// Is it a master, with or without slots?
+    /// Whether the node is a master, with or without slots.
     pub fn is_master(&self) -> bool {
         self.flags.has(NodeFlags::MASTER)
     }
@@ -309,7 +310,7 @@ impl Node {
         !self.flags.has(NodeFlags::NOADDR) && !self.address.ip.is_empty()
     }
 
-    /// Is it a replica?
+    /// Whether the node is a replica.
     pub fn is_replica(&self) -> bool {
         self.flags.has(NodeFlags::REPLICA)
     }
@@ -324,19 +325,19 @@ impl Node {
         self.unclaimed.as_ref().is_none_or(|unclaimed| !unclaimed.has(slot))
     }
 
-    /// Notes the slots of a claim, unless a newer one is known.
+    /// Records which slots the node claims, unless a claim with a newer epoch is known.
     pub(super) fn note_claim(&mut self, epoch: u64, slots: &SlotSet) {
         if epoch >= self.config_epoch {
             self.unclaimed = (self.slots != *slots).then(|| Box::new(self.slots.without(slots)));
         }
     }
 
-    /// Does it vote on failures and in elections? Only masters with slots do.
+    /// Whether the node votes on failures and in elections. Only masters with slots do.
     pub fn is_voter(&self) -> bool {
         self.is_master() && self.slot_count > 0
     }
 
-    /// Is it failing, or thought to be?
+    /// Whether the node is flagged as `fail` or `fail?`.
     pub fn is_suspect(&self) -> bool {
         self.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL))
     }
@@ -398,7 +399,7 @@ impl Nodes {
         self.by_key.get(&MYSELF).expect("this node is never removed")
     }
 
-    /// This node, to be changed.
+    /// Mutable access to this node's own entry.
     pub fn myself_mut(&mut self) -> &mut Node {
         self.by_key.get_mut(&MYSELF).expect("this node is never removed")
     }
@@ -433,7 +434,7 @@ impl Nodes {
         self.by_key.keys().copied().filter(|key| *key != MYSELF).collect()
     }
 
-    /// How many nodes are known, this one included?
+    /// The number of known nodes, including this one.
     pub fn len(&self) -> usize {
         self.by_key.len()
     }
@@ -453,7 +454,7 @@ impl Nodes {
         key
     }
 
-    /// Gives a node the id that it turned out to have. The id must be new.
+    /// Replaces a node's placeholder ID with its real ID after the handshake. No other node may have that ID.
     pub fn rename(&mut self, key: NodeKey, id: NodeId) {
         let Some(node) = self.by_key.get_mut(&key) else { return };
         self.by_id.remove(&node.id);
@@ -501,13 +502,13 @@ impl Nodes {
         }
     }
 
-    /// Takes all slots from a node.
+    /// Unassigns all slots of a node.
     pub fn disown(&mut self, key: NodeKey) {
         let slots = self.get(key).map(|node| node.slots.clone()).unwrap_or_default();
         slots.iter().for_each(|slot| self.assign(slot, None));
     }
 
-    /// The master whose slots this node serves: its own self, or its master if that is known.
+    /// The master whose slots this node serves: this node itself, or its master if that is known.
     pub fn my_master(&self) -> Option<NodeKey> {
         let myself = self.myself();
         if myself.is_master() { Some(MYSELF) } else { myself.master }

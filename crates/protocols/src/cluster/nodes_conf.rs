@@ -1,5 +1,6 @@
-//! nodes.conf: what a node remembers of the cluster. One line for each node, as CLUSTER NODES has it, with a few more facts;
-//! then a line of variables. Files of Redis 7 and later and of Valkey are read; what is written is read by all of them.
+//! nodes.conf, a node's persistent view of the cluster. It has one line per node, as in CLUSTER NODES with a few more
+//! fields, followed by a line of variables. Russet reads the files of Valkey and of Redis 7 and later, and all of them
+//! can read Russet's.
 //!
 //! ```text
 //! <id> ip:port@busport,hostname,key=value... flags master ping pong epoch connected slots...
@@ -16,7 +17,7 @@ use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::{MonoTime, Now};
 
-/// A nodes.conf that cannot be understood.
+/// The error for a nodes.conf that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptNodesConf {
     /// The line number, from 1; 0 if the error concerns no single line.
@@ -76,10 +77,10 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
             Some(_) => lines.push(parse_line(&words, index + 1).map_err(fault)?),
         }
     }
-    // The id of an unfinished handshake is random, and no node will ever answer to it.
+    // Drop nodes in handshake state: their IDs are random placeholders that no node will ever answer to.
     lines.retain(|line| line.flags.has(NodeFlags::MYSELF) || !line.flags.has(NodeFlags::HANDSHAKE));
     let mut nodes = nodes_of(&lines, now, rng)?;
-    // A master without a line of its own is located by gossip.
+    // Add a master that has no line of its own; gossip will supply its address.
     for id in lines.iter().filter_map(|line| line.master) {
         if nodes.find(&id).is_none() {
             nodes.add(Node::new(id, NodeId::random(rng), NodeFlags::MASTER.or(NodeFlags::NOADDR), now.mono));
@@ -189,7 +190,7 @@ fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static st
     Ok(node)
 }
 
-/// Ties a node to its master and to its slots.
+/// Links the node of a line to its master, and assigns its slots.
 fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
     let Some(key) = file.nodes.find(&line.id) else { return Ok(()) };
     let is_replica = file.nodes.get(key).is_some_and(Node::is_replica);

@@ -14,8 +14,8 @@ use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 
-/// A replica's record that its master has accepted a slot. If a claim with a higher epoch has outbid it, the record
-/// survives the replica's promotion, until the source has claimed or released the slot.
+/// A replica's record that its master has accepted a slot. If a claim with a higher epoch has overridden (*outbid*) the
+/// assignment, the record survives the replica's promotion, until the source has claimed or released the slot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Assignment {
     /// The shard that the slot comes from.
@@ -53,7 +53,8 @@ impl Cluster {
             return;
         }
         if matches!(action, SlotAction::Node(target) if self.migrating.get(&slot) == Some(&target)) {
-            // The slot stays open until the target's claim arrives. If promoted before, this replica must redirect to the keys.
+            // The slot stays in the migrating state until the target's claim arrives. If this replica is promoted
+            // before then, it must still redirect clients to the moved keys.
             return;
         }
         self.note(slot, action);
@@ -64,8 +65,9 @@ impl Cluster {
         self.settle();
     }
 
-    /// This replica has connected to its master, which now sends all open slots. Inherited ones may have been closed meanwhile,
-    /// unless the replica is a member of the in-sync set, which gets every change.
+    /// Handles a new connection to this replica's master, which now sends all migrating and importing slots. Inherited
+    /// ones may have been closed meanwhile, unless the replica is a member of the in-sync set and so receives every
+    /// change.
     pub fn note_master_link_up(&mut self, is_member: bool) {
         if std::mem::take(&mut self.has_inherited_slots)
             && !is_member
@@ -77,7 +79,7 @@ impl Cluster {
         }
     }
 
-    /// This replica has loaded a snapshot, and so skipped a part of the stream that may revoke assignments.
+    /// Handles a full sync, by which this replica has skipped a part of the stream that may have revoked assignments.
     pub fn note_full_sync(&mut self) {
         self.accepted.clear();
         self.lost_at.clear();
@@ -86,14 +88,15 @@ impl Cluster {
     /// The assigned slots that this replica claims if it is promoted now.
     pub(super) fn assigned_slots(&self) -> impl Iterator<Item = Slot> {
         self.accepted.iter().filter_map(|(&slot, assignment)| {
-            // A third shard's claim is newer than the assignment, which a lagging replica may have replayed.
+            // Skip a slot that a third shard owns: that claim is newer than the assignment, which a lagging replica may
+            // have replayed late.
             let is_at_source = self.owning_shard(slot).is_none_or(|shard| shard == assignment.source);
             (is_at_source && !assignment.is_outbid).then_some(slot)
         })
     }
 
-    /// Keeps the outbid assignments of a replica that has just been promoted, and asks the masters for their claims. An
-    /// import needs no such note, and with an in-sync set the records decide.
+    /// After this replica's promotion, keeps its outbid assignments and pings the other masters for their claims. Slots
+    /// in the importing state need no such record, and with an in-sync set its records decide ownership instead.
     pub(super) fn await_releases(&mut self, mut assignments: BTreeMap<Slot, Assignment>) {
         assignments.retain(|slot, assignment| assignment.is_outbid && !self.importing.contains_key(slot));
         if !assignments.is_empty() && !self.has_in_sync_set() {
@@ -107,7 +110,8 @@ impl Cluster {
         self.accepted.contains_key(&slot)
     }
 
-    /// Marks the assignments that lose to this claim of another master. Only an import gives the assignee a new epoch.
+    /// Marks the assignments that lose to this claim by another master. That can happen because the assignee takes a
+    /// new epoch only if it was importing the slot.
     pub(super) fn mark_outbid_assignments(&mut self, sender: NodeKey, epoch: u64, slots: &SlotSet) {
         if self.nodes.myself().is_master() {
             // The former master of this shard may still claim the slot, but never becomes its owner.
@@ -153,7 +157,7 @@ impl Cluster {
         self.accepted.clear();
     }
 
-    /// Opens a slot, or closes it.
+    /// Sets or clears a slot's migrating or importing state.
     pub(super) fn note(&mut self, slot: Slot, action: SlotAction) {
         if self.accepted.remove(&slot).is_some() {
             self.importing.remove(&slot);
@@ -211,9 +215,9 @@ impl Cluster {
         heirs.max_by_key(|(_, node)| node.is_voter()).map(|(other, _)| other)
     }
 
-    /// Notifies a master or a candidate, whose header this is, of slots that belong to its shard here but not there, as
-    /// when SETSLOT NODE has reached only the source. The message is an UPDATE about its receiver, with epoch 0, and
-    /// goes only to Russet nodes.
+    /// Notifies the sender of `header`, a master or candidate, of slots that this node assigns to its shard but that it
+    /// does not claim. This happens when SETSLOT NODE has reached only the source. The message is an UPDATE about the
+    /// receiver itself, with epoch 0, and is sent only to Russet nodes.
     pub(super) fn offer_released(&mut self, target: NodeKey, header: &Header) {
         let Some(shard_id) = self.nodes.get(target).map(|node| node.shard_id) else { return };
         if header.status.run.is_none() || !self.nodes.myself().is_master() {
@@ -227,18 +231,18 @@ impl Cluster {
         }
     }
 
-    /// Completes the import of the slots that `source`, whose header this is, has assigned to this shard. Their
+    /// Completes the import of the slots that `source`, the sender of `header`, has assigned to this shard. Their
     /// outbid assignments become valid again.
     ///
-    /// A header without a slot is no such proof: the source may have moved the slot to a third node after this import was
-    /// abandoned.
+    /// That a header omits a slot does not prove such an assignment: the source may have moved the slot to a third node
+    /// after this import was abandoned.
     pub(super) fn claim_released(&mut self, source: NodeKey, header: &Header, offered: &SlotSet) {
         let is_current = self.nodes.get(source).is_some_and(|node| node.config_epoch <= header.config_epoch);
         let source_shard = self.nodes.get(source).filter(|_| is_current).map(|node| node.shard_id);
         for (slot, assignment) in &mut self.accepted {
             assignment.is_outbid &= !(offered.has(*slot) && source_shard == Some(assignment.source));
         }
-        // A new epoch would make a replaced master the owner of its former slots.
+        // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
         if !is_current || !self.nodes.myself().is_master() || !self.is_up_to_date(self.now) {
             return;
         }

@@ -1,4 +1,5 @@
-//! The process behind each node id: has it exited, restarted, or got a duplicate? Also fills in and reads the `Status` of packets.
+//! Tracks the process behind each node ID, to detect exits, restarts and duplicate processes. Also writes and reads the
+//! `Status` of packets.
 //!
 //! A refused connection proves nothing, since firewalls refuse too. A process has exited if one of its links ended with a clean
 //! EOF, no link with it is left and its port refuses connections; or if its successor reports that it is loading.
@@ -19,32 +20,34 @@ const OVERLAP_US: u64 = 500_000;
 /// This node's view of another node's process.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Process {
-    /// From its latest heartbeat on either link.
+    /// The status in the node's latest heartbeat, on either link.
     pub(super) status: Status,
-    /// Has any heartbeat come since this node started?
+    /// Whether any heartbeat from the node has arrived since this node started.
     pub(super) is_heard: bool,
-    /// The flags from the node's latest heartbeat on its own link, where heartbeats are ordered. Heartbeats of a
-    /// process that is loading do not update them.
+    /// The flags from the node's latest heartbeat on its outbound link, on which heartbeats arrive in order. Heartbeats
+    /// of a process that is still loading do not update them.
     pub(super) pushed: StatusFlags,
-    /// The latest process that was heard after it had finished loading. No later one has been confirmed by this node.
+    /// The node's latest process that sent a heartbeat after it had finished loading. This node has not confirmed any
+    /// later process.
     pub(super) loaded_run: Option<RunId>,
     /// When a link ended with a clean EOF, unless the node was heard on a newer link since.
     pub(super) eof_at: Option<MonoTime>,
     /// Did the process before `loaded_run` announce its shutdown?
     pub(super) was_shut_down: bool,
-    /// When this node last voted to replace it after its exit, restart or shutdown, without the node timeout, and
-    /// for which successor.
+    /// When this node last voted in an early failover of the node (after its exit, restart or shutdown), and for which
+    /// successor.
     pub(super) replaced_early: Option<(MonoTime, NodeKey)>,
     /// True for a replica of this node whose replication link is in sync.
     is_in_sync: bool,
-    /// The last process that appeared while another one was linked, and when.
+    /// The last process that appeared with this node ID while another process was still connected, and when it
+    /// appeared.
     contender: Option<(Option<RunId>, MonoTime)>,
     /// A process that provably ran beside another one. Its data are stale, so it stays ignored when the other one exits.
     duplicate_run: Option<RunId>,
 }
 
 impl Process {
-    /// If it has exited, do its files hold the writes that it has acknowledged?
+    /// Whether the process's files would hold all its acknowledged writes if it has exited.
     pub(super) fn has_saved_writes(&self) -> bool {
         match self.pushed.durability() {
             Durability::None => false,
@@ -158,7 +161,8 @@ impl Cluster {
     pub(super) fn address_status(&self, status: &mut Status, receiver: NodeKey) {
         let Some(replica) = self.nodes.get(receiver) else { return };
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
-        // The receiver may never get a message from its successor, so the voters judge what that node has saved.
+        // The receiver, a former master, may never hear from its successor, so the voters check on its behalf whether
+        // the successor has persisted its writes.
         let is_last_resort = |(at, successor)| {
             self.now.mono.since(at) < self.settings.node_timeout_us()
                 && self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes())

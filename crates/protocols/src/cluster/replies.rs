@@ -16,7 +16,7 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// How a client is connected. It is given the addresses and ports of other nodes that match.
+/// How a client is connected. It determines which addresses and ports of other nodes are reported to the client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientTransport {
     pub is_tls: bool,

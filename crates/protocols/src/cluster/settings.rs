@@ -1,11 +1,11 @@
-//! The directives that the cluster follows.
+//! The configuration directives that the cluster state machine uses.
 
 use crate::config::{Config, EndpointType};
 
-/// A bus port is this far above the port for clients, unless `cluster-port` says otherwise.
+/// The offset of the bus port from the client port, unless `cluster-port` is set.
 pub const BUS_PORT_DISTANCE: u16 = 10_000;
 
-/// The directives that the cluster follows, with the names that they have in the configuration.
+/// The cluster's configuration directives. The fields are named after them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub node_timeout_ms: u64,

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use crate::base::slot::{SLOTS, Slot};
 
-/// Bytes of the bitmap.
+/// The size of the slot bitmap, in bytes.
 pub const SLOT_SET_BYTES: usize = SLOTS / 8;
 
 /// A set of slots. Slot `n` is bit `n % 8`, counted from the lowest, of byte `n / 8`, as on the bus.
@@ -47,7 +47,7 @@ impl SlotSet {
         self.bits[slot.index() / 8] &= !(1 << (slot.index() % 8));
     }
 
-    /// How many slots are in the set?
+    /// The number of slots in the set.
     pub fn len(&self) -> usize {
         self.words().map(|word| word.count_ones() as usize).sum()
     }
@@ -62,7 +62,7 @@ impl SlotSet {
         ones(self.words()).filter_map(|index| Slot::new(index as u64))
     }
 
-    /// The slots as ranges, in order, each as long as can be.
+    /// The slots as maximal ranges, in ascending order.
     pub fn ranges(&self) -> Vec<RangeInclusive<usize>> {
         // A range begins or ends where a bit differs from the one before it.
         let mut carry = 0;

@@ -1,4 +1,4 @@
-//! Does the cluster serve keys, as this node sees it?
+//! Computes the cluster state (`ok` or `fail`) from this node's point of view.
 
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
 use super::{Cluster, Event};
@@ -6,9 +6,10 @@ use crate::base::log;
 use crate::base::slot::SLOTS;
 use crate::base::time::{MonoTime, Now};
 
-/// How long a newly started master waits to learn of changes made while it was down.
+/// How long a newly started master waits to learn of configuration changes made while it was down.
 pub(super) const START_US: u64 = 2_000_000;
-/// A master that was cut off from the majority waits for the node timeout, within these bounds, for the same reason.
+/// The bounds on how long a master waits, after a partition from the majority ends, to learn of configuration changes.
+/// Within them, it waits for the node timeout.
 const REJOIN_US: std::ops::RangeInclusive<u64> = 500_000..=5_000_000;
 
 /// The state of the cluster.
@@ -37,7 +38,8 @@ impl Cluster {
         self.settings.node_timeout_us().clamp(*REJOIN_US.start(), *REJOIN_US.end())
     }
 
-    /// Does a majority of masters answer this one, and for long enough that it would know of a successor?
+    /// Whether a majority of the masters is answering this master, and has been for long enough that it would have
+    /// learned of a successor.
     pub fn is_up_to_date(&self, now: Now) -> bool {
         self.hears_majority(now)
             && !self.is_unconfirmed()

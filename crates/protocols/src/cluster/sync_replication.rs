@@ -18,11 +18,11 @@ const MODULE_ID: [u8; 8] = *b"russetSR";
 pub struct InSyncFacts {
     /// The shards that have an in-sync set.
     pub shards: BTreeSet<NodeId>,
-    /// Is this replica in its shard's in-sync set? None until its master or a quorum has answered.
+    /// Whether this replica is in its shard's in-sync set. None until its master or a quorum has answered.
     pub is_member: Option<bool>,
-    /// Is this a master outside the set, which a member must replace?
+    /// Whether this node is a master outside the in-sync set, which a member of the set must replace.
     pub is_excluded: bool,
-    /// Does this shard's record give it slots, whatever other nodes claim?
+    /// Whether this shard's in-sync record assigns slots to it, regardless of other nodes' claims.
     pub has_taken_slots: bool,
 }
 

@@ -12,12 +12,13 @@ pub(super) struct OpenVote {
     /// The master that would be replaced.
     master: NodeKey,
     epoch: u64,
-    /// A candidate that is silent until then has lost, or has lost its majority.
+    /// The vote's expiry. A candidate that has not reported by then has lost the election, or can no longer reach a
+    /// majority.
     until: MonoTime,
 }
 
 impl Cluster {
-    /// A replica requests this node's vote.
+    /// Handles a replica's request for this node's vote.
     pub(super) fn handle_auth_request(&mut self, sender: NodeKey, header: &Header) {
         self.offer_released(sender, header);
         if !self.nodes.myself().is_voter() {
@@ -28,7 +29,8 @@ impl Cluster {
         let master = match self.check_request(sender, header) {
             Ok(master) => master,
             Err(why) => {
-                // A replica that missed its dead master's last claim could otherwise never win.
+                // Send the newer claim to the candidate. A replica that missed its dead master's last claim could
+                // otherwise never win.
                 if let Some(owner) = self.newer_owner(header) {
                     self.send_update(sender, owner);
                 }

@@ -11,16 +11,16 @@ use crate::base::time::MonoTime;
 use super::master_link::{Greeting, login, write_request};
 use super::sync_replication::wire::{Heartbeat, MESSAGE_BYTES_MAX};
 
-/// After this link has closed, nothing is acknowledged for this many microseconds: the master may have died.
+/// After this link closes, no acknowledgement is sent for this many microseconds, because the master may have died.
 const QUIET_US: u64 = 250_000;
 const RETRY_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub struct AckLink {
     pub link: Option<LinkId>,
-    /// Replies of the handshake that are still to come; None before it is sent.
+    /// The number of outstanding handshake replies; None before the handshake is sent.
     replies_left: Option<usize>,
-    /// The beginning of a line.
+    /// The buffered start of an incomplete line.
     received: Vec<u8>,
     /// Has the master asked for this link?
     pub is_requested: bool,
@@ -33,7 +33,7 @@ impl AckLink {
         self.link.is_none() && now >= self.retry_at
     }
 
-    /// Returns the handshake.
+    /// Handles the opening of the link, and returns the handshake requests to send.
     pub fn handle_opened(&mut self, greeting: &Greeting) -> Vec<u8> {
         let (mut out, login) = (Vec::new(), login(greeting));
         login.iter().for_each(|argv| write_request(&mut out, argv));
@@ -43,7 +43,8 @@ impl AckLink {
         out
     }
 
-    /// Returns the heartbeats among these bytes. None if the master has sent anything but those and its replies of `+OK`.
+    /// Parses the heartbeats in the received bytes. None if the master has sent anything other than heartbeats and
+    /// `+OK` replies.
     pub fn handle_received(&mut self, bytes: &[u8]) -> Option<Vec<Heartbeat>> {
         let (mut heartbeats, mut start) = (Vec::new(), 0);
         let known = self.received.len();

@@ -7,9 +7,9 @@ use crate::base::link::LinkId;
 
 use super::stream::{Garbled, Stream};
 
-/// Bytes that are moved to the stream's buffer at a time.
+/// The number of bytes that are moved to the stream's buffer at a time.
 const PART_BYTES: usize = 1 << 20;
-/// Longest line before the stream.
+/// The maximum length of a reply line that precedes the stream.
 const LINE_MAX: usize = 1024;
 
 /// The master's dual-channel protocol.
@@ -28,14 +28,14 @@ pub struct Early {
     pub link: Option<LinkId>,
     /// The dual-channel protocol of the current full sync, if any.
     pub way: Option<Way>,
-    /// Replies that come before the stream.
+    /// The number of reply lines still expected before the stream starts.
     lines_left: usize,
-    /// The request that is sent after the first of them: masters refuse PSYNC while another reply waits to be sent.
+    /// The request that is sent after the first reply, because masters refuse PSYNC while another reply is pending.
     second_request: Vec<u8>,
     line: Vec<u8>,
     parts: VecDeque<Vec<u8>>,
     len: usize,
-    /// Was it logged that the buffer is full?
+    /// Whether the full buffer has been logged.
     pub is_full: bool,
     /// The peak of buffered bytes during one sync.
     pub peak: usize,
@@ -95,7 +95,7 @@ impl Early {
         Ok(())
     }
 
-    /// Moves chunks to `stream` while it has little left, or needs the rest of a long command or transaction.
+    /// Moves chunks to `stream` while it is nearly empty, or needs the rest of a long command or transaction.
     pub fn refill(&mut self, stream: &mut Stream) {
         while (stream.len() < PART_BYTES || !stream.has_more())
             && let Some(part) = self.parts.pop_front()

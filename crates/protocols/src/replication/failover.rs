@@ -5,9 +5,9 @@ use crate::base::time::MonoTime;
 /// The replica that is to take over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Its address, as INFO shows it.
+    /// The replica's address, as INFO shows it.
     pub host: String,
-    /// Its port.
+    /// The replica's port.
     pub port: u16,
 }
 
@@ -19,7 +19,7 @@ pub enum Failover {
     None,
     /// Waiting for a replica to acknowledge all writes.
     WaitingForSync {
-        /// None: whichever replica catches up first.
+        /// The requested target, or None for whichever replica catches up first.
         target: Option<Target>,
         /// When the wait ends.
         until: Option<MonoTime>,

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::base::job::Wake;
 
-/// The most bytes queued for the loader. At this limit the link is not read.
+/// The maximum number of bytes queued for the loader. At this limit, reading from the link pauses.
 const UNREAD_MAX: usize = 16 << 20;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub struct Feed {
 pub struct FeedReader {
     receiver: Receiver<Vec<u8>>,
     part: Vec<u8>,
-    /// How much of `part` is read.
+    /// The number of bytes of `part` that have been read.
     at: usize,
     shared: Arc<Shared>,
     wake: Wake,

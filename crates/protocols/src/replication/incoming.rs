@@ -21,7 +21,7 @@ pub struct Incoming {
     pub offset: ReplOffset,
     /// Where its bytes go.
     pub destination: Destination,
-    /// Do the old data stay until the whole snapshot is loaded?
+    /// Whether the old dataset is kept until the whole snapshot is loaded.
     pub keeps_old: bool,
     /// Were the old data deleted?
     pub has_replaced: bool,

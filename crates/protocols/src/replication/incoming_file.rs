@@ -10,7 +10,7 @@ use crate::base::disk::{DiskFile, append_all};
 
 use super::temp_file::DiskQueue;
 
-/// The most bytes queued for the disk. At this limit the link is not read.
+/// The maximum number of bytes queued for the disk. At this limit, reading from the link pauses.
 const UNWRITTEN_MAX: usize = 16 << 20;
 
 /// The state of the queued writes.

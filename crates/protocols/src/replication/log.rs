@@ -1,6 +1,6 @@
-//! The replication log: the latest bytes of the stream that replicas read, in blocks. A replica is an offset into it,
-//! so nothing is kept per replica. Its tail is the backlog for partial resyncs. Older blocks that a slow replica still
-//! needs are spilled to temporary files, oldest first.
+//! The replication log: the most recent bytes of the replication stream, stored in blocks. Each replica only holds an
+//! offset into it, so there are no per-replica buffers. Its tail is the backlog for partial resyncs. Older blocks that
+//! a slow replica still needs are spilled to temporary files, oldest first.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,15 +14,15 @@ use crate::base::disk::Disk;
 
 use super::temp_file::{DiskQueue, ReadBack, TempFile};
 
-/// Bytes of a block. All but the last are full, so that an offset leads straight to its byte.
+/// The size of a block. All blocks except the last are full, so an offset maps directly to a block.
 const BLOCK_BYTES: usize = 64 << 10;
-/// The least size of a file that is not the last. Disk space is released file by file.
+/// The minimum size of a spill file before the next one is started. Disk space is released file by file.
 const FILE_BYTES: u64 = 64 << 20;
-/// The most files, each of which takes a descriptor. At the bound the last file keeps growing.
+/// The maximum number of spill files, each of which uses a file descriptor. At the limit, the last file keeps growing.
 pub(super) const FILES_MAX: usize = 8;
 /// Bytes read at a time from a file.
 pub const READ_BYTES: u64 = 256 << 10;
-/// The most bytes queued for the disk at a time, since reads wait behind these writes.
+/// The maximum number of bytes queued for the disk at a time. It is limited because reads wait behind these writes.
 const HANDED_MAX: u64 = 8 << 20;
 
 /// Where the bytes of a block are.
@@ -70,19 +70,19 @@ impl Writing {
 
 impl Drop for Overflow {
     fn drop(&mut self) {
-        // Freeing the files can block.
+        // Free the files on the disk thread, because that can block.
         let files = std::mem::take(&mut self.files);
         self.queue.push(move || drop(files));
     }
 }
 
-/// A part of the stream. Offsets count its bytes from the beginning of the history.
+/// The retained part of the replication stream. Offsets count bytes from the start of the replication history.
 #[derive(Default)]
 pub struct Log {
     blocks: VecDeque<Block>,
     /// The offset of the first block's first byte.
     blocks_start: u64,
-    /// The first offset that the history has: blocks may begin earlier.
+    /// The first valid offset of the log. The first block may start earlier.
     start: u64,
     end: u64,
     overflow: Option<Overflow>,
@@ -107,7 +107,7 @@ impl Log {
         ReplOffset(self.start)
     }
 
-    /// Bytes of memory.
+    /// The memory of the log's blocks, in bytes.
     pub fn memory_bytes(&self) -> usize {
         let filed = self.overflow.as_ref().map_or(0, |overflow| overflow.filed.saturating_sub(self.blocks_start));
         self.blocks.len() * BLOCK_BYTES - filed as usize
@@ -292,7 +292,7 @@ impl Log {
 impl Overflow {
     /// Queues the write of the next block.
     fn hand(&mut self, bytes: Arc<Vec<u8>>, disk: &Arc<dyn Disk>, path: &Path) {
-        // A file grows as large as all before it together, so that few files hold a long log.
+        // Each file grows as large as all earlier files combined, so that even a long log needs few files.
         let needs_file = match (self.files.front(), self.files.back()) {
             (Some((first, _)), Some((last, _))) => self.handed - last >= FILE_BYTES.max(last - first),
             _ => true,

@@ -18,18 +18,19 @@ pub use handshake::{ClusterGreeting, Greeting, Offers};
 
 /// The retry delay after a failed attempt, in microseconds.
 const RETRY_US: u64 = 1_000_000;
-/// The retry delay after a master has replied that it is about to be ready.
+/// The retry delay after a master has replied that it will be ready shortly.
 const QUICK_RETRY_US: u64 = 50_000;
-/// The first and the longest delay after a wasted full sync. Every attempt costs the master a snapshot.
+/// The initial and the maximum retry delay after a full sync that was of no use. Every attempt costs the master a
+/// snapshot.
 const SNAPSHOT_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
 /// The largest offset that is accepted from a master or a file. It leaves headroom for signed arithmetic.
 const OFFSET_MAX: u64 = 1 << 62;
-/// Longest line of a reply.
+/// The maximum length of a reply line.
 const LINE_MAX: usize = 64 * 1024;
 /// Length of the mark that ends a snapshot of unknown length.
 const MARK_BYTES: usize = 40;
 
-/// A replica's stance toward a master that has restarted without its data.
+/// How a replica responds to a master that has restarted without its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     None,
@@ -62,7 +63,8 @@ pub enum Step {
     Rejected,
     /// The failover target is a master already: repeat PSYNC without FAILOVER.
     TakenOver,
-    /// The master started without data `uptime_us` ago, and waits for this replica to decide.
+    /// The master started without data `uptime_us` ago, and waits for this replica to decide whether to accept a full
+    /// sync.
     EmptyMaster { uptime_us: u64, has_keys: bool },
 }
 
@@ -81,7 +83,7 @@ pub enum Phase {
     Identifying,
     /// `REPLCONF sync-shard` was sent.
     CheckingShard,
-    /// CLUSTER MYID was sent, since the master does not know that option.
+    /// CLUSTER MYID was sent, because the master does not support `REPLCONF cluster-master`.
     AskingId,
     /// PSYNC was sent.
     Psync,
@@ -97,8 +99,8 @@ pub enum Phase {
     Connected,
 }
 
-/// A link that closes within this time of the connection attempt is brief. After more than `BRIEF_LINKS_MAX` in a row,
-/// the next attempt is delayed.
+/// A link that closes within this time of its connection attempt counts as short-lived. After more than
+/// `BRIEF_LINKS_MAX` such links in a row, the next attempt is delayed.
 const BRIEF_LINK_US: u64 = 100_000;
 const BRIEF_LINKS_MAX: u8 = 5;
 
@@ -130,7 +132,7 @@ pub struct Master {
     pub incoming: Option<Incoming>,
     /// When the last acknowledgement was sent.
     pub last_ack: MonoTime,
-    /// The offset of that acknowledgement.
+    /// The offset in the last acknowledgement.
     pub acked_offset: ReplOffset,
     /// Has the link closed with received commands still to be applied?
     pub has_ended: bool,
@@ -148,35 +150,35 @@ pub struct Master {
     pub db: u16,
     /// The client that executes the stream.
     pub client: Option<u64>,
-    /// Did the dataset come from this master? Not before the first sync after REPLICAOF.
+    /// Whether the dataset came from this master. False until the first sync after REPLICAOF.
     pub is_trusted_with_data: bool,
     pub refusal: Refusal,
-    /// Must the data be saved aside before the next sync?
+    /// Whether a safety copy of the dataset must be saved before the next sync.
     pub needs_safety_copy: bool,
     /// Did the master answer the last PSYNC by yielding to this replica?
     pub has_yielded: bool,
     /// Did the master refuse the last PSYNC because it pins other databases?
     pub has_pinning_conflict: bool,
-    /// Has an operator named this master? Then it may belong to any shard.
+    /// Whether an operator chose this master explicitly, in which case it may belong to any shard.
     pub is_operators_choice: bool,
     /// Set while a master recovers its data from this in-sync member: the offset at which the copy is complete.
     pub recovers_until: Option<ReplOffset>,
     /// Did the master fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,
-    /// Full syncs in a row that this replica has refused for that reason.
+    /// The number of consecutive full syncs that this replica refused because the master did not confirm its shard.
     pub foreign_syncs: u32,
-    /// Full syncs in quick succession that failed commands have caused.
+    /// The number of full syncs in quick succession that were triggered by failed replicated commands.
     repairs: u32,
     /// Did the master answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
     is_nearly_ready: bool,
-    /// Would a snapshot be loaded from the socket? Compression then costs more time than it saves.
+    /// Whether a snapshot would be loaded directly from the socket. Compression then costs more time than it saves.
     pub(crate) loads_directly: bool,
-    /// Does the master close this link cleanly only when this replica has all acknowledged writes
-    /// (`service::replication::in_sync`)?
+    /// Whether a clean EOF on this link proves that this replica has all acknowledged writes (see
+    /// `service::replication::in_sync`).
     pub proves_sync: bool,
-    /// Did the link end with a clean EOF, while `has_ended`?
+    /// Whether the link ended with a clean EOF. Meaningful only while `has_ended` is set.
     pub has_eof: bool,
-    /// Did the last link that was up end with that proof?
+    /// Whether the last established link ended with a clean EOF that proves this replica has all acknowledged writes.
     pub has_complete_stream: bool,
     pub ack_link: AckLink,
     /// Did this replica drop the link, and writes that it had received, because it could not persist them? Set until
@@ -256,7 +258,8 @@ impl Master {
         self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
     }
 
-    /// Is dual-channel sync offered for the next full sync? After two failures, a single connection may still work.
+    /// Whether to offer dual-channel sync for the next full sync. After two failures it is not offered, because a
+    /// single connection may still work.
     pub fn may_try_second(&self) -> bool {
         self.failures_with_second < 2
     }
@@ -315,13 +318,14 @@ impl Master {
         self.brief_links = if is_brief { self.brief_links.saturating_add(1) } else { 0 };
         let retry_us = match std::mem::take(&mut self.is_nearly_ready) {
             true => QUICK_RETRY_US,
-            // A refused full sync has cost the other server a snapshot.
+            // Back off, because each refused full sync has cost the other server a snapshot.
             false if self.phase == Phase::Psync && self.foreign_syncs > 1 => snapshot_retry_us(self.foreign_syncs - 2),
             false => RETRY_US,
         };
         self.retry_at = if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX { now } else { now.plus_us(retry_us) };
         if self.is_up() {
-            // The master's writes since the last input are unknown, even if the silence went undetected.
+            // Count the link as down since the last input: the master's later writes are unknown, even if the silence
+            // went undetected.
             self.down_since = Some(self.last_io);
             self.has_complete_stream =
                 self.proves_sync && self.has_eof && self.stream.is_empty() && self.early.bytes() == 0;
@@ -343,7 +347,8 @@ impl Master {
         delay / 1_000_000
     }
 
-    /// Schedules the full sync after a failed command: at once, unless the last one has helped only briefly.
+    /// Schedules a full sync after a replicated command has failed. It starts immediately, unless the previous such
+    /// sync was recent.
     pub fn schedule_repair(&mut self, now: MonoTime) {
         if self.up_since.is_some_and(|since| now.since(since) > SNAPSHOT_RETRY_US.1) {
             self.repairs = 0;

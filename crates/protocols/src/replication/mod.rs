@@ -60,11 +60,12 @@ pub struct Replication {
     /// Replication IDs older than `replid2`, newest first, each with its end offset as in `second_repl_offset`: a
     /// replica may have missed several failovers.
     earlier_replids: VecDeque<(String, i64)>,
-    /// See `replid2`; -1 if there is no second ID.
+    /// The offset up to which `replid2` is valid; -1 if there is no second ID.
     pub second_repl_offset: i64,
-    /// The stream.
+    /// The log of the replication stream.
     pub log: Log,
-    /// Is the stream written? From the first replica on, until the last one has been gone for `repl-backlog-ttl`.
+    /// Whether writes are appended to the replication log. This starts with the first replica, and stops when the last
+    /// one has been gone for `repl-backlog-ttl`.
     pub is_active: bool,
     /// The queue for I/O on temporary files, created on first use.
     pub disk_queue: Option<Arc<DiskQueue>>,
@@ -86,22 +87,24 @@ pub struct Replication {
     applied: VecDeque<(PropagationOffset, ReplOffset)>,
     applied_is_full: bool,
     fsynced: ReplOffset,
-    /// Keys with a time to live that clients wrote on this writable replica, by database: no master deletes them.
+    /// The keys with a TTL that clients wrote on this writable replica, with their databases. The replica must expire
+    /// them itself, because no master will.
     pub own_expiring: BTreeSet<(u16, Vec<u8>)>,
     /// The scan cursor of `own_expiring`: the last key checked, or None to start at the first.
     pub own_expired_to: Option<(u16, Vec<u8>)>,
-    /// Is a part of the master's stream applied that the log does not count yet?
+    /// Whether a part of the master's stream has been applied but not yet appended to the log.
     pub is_applying: bool,
     /// Have the commands that this replica propagated since the last turn differed from the master's stream?
     pub has_diverged: bool,
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
     pub has_failed_command: bool,
-    /// The number of links to masters that were requested.
+    /// The number of connections to masters that have been attempted.
     pub links_made: u64,
-    /// The replication offset at propagation offset zero. Client writes are tracked by propagation offset.
+    /// The replication offset that corresponds to propagation offset zero. Client writes are tracked by propagation
+    /// offset.
     pub base: i64,
-    /// The database that the stream in the files had selected, if this server began as a master with their history. None once the
-    /// server was made a master.
+    /// The replication stream's selected database as restored from the data files, if this server started as a master
+    /// with their history. None after a promotion to master.
     pub restored_db: Option<u16>,
     /// Since when no replica is connected.
     pub alone_since: Option<MonoTime>,
@@ -121,7 +124,7 @@ pub struct Replication {
     pub ask_at: ReplOffset,
     /// The log range of the last acknowledgement request.
     pub last_question: Range<ReplOffset>,
-    /// Full syncs, partial ones, and partial ones that were refused.
+    /// The numbers of full syncs, accepted partial resyncs and refused partial resyncs.
     pub syncs: [u64; 3],
 }
 
@@ -230,7 +233,8 @@ impl Replication {
         (self.applied_is_full, self.fsynced) = (false, ReplOffset::ZERO);
     }
 
-    /// The offset up to which the master's stream is in an append-only file that is synced up to `synced`.
+    /// The replication offset that is durable in the AOF, given that the AOF is fsynced up to the propagation offset
+    /// `synced`.
     pub fn fsynced_offset(&mut self, synced: PropagationOffset) -> ReplOffset {
         while self.applied.front().is_some_and(|&(propagated, _)| propagated <= synced) {
             self.fsynced = self.applied.pop_front().map_or(ReplOffset::ZERO, |(_, offset)| offset);
@@ -294,7 +298,7 @@ impl Replication {
     fn end_of_former(&self, replid: &str) -> Option<i64> {
         let second = (&self.replid2, self.second_repl_offset);
         let earlier = self.earlier_replids.iter().map(|(name, end)| (name, *end));
-        // An ID may occur twice: the later end counts.
+        // An ID may occur twice, in which case its later end offset applies.
         [second].into_iter().chain(earlier).find(|(name, _)| replid.eq_ignore_ascii_case(name)).map(|(_, end)| end)
     }
 

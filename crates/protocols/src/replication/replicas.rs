@@ -15,7 +15,8 @@ use super::temp_file::ReadBack;
 /// The send window: bytes that a replica is sent beyond its acknowledged offset. The log retains them in case the
 /// connection breaks.
 const UNAPPLIED_MAX: u64 = 16 << 20;
-/// The most bytes that the log retains, for the same reason, of the stream that a replica buffers during its load.
+/// The maximum amount of the stream that the log retains for a replica that buffers it while loading a snapshot, in
+/// case the connection breaks.
 const GATHERED_MAX: u64 = 1 << 30;
 
 /// What a connection carries to its replica.
@@ -26,11 +27,11 @@ pub enum Channel {
     Both,
     /// The stream. The replica gets the snapshot on another connection meanwhile.
     Stream,
-    /// The snapshot. The stream goes to the client with this ID, once that is known.
+    /// Only the snapshot. The stream is sent to the client with this ID, once the ID is known.
     Snapshot(Option<u64>),
 }
 
-/// The sync stage, which determines what a replica is sent.
+/// The sync stage, which determines what is sent to a replica.
 pub enum Stage {
     /// Nothing is sent yet: the handshake is in progress.
     Greeting,
@@ -38,13 +39,13 @@ pub enum Stage {
     Apart,
     /// The replica waits for the next snapshot to begin.
     Waiting,
-    /// The snapshot and its framing.
+    /// The snapshot is being sent.
     Snapshot(SnapshotTransfer),
     /// Nothing is sent: the replica loads the snapshot, and reports when it is ready for the stream.
     Loading,
-    /// The stream, which the replica buffers until it has loaded the snapshot from another connection.
+    /// The stream is sent, and the replica buffers it until it has loaded the snapshot from another connection.
     Parallel,
-    /// The stream.
+    /// The replica is in sync, and the stream is sent.
     Online,
 }
 
@@ -62,21 +63,21 @@ pub struct SnapshotTransfer {
 
 /// One replica.
 pub struct Replica {
-    /// Its sync stage.
+    /// The replica's sync stage.
     pub stage: Stage,
-    /// Its listening port.
+    /// The replica's listening port.
     pub port: u16,
-    /// Its announced address, if any.
+    /// The replica's announced address, if any.
     pub announced_ip: String,
-    /// Does it read a snapshot that ends with a mark?
+    /// Whether the replica accepts a snapshot that is delimited by an EOF mark.
     pub capa_eof: bool,
-    /// Does it accept a new replication ID in the reply to PSYNC?
+    /// Whether the replica accepts a new replication ID in the reply to PSYNC.
     pub capa_psync2: bool,
-    /// Is it a Redis 8 or later?
+    /// Whether the replica supports the RDB channel of Redis 8 and later.
     pub capa_rdb_channel: bool,
-    /// Does it support Valkey's dual-channel sync?
+    /// Whether the replica supports Valkey's dual-channel sync.
     pub capa_dual_channel: bool,
-    /// Is it a Russet server?
+    /// Whether the replica is a Russet server.
     pub capa_russet: bool,
     /// What this connection carries.
     pub channel: Channel,
@@ -84,50 +85,51 @@ pub struct Replica {
     pub joins: Option<u64>,
     /// The Valkey version that it announced. Redis announces none.
     pub version: Option<[u32; 3]>,
-    /// Did it ask by SYNC, which is answered with the snapshot and no line before it?
+    /// Whether the replica used SYNC, whose reply is the snapshot without a preceding status line.
     pub uses_sync: bool,
-    /// Does it want the snapshot and no stream?
+    /// Whether the replica wants only the snapshot, without the stream.
     pub rdb_only: bool,
-    /// Has it asked for an uncompressed snapshot?
+    /// Whether the replica has asked for an uncompressed snapshot.
     pub(crate) rdb_no_compress: bool,
-    /// Does it want the functions, and the keys?
+    /// Whether the replica's snapshot should include the functions, and whether it should include the keys.
     pub wants: (bool, bool),
-    /// The offset of the stream that it gets next.
+    /// The next offset of the stream to send to the replica.
     pub cursor: ReplOffset,
     /// The end of the log at the last write to its socket.
     pub log_end_seen: ReplOffset,
-    /// The offset at which its stream starts. It has the earlier data, or loads them from the snapshot.
+    /// The offset at which this replica's stream starts. It already has the earlier data, or loads it from the
+    /// snapshot.
     pub joined_at: ReplOffset,
-    /// Its buffer for reading spilled parts of the log.
+    /// The replica's buffer for reading spilled parts of the log.
     pub read_back: ReadBack,
-    /// The send window: bytes that it is sent beyond those that it has applied.
+    /// The send window: how many bytes may be sent beyond the offset that the replica has applied.
     window: u64,
     /// The offset that it has acknowledged as applied.
     pub ack_offset: ReplOffset,
     /// The offset that it has acknowledged as fsynced to its AOF.
     pub fsynced_offset: ReplOffset,
-    /// When it was last heard from.
+    /// When the replica was last heard from.
     pub ack_at: MonoTime,
     /// Since when its pending output has exceeded the soft limit.
     pub soft_limit_since: Option<MonoTime>,
     pub offers: Offers,
-    /// Its id in the cluster; empty if it has not sent one.
+    /// The replica's cluster node ID; empty if it has not sent one.
     pub node_id: Vec<u8>,
-    /// Its `cluster-pinned-databases`.
+    /// The replica's `cluster-pinned-databases`.
     pub pinned: PinnedDatabases,
-    /// The name by which its acknowledgement link refers to this connection.
+    /// The token with which the replica's acknowledgement link refers to this connection.
     pub stream_token: Vec<u8>,
-    /// The client of that link.
+    /// The client ID of the replica's acknowledgement link.
     pub ack_link: Option<u64>,
-    /// Since when its socket has not taken the whole stream.
+    /// Since when the replica's socket has been unable to accept all pending bytes of the stream.
     pub behind_since: Option<MonoTime>,
-    /// Is it reported to the cluster as in sync?
+    /// Whether the replica is reported to the cluster as in sync.
     pub keeps_up: bool,
-    /// Set if it can take part in synchronous replication.
+    /// The replica's handshake capability, if it supports synchronous replication.
     pub introduction: Option<Introduction>,
-    /// The record of the in-sync set that its acknowledgement link has carried.
+    /// The version of the in-sync record that was last sent on the replica's acknowledgement link.
     pub told_record: Option<Version>,
-    /// The copy of the data that its last synchronous acknowledgement has named.
+    /// The `CopyId` in the replica's last synchronous acknowledgement.
     pub acknowledged_copy: Option<super::sync_replication::record::CopyId>,
 }
 
@@ -171,12 +173,12 @@ impl Replica {
         }
     }
 
-    /// Has it completed its sync, so that it receives the stream?
+    /// Whether the replica has completed its sync, and so receives the stream.
     pub fn is_online(&self) -> bool {
         matches!(self.stage, Stage::Online)
     }
 
-    /// Has it requested a sync?
+    /// Whether the replica has requested a sync.
     pub fn is_attached(&self) -> bool {
         !matches!(self.stage, Stage::Greeting)
     }
@@ -191,7 +193,7 @@ impl Replica {
         }
     }
 
-    /// The first offset that it still has to be sent.
+    /// The first offset that has not been sent to the replica yet.
     pub fn lacks_from(&self) -> Option<ReplOffset> {
         self.reads_stream().then_some(self.cursor)
     }
@@ -203,7 +205,7 @@ impl Replica {
         (has_data && self.reads_stream()).then(|| self.ack_offset.max(self.joined_at))
     }
 
-    /// The end of its send window. `asks`: does this server regularly request acknowledgements?
+    /// The end of the replica's send window. `asks` is whether this server regularly requests acknowledgements.
     ///
     /// The window is unbounded for a replica that may never acknowledge, such as a tool that only reads.
     pub fn window_end(&self, asks: bool) -> ReplOffset {
@@ -221,7 +223,7 @@ impl Replica {
         if offset > self.ack_offset {
             self.window = UNAPPLIED_MAX;
         } else if self.cursor >= self.window_end(asks) {
-            // The replica is waiting for the end of a command or transaction that exceeds the window.
+            // Double the window: the replica is waiting for the end of a command or transaction that exceeds it.
             self.window = self.window.saturating_mul(2);
         }
         self.ack_offset = self.ack_offset.max(offset);
@@ -231,7 +233,7 @@ impl Replica {
     pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
             Stage::Online if self.window_end(asks) == ReplOffset::MAX => {
-                // A replica without PSYNC2 is assumed to be a tool.
+                // A replica without PSYNC2 is assumed to be a tool, for which less of the log is retained.
                 let kept = if self.capa_psync2 { GATHERED_MAX } else { UNAPPLIED_MAX };
                 self.resumes_from()?.max(self.cursor.saturating_sub(kept))
             }
@@ -251,7 +253,7 @@ impl Replica {
         }
     }
 
-    /// Its state as INFO names it.
+    /// The replica's state, as INFO reports it.
     pub fn state_name(&self) -> &'static str {
         match &self.stage {
             Stage::Greeting | Stage::Apart | Stage::Waiting => "wait_bgsave",
@@ -265,7 +267,7 @@ impl Replica {
         }
     }
 
-    /// What its connection is for, as INFO names it.
+    /// The connection's type, as INFO reports it.
     pub fn type_name(&self) -> &'static str {
         match self.channel {
             Channel::Snapshot(_) => "rdb-channel",
@@ -315,7 +317,7 @@ impl Replicas {
         self.by_client.remove(&client)
     }
 
-    /// The replica whose acknowledgement link this client is.
+    /// The client ID of the replica that uses this client as its acknowledgement link.
     pub fn of_ack_link(&self, client: u64) -> Option<u64> {
         self.iter().find(|(_, replica)| replica.ack_link == Some(client)).map(|(stream, _)| stream)
     }

@@ -9,7 +9,8 @@ use crate::base::time::MonoTime;
 pub enum Absent {
     /// The replica with this address and port.
     Replica(String),
-    /// The replica that got a snapshot on the connection of this client, and is to ask for the stream on another one.
+    /// The replica that received a snapshot on this client's connection, and will request the stream on another
+    /// connection.
     Snapshot(u64),
 }
 

@@ -1,5 +1,5 @@
-//! The disk space that replication's spill files may use. They only save a full sync or speed one up, so they must never
-//! take the space that the AOF or the next snapshot needs.
+//! The disk space that replication's spill files may use. They only avoid a full sync or speed one up, so they must
+//! never take the space that the AOF or the next snapshot needs.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use crate::base::disk::Disk;
 
-/// The most spill files that are open at a time: those of the log, and one for a snapshot.
+/// The maximum number of spill files that are open at a time: those of the log, and one for a snapshot.
 pub const FILES_MAX: usize = super::log::FILES_MAX + 1;
 
 /// Shared by the main thread and the threads that write spill files.
@@ -21,7 +21,7 @@ pub struct SpillBudget {
     pub is_suspended: AtomicBool,
     /// Is a call of `probe` queued?
     pub is_probing: AtomicBool,
-    /// Did `probe` find that other files have used up half of the margin?
+    /// Whether `probe` found that other files have consumed half of the free-space margin.
     pub is_low: AtomicBool,
 }
 
@@ -40,7 +40,7 @@ impl SpillBudget {
         self.is_probing.store(false, Relaxed);
     }
 
-    /// The space that stays free: as much as the spill files take, and at least the reserve.
+    /// The disk space that must stay free: the size of the spill files or the snapshot reserve, whichever is greater.
     fn margin(&self) -> u64 {
         self.used.load(Relaxed).max(self.reserve.load(Relaxed))
     }

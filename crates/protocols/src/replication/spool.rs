@@ -17,16 +17,17 @@ use crate::storage::alloc::good_size;
 
 use super::temp_file::{DiskQueue, ReadBack, TempFile};
 
-/// Bytes of chunks in memory, beyond which they go to the file or the snapshot pauses.
+/// The maximum size of the chunks in memory. Beyond it, chunks are written to the file, or the snapshot pauses.
 const MEMORY_MAX: usize = 8 << 20;
 
 /// How replicas read a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// After it is complete, because they need its length first. The file is required.
+    /// Replicas read the snapshot after it is complete, because they need its length first. This requires the spill
+    /// file.
     Whole,
-    /// While it is written. Without the file, the keys that clients change meanwhile wait in memory; beyond
-    /// `memory_max` bytes the snapshot fails.
+    /// Replicas read the snapshot while it is written. Without the spill file, the keys that clients change meanwhile
+    /// accumulate in memory, and the snapshot fails beyond `memory_max` bytes.
     Streamed { memory_max: usize },
 }
 
@@ -58,7 +59,7 @@ impl Drop for Counted {
     }
 }
 
-/// The end of the spool that is written to.
+/// The writing end of the spool.
 pub struct SpoolSink {
     sender: Sender<Chunk>,
     in_memory: Arc<AtomicUsize>,
@@ -106,9 +107,9 @@ impl SpoolSink {
     }
 }
 
-/// The snapshot that goes to replicas.
+/// A snapshot that is being sent to one or more replicas.
 pub struct Sharing {
-    /// Its bytes.
+    /// The snapshot's bytes.
     pub spool: Spool,
     /// The end mark of a snapshot that is sent without its length.
     pub mark: String,
@@ -130,7 +131,7 @@ impl SpoolReader {
     }
 }
 
-/// The end of the spool that replicas read from.
+/// The reading end of the spool, from which replicas are served.
 pub struct Spool {
     receiver: Receiver<Chunk>,
     chunks: VecDeque<Chunk>,
@@ -171,7 +172,7 @@ impl Spool {
         self.memory_bytes() > MEMORY_MAX
     }
 
-    /// Does it use disk space that the full sync could do without?
+    /// Whether the spool uses disk space that the full sync does not strictly need.
     pub fn has_spilled(&self) -> bool {
         self.file.budgeted_bytes() > 0
     }
@@ -224,7 +225,7 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        // Freeing the file can block.
+        // Free the file on the disk thread, because that can block.
         let file = self.file.clone();
         self.queue.push(move || drop(file));
     }

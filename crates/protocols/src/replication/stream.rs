@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-/// An argument count or length that no master exceeds. Memory is allocated in proportion to the bytes received.
+/// An upper bound on any valid argument count or length. It can be generous, because memory is allocated only in
+/// proportion to the bytes received.
 const COUNT_MAX: u64 = 1 << 36;
-/// Longest line of a length, or of an inline command.
+/// The maximum length of a header line, or of an inline command.
 const LINE_MAX: usize = 64 * 1024;
 /// The capacity that each buffer keeps after a large command or a backlog.
 const BYTES_KEPT: usize = 1 << 20;
@@ -41,7 +42,7 @@ pub struct Stream {
     taken: usize,
     /// The offset of the first unparsed byte.
     parsed: usize,
-    /// Arguments of the unfinished command that are still to come; None between commands.
+    /// The number of arguments missing from the incomplete command; None between commands.
     missing: Option<u64>,
     /// Have bytes arrived since the last `parse`?
     has_news: bool,
@@ -77,7 +78,7 @@ impl Stream {
         self.len() == 0
     }
 
-    /// Could more be applied? Unparsed bytes count.
+    /// Whether more commands may be ready to apply. Unparsed bytes count as such.
     pub fn has_more(&self) -> bool {
         self.taken < self.multi.unwrap_or(self.commands.len()) || self.has_news
     }
@@ -108,7 +109,8 @@ impl Stream {
             let end = start + length as usize;
             match self.bytes.get(end..end + 2) {
                 None => {
-                    // Doubling up to a huge argument would leave as much again in freed buffers, which stay resident.
+                    // Reserve the space for a huge argument at once. Growing by doubling would leave as much memory
+                    // again in freed buffers, which stay resident.
                     if end > self.bytes.capacity()
                         && length as usize > BYTES_KEPT.max(start)
                         && end / 16 < self.bytes.len()

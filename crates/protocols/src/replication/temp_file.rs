@@ -13,7 +13,7 @@ use super::spill_budget::SpillBudget;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Work on files, done in order by a `DiskWorker`.
+/// A queue of file operations, which a `DiskWorker` executes in order.
 pub struct DiskQueue {
     sender: Sender<Work>,
     wake: Wake,
@@ -25,7 +25,7 @@ pub struct DiskQueue {
 pub struct DiskWorker(Receiver<Work>);
 
 impl DiskQueue {
-    /// A queue, and the job that works for it. `wake` begins a turn of the node.
+    /// Creates a queue and the job that executes it. `wake` wakes the node's event loop.
     pub fn new(wake: Wake) -> (Arc<DiskQueue>, DiskWorker) {
         let (sender, receiver) = channel();
         (Arc::new(DiskQueue { sender, wake, budget: Arc::default() }), DiskWorker(receiver))
@@ -142,7 +142,7 @@ impl Drop for TempFile {
 /// One reader's buffer for a file: the bytes last read, or a read in flight.
 #[derive(Default)]
 pub struct ReadBack {
-    /// The offset of the requested bytes, as the reader counts offsets.
+    /// The offset of the requested bytes, in the reader's own offset space.
     from: u64,
     bytes: Vec<u8>,
     asked: Option<Receiver<io::Result<Vec<u8>>>>,
@@ -171,7 +171,7 @@ impl ReadBack {
             allocated.store(usize::MAX, Ordering::Relaxed);
             let result = read();
             allocated.store(result.as_ref().map_or(0, Vec::capacity), Ordering::Relaxed);
-            // The reader may be gone.
+            // Ignore the error: the reader may have been dropped.
             let _ = sender.send(result);
             wake();
         });

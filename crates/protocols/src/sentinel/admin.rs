@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::{Address, Crash, PERIODS, Sentinel};
 use crate::base::glob::{Case, is_match};
 
-/// Microseconds until a master that was reset is connected to again.
+/// The delay before reconnecting to a master after SENTINEL RESET, in microseconds.
 const RESET_PAUSE_US: u64 = 500_000;
 
 /// Why SENTINEL MONITOR is refused.
@@ -58,7 +58,7 @@ impl Sentinel {
         let quorum = usize::try_from(quorum).ok().filter(|quorum| *quorum > 0).ok_or(MonitorRefusal::QuorumTooLow)?;
         let address = Address::parse(ip, "1").filter(|address| self.names.takes(address));
         address.ok_or(MonitorRefusal::BadAddress)?;
-        // Hello messages are comma-separated, and the configuration file is separated by whitespace.
+        // Reject separators: hello messages are comma-separated, and the configuration file is whitespace-separated.
         if name.is_empty() || name.bytes().any(|byte| byte == b',' || byte.is_ascii_control() || byte == b' ') {
             return Err(MonitorRefusal::BadName);
         }
@@ -86,7 +86,7 @@ impl Sentinel {
         self.settle();
     }
 
-    /// SENTINEL REMOVE: watches a master no longer. False if there is none of this name.
+    /// SENTINEL REMOVE: stops monitoring a master. Returns false if no master has this name.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let Some(name) = self.find(name) else { return false };
         let text = self.masters.get(&name).map(|master| master.text(&self.names)).unwrap_or_default();
@@ -123,7 +123,7 @@ impl Sentinel {
         names.len()
     }
 
-    /// SENTINEL SET: changes one option of a master, which must be there.
+    /// SENTINEL SET: changes one option of a master, which must exist.
     ///
     /// # Errors
     /// If the option or its value is rejected.
@@ -142,7 +142,7 @@ impl Sentinel {
     /// May a client change this option?
     ///
     /// # Errors
-    /// If it names a script, and only the configuration file may.
+    /// If the option is a script path, and scripts may be set only in the configuration file.
     pub fn check_option(&self, option: &str) -> Result<(), SetRefusal> {
         match self.settings.deny_scripts_reconfig && is_script_option(option) {
             true => Err(SetRefusal::Scripts),
@@ -150,7 +150,7 @@ impl Sentinel {
         }
     }
 
-    /// SENTINEL SET of `rename-command`: the servers of this master know a command by another name.
+    /// SENTINEL SET `rename-command`: records that this master's servers use another name for a command.
     pub fn rename_command(&mut self, name: &str, command: &str, to: &str) {
         let Some(master) = self.masters.get_mut(name) else { return };
         let command = command.to_ascii_uppercase();
@@ -226,12 +226,12 @@ impl Sentinel {
         self.settle();
     }
 
-    /// The times that SENTINEL DEBUG shows, in milliseconds.
+    /// The timing parameters that SENTINEL DEBUG shows, in milliseconds.
     pub fn periods(&self) -> impl Iterator<Item = (&'static str, u64)> {
         PERIODS.iter().map(|(name, _)| *name).zip(self.periods_ms)
     }
 
-    /// SENTINEL DEBUG: sets one of the times. False if there is none of this name.
+    /// SENTINEL DEBUG: sets a timing parameter. Returns false if no parameter has this name.
     pub fn set_period(&mut self, name: &[u8], ms: u64) -> bool {
         let place = PERIODS.iter().position(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
         place.map(|place| self.periods_ms[place] = ms).is_some()

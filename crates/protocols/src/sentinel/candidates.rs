@@ -1,4 +1,4 @@
-//! Which replica may be promoted, and when replicas prove that their master has lost its data.
+//! Selects the replica to promote, and detects from the replicas' reports that a master has lost its data.
 //!
 //! A refused connection never shortens `down-after-milliseconds`, even if a replica is provably in sync: outside a cluster a
 //! restarted master accepts writes at once, and an early failover would discard them.
@@ -32,11 +32,11 @@ impl Sentinel {
             } else if refusing.is_empty() {
                 (allows_unsynced || !is_unsynced) && was_linked_recently(master, instance, down_us)
             } else {
-                // A sibling that has resynced from the restarted master is as empty as that master.
+                // Exclude a sibling that has resynced from the restarted master, because it is as empty as that master.
                 let has_old_history = refusing.iter().any(|other| other.info.replid == info.replid);
                 has_old_history && !info.is_master_link_up && self.was_linked_before_restart(master, instance)
             };
-            // FAILOVER to an unlinked replica would only pause the master's writers.
+            // A coordinated FAILOVER to a replica whose link is down would only pause the master's writes.
             let is_eligible = has_data && (reason != Reason::Coordinated || info.is_master_link_up);
             is_eligible.then_some(((is_unsynced, info.priority, Reverse(info.repl_offset), &instance.run_id), address))
         });
@@ -82,7 +82,8 @@ impl Sentinel {
         })
     }
 
-    /// The time since the master's previous process was last seen is not held against a replica: it had nothing to sync with.
+    /// Whether the replica was connected shortly before the master's restart. The time since the master's previous
+    /// process was last seen does not count against the replica, because it had nothing to sync with.
     fn was_linked_before_restart(&self, master: &Master, replica: &Instance) -> bool {
         let seen = self.instances.get(&master.instance).and_then(|instance| instance.previous_run_seen);
         seen.is_none_or(|seen| was_linked_recently(master, replica, self.now.mono.since(seen)))

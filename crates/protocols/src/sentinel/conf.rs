@@ -1,4 +1,5 @@
-//! The `sentinel ...` lines of the configuration file: what an operator has written, and what the sentinel must remember.
+//! The `sentinel ...` lines of the configuration file, which hold both the operator's settings and the sentinel's
+//! persistent state.
 
 use super::info::Role;
 use super::instance::Credentials;
@@ -197,7 +198,7 @@ impl Sentinel {
         lines
     }
 
-    /// Starts to watch a master with nothing but defaults.
+    /// Starts monitoring a master with default settings.
     pub(super) fn add_master(&mut self, name: &str, address: &Address, quorum: usize) {
         let master = Master {
             name: name.to_owned(),

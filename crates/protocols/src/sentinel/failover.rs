@@ -11,9 +11,11 @@ use super::master::{Master, Replica, Witness};
 use super::{Address, Crash, EPOCH_MAX, Output, Period, Sentinel};
 use crate::base::time::MonoTime;
 
-/// The maximum random delay of a failover, in microseconds, so that two sentinels rarely stand for election at once.
+/// The maximum random delay of a failover, in microseconds, so that two sentinels rarely start an election at the same
+/// time.
 const DESYNC_US: u64 = 1_000_000;
-/// A sentinel stands for election after a random part of this time, because all may learn of a failure at the same moment.
+/// A sentinel waits for a random fraction of this time before it requests votes, because all sentinels may detect a
+/// failure at the same moment.
 pub(super) const CANDIDACY_DELAY_US: u64 = 200_000;
 /// The maximum number of monitored replicas per master. A server that reports more is faulty.
 const REPLICAS_MAX: usize = 1000;
@@ -23,7 +25,7 @@ const FRESH_INFO_US: u64 = 1_000_000;
 /// The steps of a failover, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
-    /// Votes are asked for.
+    /// The sentinel is requesting votes.
     WaitStart,
     SelectSlave,
     SendSlaveofNoone,
@@ -32,7 +34,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// As `failover-state` of SENTINEL MASTER names it.
+    /// The step's name in the `failover-state` field of SENTINEL MASTER.
     pub(super) fn name(self) -> &'static str {
         match self {
             Step::WaitStart => "wait_start",
@@ -55,7 +57,7 @@ pub(super) enum Reconf {
 }
 
 impl Reconf {
-    /// As `flags` of SENTINEL REPLICAS names it.
+    /// The state's name in the `flags` field of SENTINEL REPLICAS.
     pub(super) fn flag(self) -> Option<&'static str> {
         match self {
             Reconf::None => None,
@@ -86,7 +88,7 @@ pub(super) struct Failover {
     epoch: u64,
     pub(super) promoted: Option<Address>,
     pub(super) reason: Reason,
-    /// Was it started because the master restarted without its data?
+    /// Whether the failover was started because the master restarted without its data.
     has_master_lost_data: bool,
 }
 
@@ -107,7 +109,8 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return };
         let pause_us = master.failover_timeout_us().saturating_mul(2);
         let is_free = master.last_failover.is_none_or(|last| now.since(last) > pause_us) && now >= master.stands_at;
-        // An attempt without a member of the in-sync set would fail, and delay the next one by twice the failover timeout.
+        // Without an in-sync member to promote, an attempt would fail, and delay the next attempt by twice the failover
+        // timeout.
         let has_candidate = || self.in_sync_shard(master).is_none() || self.best_replica(name, Reason::Down).is_some();
         if master.failover.is_none() && master.odown.is_some() && is_free && has_candidate() {
             self.start_failover(name, Reason::Down);
@@ -293,7 +296,7 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
         let (Some(failover), text) = (&master.failover, master.text(&self.names)) else { return };
-        // INFO from before the master failed does not show how much data a replica has.
+        // Wait for fresh INFO: INFO from before the master failed does not show how much data a replica has.
         let is_stale = |replica: &Replica| {
             let instance = self.instances.get(&replica.instance);
             let is_reached = instance.is_some_and(|instance| instance.command.is_open);
@@ -304,7 +307,8 @@ impl Sentinel {
             return;
         }
         let reason = failover.reason;
-        // The replicas may have given up their data meanwhile, and then the master has the newest.
+        // If the replicas have discarded their data meanwhile, the master has the newest data, and the failover is
+        // obsolete.
         let is_obsolete = reason == Reason::Down && failover.has_master_lost_data && master.sdown.is_none();
         let Some(address) = self.best_replica(name, reason).filter(|_| !is_obsolete) else {
             return self.abort(name, "-failover-abort-no-good-slave", &text);
@@ -319,7 +323,7 @@ impl Sentinel {
         self.tell(name, "+failover-state-send-slaveof-noone", &text);
     }
 
-    /// The promoted replica, and how an event names it.
+    /// The instance and address of the replica being promoted, and its description for events.
     fn promoted(&self, name: &str) -> Option<(InstanceKey, Address, String)> {
         let master = self.masters.get(name)?;
         let address = master.failover.as_ref()?.promoted.clone()?;
@@ -471,7 +475,7 @@ impl Sentinel {
         self.needs_save = true;
     }
 
-    /// Forgets what is known of a master's servers, and watches it at this address.
+    /// Clears the state of a master's servers, and monitors the master at this address.
     pub(super) fn reset_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get_mut(name) else { return };
         (master.sdown, master.odown, master.failover, master.last_hello) = (None, None, None, None);
@@ -556,7 +560,7 @@ impl Sentinel {
             .map_or_else(|| master.text(&self.names), |address| master.replica_text(address, &self.names));
         if is_reboot {
             self.tell(&name, "+reboot", &text);
-            // A master may be back without its data, which only its replicas can report.
+            // A restarted master may have lost its data, which only its replicas can report, so query them.
             self.ask_replicas_for_info(&name);
         }
         if is_new_role {
@@ -599,7 +603,7 @@ impl Sentinel {
         }
         let Some(instance) = self.instances.get(&key) else { return };
         let role_us = now.since(instance.role_since);
-        // A server that rejects SLAVEOF answers with the same INFO at once.
+        // Limit the retry rate: a server that rejects SLAVEOF immediately answers with the same INFO again.
         let is_too_soon = now.since(replica.reconf_at) < self.period_us(Period::Ping);
         if self.tilt_since.is_some()
             || is_down
@@ -610,7 +614,7 @@ impl Sentinel {
             return;
         }
         let (target, text) = (self.names.told(&master.address), master.replica_text(address, &self.names));
-        // A new configuration has this long to reach this sentinel before the old one is enforced.
+        // Wait before enforcing the configuration, so that a newer one has time to reach this sentinel.
         let event = if role == Role::Master && role_us > 4 * self.period_us(Period::Publish) {
             "+convert-to-slave"
         } else if role == Role::Replica
@@ -646,7 +650,7 @@ impl Sentinel {
         self.crash_if_told(Crash::AfterPromotion);
         if is_coordinated {
             // Both servers already have their roles. They must still persist them, and disconnect their clients so that
-            // these ask a sentinel again.
+            // the clients query a sentinel again.
             let new =
                 self.masters.get(name).and_then(|master| master.replicas.get(address)).map(|replica| replica.instance);
             for key in std::iter::once(old.0).chain(new) {
@@ -655,7 +659,8 @@ impl Sentinel {
         }
         self.send_hellos(name);
         if has_master_lost_data && !self.is_foreign_server(name, old.0) {
-            // The old master is running, and every further write that it accepts is lost.
+            // Demote the old master immediately: it is still running, and every further write that it accepts will be
+            // lost.
             self.send_slaveof(old.0, Some(&self.names.told(address)));
         }
     }

@@ -110,7 +110,8 @@ impl Sentinel {
         }
     }
 
-    /// Asks the other sentinels whether the master is down, and for their vote while this one wants to lead the failover.
+    /// Asks the other sentinels whether the master is down. If this sentinel wants to lead the failover, also requests
+    /// their votes.
     pub(super) fn ask_others(&mut self, name: &str, at_once: bool) {
         let now = self.now.mono;
         let ask_us = self.period_us(Period::Ask);
@@ -185,10 +186,10 @@ impl Sentinel {
     }
 }
 
-/// What a sentinel answers about a master.
+/// A sentinel's reply to SENTINEL IS-MASTER-DOWN-BY-ADDR.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Opinion {
-    /// Does it consider the master down?
+    /// Whether the sentinel considers the master down.
     pub is_down: bool,
     /// The candidate that it has voted for, and the epoch.
     pub vote: Option<(String, u64)>,

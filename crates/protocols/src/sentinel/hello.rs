@@ -20,13 +20,13 @@ pub struct Hello {
     pub sentinel: Address,
     /// The sending sentinel's ID.
     pub id: String,
-    /// The highest epoch that it knows of.
+    /// The highest epoch that the sender knows of.
     pub current_epoch: u64,
     /// The master's name.
     pub name: String,
-    /// Where clients find the master.
+    /// The master's address, as reported to clients.
     pub master: Address,
-    /// The epoch of the failover that made it the master.
+    /// The configuration epoch of the failover that promoted this master.
     pub config_epoch: u64,
 }
 
@@ -78,8 +78,8 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
         master.last_hello = Some(now);
-        // A master that has paused writes for a failover also blocks PUBLISH, and thus every later request on this
-        // link.
+        // Skip a master that has paused writes for a failover: it would block the PUBLISH, and with it every later
+        // request on this link.
         let is_handing_over = master
             .failover
             .as_ref()
@@ -154,7 +154,8 @@ impl Sentinel {
             return;
         }
         self.forget_sentinel(&hello.name, &hello.id);
-        // The sentinel known at this address has a new id, and would otherwise count twice toward the quorum.
+        // If the sentinel at this address has a new ID, remove its old entry, which would otherwise count twice toward
+        // the quorum.
         let Some(master) = self.masters.get(&hello.name) else { return };
         let others = master.sentinels.iter().filter(|(_, witness)| witness.address == hello.sentinel);
         for id in others.map(|(id, _)| id.clone()).collect::<Vec<_>>() {

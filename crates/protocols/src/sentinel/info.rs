@@ -1,4 +1,4 @@
-//! What a sentinel reads in the INFO of a watched server.
+//! Parses the fields that a sentinel needs from a monitored server's INFO.
 
 use super::Address;
 
@@ -19,7 +19,7 @@ impl Role {
     }
 }
 
-/// The lines of an INFO that matter here.
+/// The INFO fields that a sentinel uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServerInfo {
     pub(super) run_id: String,
@@ -40,11 +40,11 @@ pub(super) struct ServerInfo {
     pub(super) priority: u64,
     pub(super) repl_offset: u64,
     pub(super) is_announced: bool,
-    /// Does it support the FAILOVER command?
+    /// Whether the server supports the FAILOVER command.
     pub(super) knows_failover: bool,
-    /// None if it does not have synchronous replication.
+    /// Whether synchronous replication is enabled. None if the server does not support it.
     pub(super) is_sync_on: Option<bool>,
-    /// Is it confirmed to be in the in-sync set of `sync_shard`?
+    /// Whether the server is confirmed to be in the in-sync set of `sync_shard`.
     pub(super) is_in_sync: bool,
     pub(super) sync_shard: String,
 }
@@ -90,7 +90,7 @@ impl ServerInfo {
     }
 }
 
-/// `slave0`, but not `slave_priority`.
+/// Whether an INFO field describes a replica, as `slave0` does and `slave_priority` does not.
 fn is_replica_line(name: &str) -> bool {
     let number = name.strip_prefix("slave").unwrap_or_default();
     !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())

@@ -57,9 +57,9 @@ pub(super) struct Connection {
     /// The IP address that the open connection has reached.
     pub(super) peer_ip: Option<IpAddr>,
     retry_at: MonoTime,
-    /// When the pending connection was started, if it goes to a hostname.
+    /// When the pending connection was started, if its target is a hostname.
     pub(super) lookup_since: Option<MonoTime>,
-    /// Did the last attempt go to a hostname and reach nothing?
+    /// Whether the last connection attempt was to a hostname and reached no host.
     has_lookup_failed: bool,
     received: Vec<u8>,
     pub(super) asked: VecDeque<Question>,
@@ -68,9 +68,9 @@ pub(super) struct Connection {
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) address: Address,
-    /// The run id of a server, the name of a sentinel. Empty until it is known.
+    /// The run ID of a server, or the ID of a sentinel. Empty until it is known.
     pub(super) run_id: String,
-    /// None for a sentinel.
+    /// The name of the master whose group this server belongs to. None for a sentinel.
     pub(super) master: Option<String>,
     pub(super) credentials: Credentials,
     /// The number of masters that share this sentinel instance.
@@ -160,7 +160,7 @@ fn write_renamed(out: &mut Vec<u8>, renamed: &BTreeMap<String, String>, words: &
 }
 
 impl Sentinel {
-    /// A server to watch.
+    /// Creates the instance for a server to monitor.
     pub(super) fn server_instance(&mut self, name: &str, address: &Address, role: Role) -> InstanceKey {
         let credentials = self.masters.get(name).map(|master| master.credentials.clone()).unwrap_or_default();
         let mut instance = Instance::new(address.clone(), Some(name.to_owned()), self.now.mono);
@@ -287,7 +287,7 @@ impl Sentinel {
         }
     }
 
-    /// A link that was asked for is open, between these addresses.
+    /// Handles the successful opening of a link, given its remote and local IP addresses.
     pub fn handle_connected(&mut self, now: Now, link: LinkId, peer_ip: IpAddr, local_ip: IpAddr) {
         self.now = now;
         let rechecked = self.take_recheck(link.number).map(|address| address.host);
@@ -337,18 +337,19 @@ impl Sentinel {
         self.settle();
     }
 
-    /// A link has ended, or was not opened.
+    /// Handles a link that has closed or failed to open.
     pub fn handle_closed(&mut self, now: Now, link: LinkId, end: LinkEnd) {
         self.now = now;
         self.slow_lookups.remove(&link.number);
         if let Some(address) = self.take_recheck(link.number) {
-            // The name remains unconfirmed, however long DNS fails.
+            // The recheck failed, so keep rechecking the hostname for as long as DNS fails.
             self.distrust(&address);
         }
         let Some((key, channel)) = self.links.remove(&link.number) else { return };
         let Some(instance) = self.instances.get_mut(&key) else { return };
         let connection = instance.connection(channel);
-        // After a refusal the name did resolve, and its previous address may belong to another server.
+        // A refused connection shows that the hostname did resolve. Do not fall back to its previous address, which may
+        // now belong to another server.
         let has_lookup_failed = connection.lookup_since.is_some() && end != LinkEnd::Refused;
         *connection = Connection { retry_at: connection.retry_at, has_lookup_failed, ..Connection::default() };
         if channel == Channel::Command {
@@ -445,7 +446,7 @@ impl Sentinel {
         }
     }
 
-    /// Ends the script that keeps a server from answering, once it counts as down.
+    /// Sends SCRIPT KILL to a server that counts as down because a script keeps it busy.
     fn kill_script(&mut self, key: InstanceKey) {
         let is_down = self.masters.values().any(|master| master.is_down_here(key));
         let Some(instance) = self.instances.get_mut(&key) else { return };
@@ -501,8 +502,8 @@ impl Sentinel {
         }
     }
 
-    /// Makes a server the replica of another, or a master. Its clients are disconnected, so that they ask a sentinel
-    /// where to go.
+    /// Makes a server the replica of another, or a master. Its clients are disconnected, so that they query a sentinel
+    /// for the current master.
     pub(super) fn send_slaveof(&mut self, key: InstanceKey, master: Option<&Address>) -> bool {
         let (host, port) = master
             .map_or(("NO".to_owned(), "ONE".to_owned()), |address| (address.host.clone(), address.port.to_string()));

@@ -14,7 +14,7 @@ use crate::base::time::MonoTime;
 const LOOKUP_US_MAX: u64 = 200_000;
 /// The interval between rechecks. It is shorter than the wait before a replica with the wrong role is reconfigured.
 const RECHECK_US: u64 = 3_000_000;
-/// How long a DNS record is assumed to stay stale at most.
+/// The longest time for which a DNS record is assumed to remain stale.
 const STALE_US_MAX: u64 = 300_000_000;
 
 /// The rechecks of one hostname and port.
@@ -78,7 +78,8 @@ impl Sentinel {
         Some(address.clone())
     }
 
-    /// A recheck or a detached connection has opened. The name's links to any other IP address move to this one.
+    /// Handles the opening of a recheck or of a detached slow connection. The hostname's links to any other IP address
+    /// are reconnected to this address.
     pub(super) fn finish_lookup(&mut self, number: u64, host: &str, ip: IpAddr) {
         self.outputs.push_back(Output::Close { link: link_id(number) });
         let is_new = self.names.last_ip(host) != Some(&ip.to_canonical().to_string());
@@ -92,7 +93,8 @@ impl Sentinel {
         let moved: Vec<_> =
             self.instances.iter().filter(|(_, instance)| has_moved(instance)).map(|(key, _)| *key).collect();
         self.reconnect(&moved);
-        // If `keep_links` found them closed, it would prolong the rechecks of a name with several addresses forever.
+        // Reopen the links now. If `keep_links` found them closed, it would extend the rechecks forever for a hostname
+        // with several addresses.
         moved.into_iter().for_each(|key| self.open_links(key));
         self.settle();
     }

@@ -13,13 +13,13 @@ use crate::base::time::MonoTime;
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) instance: InstanceKey,
-    /// Since when it counts as down.
+    /// Since when the replica has been subjectively down.
     pub(super) sdown: Option<MonoTime>,
     pub(super) reconf: Reconf,
     pub(super) reconf_at: MonoTime,
-    /// Since when it has reported its current master.
+    /// Since when the replica has reported its current master.
     pub(super) master_since: MonoTime,
-    /// Is it a former master that has not synced with a successor?
+    /// Whether the replica is a former master that has not synced with a successor.
     pub(super) is_demoted: bool,
 }
 
@@ -54,15 +54,15 @@ pub(super) struct Master {
     pub(super) parallel_syncs: usize,
     /// How long a restarted master may take to load its data. Zero means no limit.
     pub(super) reboot_down_after_ms: u64,
-    /// Programs to call, if there are any.
+    /// The paths of the operator's scripts; empty if unset.
     pub(super) notification_script: String,
     pub(super) reconfig_script: String,
     pub(super) credentials: Credentials,
-    /// Commands that the servers know by other names, in upper case.
+    /// The `rename-command` mapping for this master's servers, keyed by upper-case command name.
     pub(super) renamed: BTreeMap<String, String>,
     /// The epoch of the failover that made this address the master's.
     pub(super) config_epoch: u64,
-    /// The last vote of this sentinel: for whom, in which epoch.
+    /// This sentinel's last vote: the candidate's ID and the epoch.
     pub(super) vote: Option<(String, u64)>,
     pub(super) sdown: Option<MonoTime>,
     pub(super) odown: Option<MonoTime>,
@@ -78,7 +78,7 @@ pub(super) struct Master {
     pub(super) last_failover: Option<MonoTime>,
     /// This sentinel starts no election before this time.
     pub(super) stands_at: MonoTime,
-    /// The shard of the in-sync set that this sentinel has stored for it.
+    /// The shard ID of the in-sync set that this sentinel has stored for this master.
     pub(super) in_sync_shard: Option<String>,
     /// When the master last reported that it is outside the set.
     pub(super) excluded_at: Option<MonoTime>,
@@ -93,13 +93,14 @@ impl Master {
         self.failover_timeout_ms.saturating_mul(1000)
     }
 
-    /// The votes that elect the leader of a failover.
+    /// The number of votes needed to elect the leader of a failover.
     pub(super) fn votes_needed(&self) -> usize {
         let voters = self.sentinels.len() + 1;
         self.quorum.max(voters / 2 + 1)
     }
 
-    /// Where clients find the master: the promoted replica as soon as it reports the master role.
+    /// The master address to report to clients. During a failover, it is the promoted replica's as soon as that reports
+    /// the master role.
     pub(super) fn current_address(&self) -> &Address {
         let failover = self.failover.as_ref().filter(|failover| failover.step >= Step::ReconfSlaves);
         failover.and_then(|failover| failover.promoted.as_ref()).unwrap_or(&self.address)

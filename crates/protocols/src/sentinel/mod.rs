@@ -92,7 +92,7 @@ impl fmt::Display for Address {
 const DOWN_AFTER_MS: u64 = 30_000;
 const FAILOVER_TIMEOUT_MS: u64 = 180_000;
 
-/// The times that SENTINEL DEBUG shows and sets.
+/// The timing parameters that SENTINEL DEBUG shows and sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Period {
     Info,
@@ -139,7 +139,7 @@ pub enum Output {
     /// Write the configuration with `config_lines`, then call `handle_saved`. Later outputs and client replies must
     /// wait for the write.
     Save,
-    /// Publish this text on the channel of this name, and log it, as a warning if it is grave.
+    /// Publish this text on the channel `name`, and log it. If `is_grave` is set, log it as a warning.
     Event { name: String, text: String, is_grave: bool },
     /// Start a program with these arguments, and call `handle_script_started` and `handle_script_ended`.
     StartScript { script: u64, argv: Vec<String> },
@@ -182,14 +182,14 @@ pub struct Sentinel {
     masters: BTreeMap<String, Master>,
     instances: BTreeMap<InstanceKey, Instance>,
     links: BTreeMap<u64, (InstanceKey, Channel)>,
-    /// Connections by hostname that took too long to wait for, with their hostnames.
+    /// The pending connections by hostname that exceeded the lookup timeout, with their hostnames.
     slow_lookups: BTreeMap<u64, String>,
     rechecks: BTreeMap<Address, lookups::Recheck>,
     names: Names,
     scripts: Vec<Script>,
-    /// Where this sentinel is to crash in its next failover.
+    /// The steps of its next failover after which this sentinel simulates a crash.
     crashes: Vec<Crash>,
-    /// The last number that an instance or a link got.
+    /// The last number assigned to an instance or a link.
     next_number: u64,
     periods_ms: [u64; PERIODS.len()],
     /// When this sentinel entered TILT mode.
@@ -239,7 +239,7 @@ impl Sentinel {
         }
     }
 
-    /// This sentinel's name: 40 hexadecimal digits, made once.
+    /// This sentinel's ID: 40 hexadecimal digits, generated once.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -284,7 +284,7 @@ impl Sentinel {
         let is_new = !was_down && is_down(self);
         self.ask_others(name, is_new);
         if is_new {
-            // The replicas' latest INFO decides which of them is promoted.
+            // Refresh the replicas' INFO, which decides which of them is promoted.
             self.ask_replicas_for_info(name);
         }
         self.fail_over(name);
@@ -334,7 +334,7 @@ impl Sentinel {
         }
     }
 
-    /// The configuration was written, or could not be.
+    /// Handles the completion or failure of a configuration write.
     pub fn handle_saved(&mut self, is_written: bool) {
         self.is_saved = is_written;
         self.is_save_failing = !is_written;
@@ -344,7 +344,7 @@ impl Sentinel {
         }
     }
 
-    /// Is all that this sentinel has promised on disk?
+    /// Whether the current configuration, including this sentinel's votes, is on disk.
     pub fn is_saved(&self) -> bool {
         self.is_saved && !self.needs_save
     }

@@ -19,12 +19,12 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// May servers and sentinels have this address?
+    /// Whether this address is allowed for a server or sentinel under `resolve-hostnames`.
     pub(super) fn takes(&self, address: &Address) -> bool {
         self.are_taken || address.host.parse::<IpAddr>().is_ok()
     }
 
-    /// A name was reached at this address.
+    /// Records the IP address at which a hostname was reached.
     pub(super) fn learn(&mut self, host: &str, ip: IpAddr) {
         if host.parse::<IpAddr>().is_ok() {
             return;
@@ -59,7 +59,7 @@ impl Names {
 }
 
 impl Sentinel {
-    /// Notes which address a name has at the moment.
+    /// Records the current IP address of a hostname.
     pub fn learn_name(&mut self, host: &str, ip: IpAddr) {
         self.names.learn(host, ip);
         self.forget_doubles();

@@ -6,17 +6,17 @@ use super::instance::Instance;
 use super::{Address, Crash, Sentinel};
 use crate::base::time::{MonoTime, Now};
 
-/// Names and values.
+/// The field names and values of a reply.
 pub type Fields = Vec<(&'static str, String)>;
 
-/// Whether a failover could be agreed on.
+/// The result of SENTINEL CKQUORUM: whether enough sentinels are reachable for a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usable {
     /// Sentinels that can be reached, this one included.
     pub count: usize,
-    /// Do they reach the quorum for declaring the master down?
+    /// Whether the reachable sentinels meet the quorum for declaring the master down.
     pub reaches_quorum: bool,
-    /// Are they a majority of those that ever watched the master?
+    /// Whether the reachable sentinels are a majority of all known sentinels of the master.
     pub reaches_majority: bool,
 }
 
@@ -36,7 +36,7 @@ impl Sentinel {
         self.find(name).is_some()
     }
 
-    /// Where clients find a master.
+    /// The master's address, as reported to clients.
     pub fn master_address(&self, name: &[u8]) -> Option<Address> {
         let name = self.find(name)?;
         self.masters.get(&name).map(|master| self.names.told(master.current_address()))

@@ -25,9 +25,9 @@ pub enum ScriptEnd {
 pub struct PendingScript {
     /// The path and the arguments.
     pub argv: Vec<String>,
-    /// None while the script is queued.
+    /// The script's process ID; None while the script is queued.
     pub process_id: Option<u32>,
-    /// Milliseconds for which it has run, or until it is to run.
+    /// How long the script has been running, or the time until it is scheduled to run, in milliseconds.
     pub ms: u64,
     pub runs: u32,
 }
@@ -36,7 +36,7 @@ pub struct PendingScript {
 pub(super) struct Script {
     number: u64,
     argv: Vec<String>,
-    /// When it was started, or is scheduled to start.
+    /// When the script was started, or is scheduled to start.
     at: MonoTime,
     state: State,
     runs: u32,
@@ -148,7 +148,7 @@ impl Sentinel {
         self.scripts.iter().map(shown).collect()
     }
 
-    /// How many scripts run, and how many wait or run.
+    /// The number of running scripts, and the number of running or queued scripts.
     pub(super) fn script_counts(&self) -> (usize, usize) {
         (self.scripts.iter().filter(|script| script.state != State::Waiting).count(), self.scripts.len())
     }

@@ -50,7 +50,7 @@ pub enum ConfigRefusal {
     BadValue,
 }
 
-/// `yes` and `no`, in any case.
+/// Parses `yes` or `no`, ignoring case.
 pub(super) fn parse_yes_or_no(value: &str) -> Option<bool> {
     match value.to_ascii_lowercase().as_str() {
         "yes" => Some(true),
@@ -83,7 +83,7 @@ impl Sentinel {
     /// If the parameter is unknown or the value is invalid.
     pub fn check_config(&self, name: &str, value: &str) -> Result<(), ConfigRefusal> {
         let is_right = match name.to_ascii_lowercase().as_str() {
-            // A file that still contains hostnames could not be loaded with resolution disabled.
+            // Disabling resolution requires an IP address for every host, or the rewritten file could not be loaded.
             "resolve-hostnames" if parse_yes_or_no(value) == Some(false) => self.has_addresses(),
             "resolve-hostnames" | "announce-hostnames" => parse_yes_or_no(value).is_some(),
             // The fields of a hello message are comma-separated.

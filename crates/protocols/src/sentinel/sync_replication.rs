@@ -8,14 +8,16 @@ use super::master::Master;
 use super::{Output, Sentinel};
 use crate::base::log;
 
-/// Begins a server's request on the hello channel. Other sentinels ignore it as a malformed hello message.
+/// The prefix of a server's request on the hello channel. Sentinels without this feature ignore such a request as a
+/// malformed hello message.
 pub const SYNC_REPLICATION_PREFIX: &[u8] = b"sync-replication ";
 /// A master that has reported that it is outside its in-sync set counts as down for this long.
 const EXCLUDED_US: u64 = 3_000_000;
 
 impl Sentinel {
     pub(super) fn handle_sync_replication_request(&mut self, instance: InstanceKey, payload: &[u8]) {
-        // Other servers let any client publish such a message.
+        // Accept requests only from servers that support synchronous replication. On other servers, any client could
+        // publish such a message.
         let server = self.instances.get(&instance).filter(|server| server.info.is_sync_on.is_some());
         if let Some(group) = server.and_then(|server| server.master.clone()) {
             self.outputs.push_back(Output::QuorumRequest { instance, group, payload: payload.to_vec() });
@@ -52,12 +54,14 @@ impl Sentinel {
         master.in_sync_shard.as_deref().filter(|_| server.is_none_or(|server| server.info.is_sync_on == Some(true)))
     }
 
-    /// Notes a server's request, which shows that it takes part whatever its last INFO says.
+    /// Records a server's request. The request proves that the server uses synchronous replication, regardless of its
+    /// last INFO.
     pub fn note_request(&mut self, name: &str, instance: InstanceKey, members: usize, is_excluded: bool) {
         self.instances.get_mut(&instance).into_iter().for_each(|server| server.info.is_sync_on = Some(true));
         if let Some(master) = self.masters.get_mut(name).filter(|master| master.instance == instance) {
             master.excluded_at = is_excluded.then_some(self.now.mono);
-            // A member that this sentinel has not discovered could neither be promoted nor ask for its vote.
+            // Refresh INFO to discover missing members. An undiscovered member could neither be promoted nor request
+            // this sentinel's vote.
             if master.replicas.len() + 1 < members {
                 self.ask_info(instance);
             }
@@ -81,13 +85,13 @@ impl Sentinel {
             log::warning(&format!(
                 "Promoting {text} again: it has become a replica, and no other node of its in-sync set can be promoted"
             ));
-            // This delays the next attempt.
+            // Resetting `role_since` delays the next attempt.
             self.instances.get_mut(&key).into_iter().for_each(|server| server.role_since = now);
         }
     }
 
-    /// Does `shard` belong to another group? That is assumed while a server of this group reports that it is a member
-    /// of a different shard, the one that this sentinel has stored.
+    /// Whether `shard` belongs to another replication group. That is assumed while a server of this group reports
+    /// membership in the different shard that this sentinel has stored.
     pub fn is_foreign(&self, name: &str, shard: &str) -> bool {
         let Some((master, own)) =
             self.masters.get(name).and_then(|master| Some((master, master.in_sync_shard.as_ref()?)))

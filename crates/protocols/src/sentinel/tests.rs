@@ -13,18 +13,18 @@ const FIRST_SENTINEL: u16 = 26_000;
 
 #[derive(Clone, Debug)]
 struct Server {
-    /// None if the server is a master.
+    /// The port of the server's master; None if the server is a master.
     master: Option<u16>,
     priority: u64,
     offset: u64,
     is_alive: bool,
-    /// Is SLAVEOF called FOLLOW there?
+    /// Whether SLAVEOF is renamed to FOLLOW on this server.
     is_renamed: bool,
-    /// Does it accept bytes without replying?
+    /// Whether the server accepts bytes without replying.
     is_stopped: bool,
     is_loading: bool,
     is_closed_to_listeners: bool,
-    /// Lines that end its INFO, and so override the others.
+    /// Extra lines at the end of the server's INFO, which override earlier lines.
     more_info: String,
 }
 
@@ -58,7 +58,7 @@ struct World {
 }
 
 impl World {
-    /// A master at port 1 with replicas behind it, and sentinels that know the master.
+    /// Creates a master at port 1, replicas on the following ports, and sentinels that monitor the master.
     fn new(seed: u64, sentinels: usize, quorum: usize, replicas: u16) -> World {
         let server = |master| Server {
             master,
@@ -298,7 +298,7 @@ impl World {
         }
     }
 
-    /// Where each sentinel sends clients.
+    /// The master port that each sentinel reports to clients.
     fn masters(&self) -> Vec<u16> {
         let port = |sentinel: &Sentinel| sentinel.master_address(b"mymaster").map_or(0, |address| address.port);
         self.sentinels.iter().map(port).collect()
@@ -637,7 +637,7 @@ fn the_next_master_may_die_soon() {
     let second = world.masters()[0];
     world.run(2000);
     world.kill(second);
-    // Less than twice the failover timeout, which separates two attempts for one master.
+    // The time limit is less than twice the failover timeout, which normally separates two attempts for one master.
     world.run_until(8000, |world| world.masters().iter().all(|port| *port != second), "the second failover");
 }
 

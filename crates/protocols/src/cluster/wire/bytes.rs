@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
         Ok(SlotSet::from_bytes(&self.array::<SLOT_SET_BYTES>()?))
     }
 
-    /// A text in a field of fixed size, whose last byte is always a zero.
+    /// Reads a string from a fixed-size field, whose last byte is always treated as NUL.
     pub(super) fn text(&mut self, field_bytes: usize) -> Result<String, Malformed> {
         Ok(text_of(&self.take(field_bytes)?[..field_bytes - 1]))
     }
@@ -84,7 +84,7 @@ pub(super) fn put_u64(out: &mut Vec<u8>, value: u64) {
     out.extend_from_slice(&value.to_be_bytes());
 }
 
-/// A text in a field of fixed size, with at least one zero after it.
+/// Writes a string into a fixed-size field, followed by at least one NUL.
 pub(super) fn put_text(out: &mut Vec<u8>, text: &str, field_bytes: usize) {
     let end = out.len() + field_bytes;
     out.extend_from_slice(&text.as_bytes()[..text.len().min(field_bytes - 1)]);

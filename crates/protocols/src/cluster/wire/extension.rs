@@ -17,7 +17,8 @@ pub enum Extension {
     Forgotten(NodeId, u64),
     /// The shard that the sender belongs to.
     ShardId(NodeId),
-    /// Kind 4 means two things: among Valkey's nodes the IPv4 address for clients, among Redis's a secret of 40 bytes.
+    /// Type 4, whose meaning depends on the sender: the client IPv4 address in Valkey, and a 40-byte internal secret in
+    /// Redis.
     Ambiguous(Vec<u8>),
     /// The IPv6 address for clients.
     ClientIpv6(String),

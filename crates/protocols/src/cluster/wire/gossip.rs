@@ -10,19 +10,19 @@ use crate::cluster::node::{NodeFlags, NodeId};
 pub struct GossipEntry {
     /// The node that the entry describes.
     pub id: NodeId,
-    /// Unix seconds of the ping that waits for an answer, or 0.
+    /// When the unanswered ping was sent, in Unix seconds, or 0 if there is none.
     pub ping_sent: u32,
     /// Unix seconds of the last pong.
     pub pong_received: u32,
-    /// Its address.
+    /// The node's IP address.
     pub ip: String,
     /// The node's client port, or its TLS port if the bus uses TLS.
     pub port: u16,
-    /// The other port for clients, or 0.
+    /// The node's other client port (TLS or plain), or 0.
     pub other_port: u16,
-    /// Its port on the bus.
+    /// The node's cluster bus port.
     pub bus_port: u16,
-    /// Its flags as the sender sees them.
+    /// The node's flags, as the sender sees them.
     pub flags: NodeFlags,
 }
 

@@ -34,7 +34,7 @@ impl MessageFlags {
         MessageFlags(self.0 & !other.0)
     }
 
-    /// Is one of these set?
+    /// Whether any flag of `other` is set.
     pub const fn has(self, other: MessageFlags) -> bool {
         self.0 & other.0 != 0
     }
@@ -54,7 +54,7 @@ pub struct Header {
     pub sender: NodeId,
     /// The sender's master; `None` if the sender is a master.
     pub master: Option<NodeId>,
-    /// The highest epoch that it knows.
+    /// The highest epoch that the sender knows of.
     pub current_epoch: u64,
     /// The version of the claim to `slots`: a master's own, or that of a replica's master.
     pub config_epoch: u64,
@@ -66,17 +66,17 @@ pub struct Header {
     pub ip: String,
     /// The sender's client port, or its TLS port if the bus uses TLS.
     pub port: u16,
-    /// The other port for clients, or 0.
+    /// The sender's other client port (TLS or plain), or 0.
     pub other_port: u16,
     /// The sender's bus port.
     pub bus_port: u16,
     /// The sender's node flags.
     pub flags: NodeFlags,
-    /// Does it see the cluster as failed?
+    /// Whether the sender considers the cluster down.
     pub is_cluster_down: bool,
     /// The flags of this message.
     pub message_flags: MessageFlags,
-    /// What only Russet nodes report.
+    /// The status fields that only Russet nodes send.
     pub status: Status,
 }
 

@@ -1,5 +1,5 @@
-//! The messages of the cluster bus: `frame` cuts the stream of a link into packets, `Packet::parse` and `Packet::emit` are
-//! inverses. All numbers are big-endian. Deliberately absent: what a message means to the receiver.
+//! The messages of the cluster bus: `frame` splits a link's byte stream into packets, and `Packet::parse` and
+//! `Packet::emit` are inverses. All numbers are big-endian. Deliberately absent: what a message means to the receiver.
 //!
 //! ```text
 //! full    header 2256 bytes | gossip entries, 104 bytes each | extensions      (ping, pong, meet)
@@ -33,9 +33,11 @@ pub const HEAD_BYTES: usize = LIGHT_HEADER_BYTES;
 /// Set in the type of a light packet.
 const LIGHT: u16 = 0x8000;
 
-/// The longest packet other than a Pub/Sub message: gossip about every node of the largest cluster fits.
+/// The maximum length of a packet other than a Pub/Sub message. It is enough for gossip about every node of the largest
+/// cluster.
 const PLAIN_BYTES_MAX: usize = 16 << 20;
-/// The longest packet of all. Channel and message were arguments of a command once, 512 MiB each at most.
+/// The maximum length of any packet. The largest is a Pub/Sub message, whose channel and payload are command arguments
+/// of at most 512 MiB each.
 const PACKET_BYTES_MAX: usize = (1 << 30) + HEADER_BYTES + 8;
 
 /// The kinds of messages, as the header numbers them.
@@ -110,7 +112,7 @@ pub enum Body {
         config_epoch: u64,
         slots: Box<SlotSet>,
     },
-    /// The sender asks its master to hold writes back, for a manual failover.
+    /// The sender asks its master to pause writes for a manual failover.
     MfStart,
     Module {
         id: [u8; 8],

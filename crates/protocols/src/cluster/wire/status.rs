@@ -44,17 +44,17 @@ impl StatusFlags {
     pub(crate) const YIELDING: StatusFlags = StatusFlags(1 << 2);
     /// The sender is shutting down.
     pub(crate) const SHUTTING_DOWN: StatusFlags = StatusFlags(1 << 3);
-    /// The sender has requested votes and still counts them.
+    /// The sender has requested votes, and its election is still open.
     pub(crate) const ELECTING: StatusFlags = StatusFlags(1 << 4);
     /// The sender is a candidate because its master has exited or is yielding.
     pub(crate) const EARLY_CANDIDATE: StatusFlags = StatusFlags(1 << 5);
-    /// In the reply to a ping: the slots that the ping claimed are still the receiver's.
+    /// Sent in the reply to a ping: the slots that the ping claimed still belong to its sender.
     pub(crate) const CONFIRMED: StatusFlags = StatusFlags(1 << 8);
-    /// To a replica of the sender: its replication link is connected and keeps up.
+    /// Sent to a replica of the sender: its replication link is connected and keeps up.
     pub(crate) const IN_SYNC: StatusFlags = StatusFlags(1 << 9);
-    /// To a replica: the process `master_run` of its master has exited.
+    /// Sent to a replica: its master's process `master_run` has exited.
     pub(crate) const MASTER_EXITED: StatusFlags = StatusFlags(1 << 10);
-    /// To a replica: the sender still has a link with its master.
+    /// Sent to a replica: the sender still has a link to that replica's master.
     pub(crate) const MASTER_LINKED: StatusFlags = StatusFlags(1 << 11);
     /// The sender can take part in synchronous replication.
     pub(crate) const SYNC_REPLICATION: StatusFlags = StatusFlags(1 << 12);
@@ -62,7 +62,7 @@ impl StatusFlags {
     pub(crate) const MEMBER: StatusFlags = StatusFlags(1 << 13);
     /// The sender is a master outside its shard's in-sync set, and wants a member to be elected.
     pub(crate) const EXCLUDED: StatusFlags = StatusFlags(1 << 14);
-    /// To a former master: less than the node timeout ago, the sender voted to replace it without awaiting that timeout.
+    /// Sent to a former master: less than the node timeout ago, the sender voted to replace it in an early failover.
     pub(crate) const REPLACED_EARLY: StatusFlags = StatusFlags(1 << 15);
 
     pub(crate) const fn of(durability: Durability) -> StatusFlags {
@@ -73,7 +73,7 @@ impl StatusFlags {
         [Durability::None, Durability::Rdb, Durability::Aof, Durability::AofAlways][(self.0 >> 6 & 3) as usize]
     }
 
-    /// These flags, and `other` if the condition holds.
+    /// Returns these flags, plus `other` if `condition` is true.
     #[must_use]
     pub(crate) const fn or_if(self, other: StatusFlags, condition: bool) -> StatusFlags {
         if condition { StatusFlags(self.0 | other.0) } else { self }

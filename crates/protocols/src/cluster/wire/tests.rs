@@ -93,7 +93,7 @@ fn no_bytes_make_the_parser_panic() {
         let (_, bytes) = RECORDINGS[round % RECORDINGS.len()];
         let mut broken = bytes.to_vec();
         for _ in 0..=rng.below(4) {
-            // Lengths and counts are in the header and the body. Any slot bitmap is valid.
+            // Corrupt only the header fields and the body, which hold lengths and counts. Any slot bitmap is valid.
             let places = [0..80, 2128..broken.len().max(2129)];
             let place = &places[rng.below(2) as usize];
             let at = place.start + rng.below((place.end - place.start) as u64) as usize;

@@ -20,11 +20,11 @@ pub struct Greeting {
     pub port: u16,
     /// replica-announce-ip.
     pub announced_ip: Vec<u8>,
-    /// The version of Valkey whose files it reads.
+    /// The Valkey version to announce, which tells the master what RDB format this replica can load.
     pub version: &'static str,
-    /// The replication ID of its dataset.
+    /// The replication ID of this replica's dataset.
     pub replid: String,
-    /// Its replication offset; None requests a full sync.
+    /// This replica's replication offset; None requests a full sync.
     pub offset: Option<ReplOffset>,
     /// Is the other server asked to become a master?
     pub is_failover: bool,
@@ -36,14 +36,15 @@ pub struct Greeting {
     pub cluster: Option<ClusterGreeting>,
     /// The offer to take part in synchronous replication.
     pub introduction: Introduction,
-    /// Is this replica in its shard's in-sync set, and has `sync-replication`? Also set while a master recovers.
+    /// Whether this replica has `sync-replication` enabled and is in its shard's in-sync set. Also set while a master
+    /// recovers its data.
     pub is_member: bool,
 }
 
 /// What a replica offers to a master that has restarted with less data. Each is a capability in the handshake.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offers {
-    /// It wants `-EMPTYMASTER` instead of a full sync from a master that has restarted without data.
+    /// This replica wants `-EMPTYMASTER` instead of a full sync from a master that has restarted without data.
     pub keeps_data: bool,
     /// This replica can be elected to replace a master that has restarted empty.
     pub replaces_empty: bool,
@@ -58,11 +59,11 @@ pub struct Offers {
 /// The part of the handshake that identifies both nodes.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterGreeting {
-    /// The node that this replica means to replicate.
+    /// The ID of the node that this replica intends to replicate.
     pub master_id: String,
-    /// This node.
+    /// This node's ID.
     pub node_id: String,
-    /// Names this replication link.
+    /// A token that identifies this replication link.
     pub stream_token: String,
     /// This node's `cluster-pinned-databases`.
     pub pinned: PinnedDatabases,
@@ -89,7 +90,8 @@ impl Master {
         match &mut self.phase {
             Phase::Ping => {
                 let tolerated = ["NOAUTH", "NOPERM", "ERR operation not permitted"];
-                // A member without `replica-serve-stale-data` serves nobody but its recovering master.
+                // An in-sync member with `replica-serve-stale-data no` replies MASTERDOWN to PING, but still serves its
+                // recovering master.
                 let is_stale_member = greeting.offers.is_recovering && line.starts_with("-MASTERDOWN");
                 if error
                     .is_some_and(|error| !is_stale_member && !tolerated.iter().any(|start| error.starts_with(start)))
@@ -131,7 +133,7 @@ impl Master {
                 if !greeting.is_failover || step != Some(Step::GiveUp) {
                     return step;
                 }
-                // An earlier request promoted the target, and the reply was lost.
+                // If the target is already a master, an earlier request promoted it and the reply was lost.
                 let is_master = self.is_nearly_ready || line.contains("PSYNC FAILOVER can't be sent to a master");
                 Some(if is_master { Step::TakenOver } else { Step::Rejected })
             }
@@ -189,7 +191,8 @@ impl Master {
         let has_pinned = greeting.cluster.as_ref().is_some_and(|cluster| !cluster.pinned.is_empty());
         let is_master = match self.phase {
             Phase::Identifying if line.starts_with("-WRONGNODE") => false,
-            // Such a master would not withhold the keys of a database that only this node pins.
+            // A master that rejects this option does not support pinned databases, and would send the keys of a
+            // database that only this node pins.
             Phase::Identifying if line != "+OK" && has_pinned => {
                 log::warning(&format!(
                     "The master {}:{} does not support cluster-pinned-databases ({line}); not syncing from it. Upgrade \
@@ -209,7 +212,8 @@ impl Master {
                 true
             }
             _ if line.starts_with('$') => return None,
-            // The replication user may lack the permission. Redis does not check at all.
+            // Tolerate errors: the replication user may lack permission for this check, which Redis does not perform at
+            // all.
             _ => line == expected || line.starts_with('-') && !line.contains("cluster support disabled"),
         };
         if !is_master {
@@ -222,8 +226,9 @@ impl Master {
         Some(self.ask(greeting))
     }
 
-    /// Would this reply to PSYNC replace a member's data by those of a server that may belong to another shard? An older
-    /// master of the same shard cannot confirm it either, but soon drops this replica from the set.
+    /// Whether to refuse this PSYNC reply because it would replace an in-sync member's data with that of a server that
+    /// may belong to another shard. An older-version master of the same shard cannot confirm its shard either, but soon
+    /// drops this replica from the set.
     fn refuses_full_sync(&mut self, line: &str, greeting: &Greeting) -> bool {
         let is_full_sync = line.starts_with('+') && !line.starts_with("+CONTINUE");
         if !(is_full_sync && self.is_unconfirmed && greeting.is_member) {
@@ -318,7 +323,7 @@ impl Master {
         }
     }
 
-    /// The master wants to send the snapshot on another connection.
+    /// Handles the master's request to transfer the snapshot on a second connection.
     fn split(&mut self, way: Option<Way>) -> Step {
         let Some(way) = way else { return Step::GiveUp };
         log::notice("PSYNC is not possible, initialize RDB channel.");

@@ -28,7 +28,7 @@ struct Latest {
 }
 
 impl Follower {
-    /// The state of a process whose predecessor may have granted leases.
+    /// The initial state after a restart, which assumes that the previous process may have granted leases.
     pub fn after_restart(now: MonoTime) -> Follower {
         let unknown = (Term { number: u64::MAX, ..Term::default() }, now.plus_us(LEASE_WAIT_US));
         Follower { leases: BTreeMap::from([(CopyId::default(), unknown)]), ..Follower::default() }
@@ -41,7 +41,8 @@ impl Follower {
         self.leases.insert(master, (term, now.plus_us(LEASE_WAIT_US)));
     }
 
-    /// The acknowledgement to send on this link, if the master has sent heartbeats there and anything is new.
+    /// The acknowledgement to send on this link, if the master sends heartbeats on it and the offset or heartbeat has
+    /// changed.
     pub fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: ReplOffset) -> Option<Ack> {
         let stamp = self.latest.filter(|latest| latest.link == link)?.stamp;
         (self.sent.replace((offset, stamp)) != Some((offset, stamp))).then_some(Ack { copy, promised, offset, stamp })
@@ -57,14 +58,14 @@ impl Follower {
         self.latest.filter(|latest| latest.master == master).map(|latest| latest.at)
     }
 
-    /// Ends the lease of a former master, which has introduced itself as a replica that knows of this term.
+    /// Ends the lease granted to a former master, which has introduced itself as a replica and knows of this term.
     pub fn release(&mut self, master: CopyId, promised: Term) {
         if self.leases.get(&master).is_some_and(|(term, _)| *term <= promised) {
             self.leases.remove(&master);
         }
     }
 
-    /// From when on this node may serve as a master.
+    /// The earliest time at which this node may serve as a master, after the leases that it granted have expired.
     pub fn free_at(&self) -> MonoTime {
         self.leases.values().map(|(_, until)| *until).max().unwrap_or_default()
     }

@@ -9,19 +9,20 @@ use super::{HEARTBEAT_US, LEASE_US};
 use crate::base::commit::{CommitEpoch, ReplOffset};
 use crate::base::time::MonoTime;
 
-/// The master starts to wait for a replica that reaches the end of the log within this time.
+/// The master starts to wait for a replica's acknowledgements once that replica catches up with the log within this
+/// time.
 const CATCH_UP_US: u64 = 2 * HEARTBEAT_US;
-/// A copy that has been silent for this long is dropped early if another answers from its address, as after a full
-/// sync, or if that is the master's own address.
+/// A member that has been silent for this long is dropped early if a different copy of the data answers from its
+/// address, as after a full sync, or if its address is the master's own.
 const REPLACED_US: u64 = 2 * HEARTBEAT_US;
 /// Beyond this many uncommitted batches, further ones are merged into the last.
 const BATCHES_MAX: usize = 4096;
 
-/// The writes of one turn.
+/// The writes of one event loop iteration.
 #[derive(Clone, Copy, Debug)]
 struct Batch {
     epoch: CommitEpoch,
-    /// The replication offset after them.
+    /// The replication offset after these writes.
     end: ReplOffset,
     at: MonoTime,
 }
@@ -33,13 +34,14 @@ struct Peer {
     lease_until: MonoTime,
     /// The arrival time of the replica's last heartbeat echo that was fast enough to sustain a lease.
     heard_at: MonoTime,
-    /// Does the committed or the proposed record list it?
+    /// Whether the committed or the proposed record lists this replica as a member.
     is_listed: bool,
-    /// Set while the replica is awaited but not yet in the record: the offset that was committed without it.
+    /// Set while the master waits for this replica although the record does not list it yet. It holds the offset that
+    /// was committed without the replica.
     joins_from: Option<ReplOffset>,
-    /// The lag counts from this time on.
+    /// The time from which the replica's lag is measured.
     waited_since: MonoTime,
-    /// The end of the log at some time, to measure how quickly it catches up.
+    /// A past end offset of the log and its time, to measure how quickly the replica catches up.
     target: Option<(ReplOffset, MonoTime)>,
     may_join_at: MonoTime,
 }
@@ -89,13 +91,14 @@ impl Members {
         self.batches.back().map_or(0, |last| last.end.bytes_since(first))
     }
 
-    /// Until when no other member can serve as a master.
+    /// The end of this master's lease, until which no other member can serve as a master.
     pub fn lease_until(&self) -> MonoTime {
         let waited = self.peers.values().filter(|peer| peer.is_waited_for());
         waited.map(|peer| peer.lease_until).min().unwrap_or(MonoTime(u64::MAX))
     }
 
-    /// Counts an acknowledgement while the log ends at `end`. True if the set may have to change.
+    /// Handles an acknowledgement; `end` is the current end of the log. Returns true if the in-sync set may have to
+    /// change.
     pub fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: ReplOffset, address: impl FnOnce() -> String) -> bool {
         let peer = self.peers.entry(ack.copy).or_default();
         let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
@@ -122,12 +125,13 @@ impl Members {
         peer.joins_from.is_some()
     }
 
-    /// Waits for exactly these replicas, besides those that are joining. `last_heard` is when a new member was last
-    /// known to run.
+    /// Sets the replicas whose acknowledgements are required, in addition to those that are joining. `last_heard`
+    /// returns when a new member was last known to be running.
     pub fn list(&mut self, now: MonoTime, listed: &[&Member], last_heard: impl Fn(CopyId) -> MonoTime) {
         for (copy, peer) in &mut self.peers {
             if peer.is_listed && listed.iter().all(|member| member.copy != *copy) {
-                // A replica that cannot keep up would otherwise stall the writes again at once.
+                // Delay the replica's rejoining. If it cannot keep up, it would otherwise stall writes again
+                // immediately.
                 (peer.is_listed, peer.may_join_at) = (false, now.plus_us(LEASE_US));
             }
         }
@@ -175,12 +179,13 @@ impl Members {
         outsiders.map(|(copy, peer)| Member { copy: *copy, address: peer.address.clone() })
     }
 
-    /// Restarts the timeouts after this master itself was blocked, which is no fault of the replicas.
+    /// Restarts the replicas' timeouts after this master itself was blocked, because the replicas did not cause that
+    /// delay.
     pub fn excuse(&mut self, now: MonoTime) {
         self.peers.values_mut().for_each(|peer| (peer.heard_at, peer.waited_since) = (now, now));
     }
 
-    /// Forgets the replicas at the start of a term. The uncommitted writes stay.
+    /// Resets the replicas' state at the start of a term. The uncommitted writes are kept.
     pub fn begin_term(&mut self) {
         self.peers.clear();
     }

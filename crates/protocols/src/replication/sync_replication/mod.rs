@@ -15,7 +15,8 @@ pub mod wire;
 pub const HEARTBEAT_US: u64 = 100_000;
 /// A replica's echo of a heartbeat lets the master serve for this long after it sent the heartbeat.
 pub const LEASE_US: u64 = 500_000;
-/// A replica does not serve as a master for this long after its last echo. The surplus covers clocks of different rates.
+/// After its last heartbeat echo, a replica does not serve as a master for this long. The margin over `LEASE_US` allows
+/// for clock drift.
 pub const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
 
 /// A rule of the protocol. The simulator disables one at a time, to prove that its checker detects the consequences.
@@ -27,17 +28,17 @@ pub enum Rule {
     HoldReads,
     /// The master waits for a member until a quorum has stored a record without it.
     StoreBeforeDrop,
-    /// A replica is added only after it has everything that was committed without it.
+    /// A replica joins the in-sync set only after it has every write that was committed without it.
     WaitBeforeAdd,
-    /// Only a member of the newest record may take it.
+    /// Only a member listed in the newest record may take over that record as master.
     OnlyMembers,
-    /// A node that restarts without proof of its data is no member.
+    /// A node that restarts without proof that its data is complete is not a member.
     ProveData,
     /// The master serves only under a lease from every member.
     Lease,
     /// A promoted replica waits until the leases that it granted have expired.
     WaitOutLease,
-    /// A new master commits its log before it reveals any of it.
+    /// A new master commits its log before it serves any data from it.
     CommitLogFirst,
     /// A demoted master closes the connections that have held replies.
     CloseUnknown,

@@ -11,20 +11,20 @@ use super::record::{CopyId, Member, Record, Register, StoreId, Term, TransferSte
 use super::wire::{COUNTER_MAX, SentinelView};
 use crate::base::time::MonoTime;
 
-/// The first and the longest pause between two requests for the same answers.
+/// The initial and the maximum interval between retries of a request to the voters.
 const RETRY_US: (u64, u64) = (50_000, 500_000);
-/// The pause between two requests while no answer is needed.
+/// The interval between requests to the voters while no answer is needed.
 const IDLE_US: u64 = 1_000_000;
 /// A forced takeover waits this long for a quorum, and then proceeds with the voters that have answered.
 const FORCE_WAIT_US: u64 = 1_000_000;
-/// A forced takeover skips this many terms, since it may not hear of the highest one.
+/// The number of terms that a forced takeover skips, because it may not have learned the highest term.
 const FORCE_TERMS: u64 = 1000;
 
 /// A node that should be a voter: a master with slots, or a sentinel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Elector {
     pub name: String,
-    /// Is it known to be a server without synchronous replication?
+    /// Whether the node is known not to support synchronous replication.
     pub is_unsupported: bool,
 }
 
@@ -38,24 +38,26 @@ pub struct Answer {
     pub sentinel: Option<SentinelView>,
 }
 
-/// A member of whose data a master has a complete copy.
+/// An in-sync member from which a master has copied the complete dataset.
 #[derive(Clone, Copy, Debug)]
 pub struct Sponsor {
     pub copy: CopyId,
-    /// The copy is from after this promise, so it has every write that was committed in a lower term.
+    /// The sponsor's promised term. The copy was made after this promise, so it contains every write that was committed
+    /// in a lower term.
     pub promised: Term,
 }
 
-/// The facts that decide whether a master may take the record.
+/// The facts that decide whether a master may take ownership of its shard's in-sync record.
 pub struct Candidacy<'a> {
     pub now: MonoTime,
     pub myself: &'a Member,
-    /// Is it a member of the newest record that it knows?
+    /// Whether this master is a member of the newest record that it knows.
     pub is_member: bool,
     pub sponsor: Option<Sponsor>,
     /// Is `sync-replication` set?
     pub is_enabled: bool,
-    /// Does the cluster, or do the sentinels, regard this node as the master? Rivals would otherwise depose each other in turn.
+    /// Whether the cluster, or the sentinels, regard this node as the master. Without this condition, competing masters
+    /// would keep deposing each other.
     pub is_endorsed: bool,
     pub electors: &'a [Elector],
 }
@@ -84,7 +86,7 @@ enum Phase {
 pub struct Proposer {
     phase: Phase,
     answers: BTreeMap<String, Answer>,
-    /// Answers from this time on are fresh. None while none are needed.
+    /// Answers count as fresh from this time on. None while no answers are needed.
     asking_since: Option<MonoTime>,
     ask_at: MonoTime,
     retry_us: u64,
@@ -93,13 +95,13 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts again with a survey, as after a change of role.
+    /// Abandons the current term and restarts by surveying the voters, for example after a role change.
     pub fn resign(&mut self, now: MonoTime) {
         (self.phase, self.asking_since, self.forced_at) = (Phase::Surveying, None, None);
         self.ask_now(now);
     }
 
-    /// Takes the record whether or not this node is a member, and without a quorum if none answers.
+    /// Forces a takeover of the record, even if this node is not a member, and without a quorum if none answers.
     pub fn force(&mut self, now: MonoTime) {
         self.resign(now);
         self.forced_at = Some(now);
@@ -215,7 +217,7 @@ impl Proposer {
         self.asking_since = None;
         match self.committed() {
             Some(record) if !record.is_active() => self.resign(now),
-            // The other shard of a transfer acts only on committed records.
+            // Notify the voters immediately, because the other shard of a slot transfer acts only on committed records.
             Some(record) if !record.transfers.is_empty() => self.ask_now(now),
             _ => {}
         }
@@ -234,7 +236,7 @@ impl Proposer {
         }
         let since = self.begin_asking(now);
         if !self.has_heard(&wanted, since) {
-            // New voters that do not answer must not delay other changes.
+            // Keep the committed voter list, so that new voters that do not answer cannot delay other changes.
             wanted.next_voters.clone_from(&self.committed()?.next_voters);
             if self.committed() == Some(&wanted) || !self.has_heard(&wanted, since) {
                 return None;
@@ -248,7 +250,8 @@ impl Proposer {
         Some(Register { promised: version.term, record: Some(wanted) })
     }
 
-    /// Takes the next step from a record's voters toward the electors: first both lists, then the new one.
+    /// Moves a record's voters one step toward the current electors, by joint consensus: first both lists are required,
+    /// then only the new one.
     pub fn follow_electors(&self, record: &mut Record, electors: &[Elector]) {
         if !record.next_voters.is_empty() {
             record.voters = std::mem::take(&mut record.next_voters);
@@ -282,7 +285,7 @@ impl Proposer {
         (self.ask_at, self.retry_us) = (now, RETRY_US.0);
     }
 
-    /// Is a request due? `is_urgent` repeats it quickly even if no answer is needed.
+    /// Whether a request to the voters is due. With `is_urgent`, requests repeat quickly even if no answer is needed.
     pub fn poll_ask(&mut self, now: MonoTime, is_urgent: bool) -> bool {
         if now < self.ask_at {
             return false;
@@ -342,7 +345,8 @@ impl Proposer {
         self.answers.get(&voter.name).filter(|answer| answer.store == voter.store)
     }
 
-    /// Without a record no quorum is defined, so a first record needs every elector.
+    /// Whether every elector has given a wanted answer. A shard's first record needs all electors, because no quorum is
+    /// defined without a record.
     fn have_all(&self, electors: &[Elector], is_wanted: impl Fn(&Answer) -> bool) -> bool {
         !electors.is_empty() && self.answering(electors, is_wanted).len() == electors.len()
     }
@@ -383,7 +387,8 @@ mod tests {
             }
         }
 
-        /// Exchanges registers with the reachable voters until nothing changes, pursuing these electors.
+        /// Exchanges registers with the reachable voters until nothing changes, while moving the voter list toward
+        /// these electors.
         fn run(&mut self, voters: &mut [Register; 4], reachable: &[usize], electors: &[usize]) {
             let elector = |index: &usize| Elector { name: index.to_string(), is_unsupported: false };
             let electors: Vec<Elector> = electors.iter().map(elector).collect();

@@ -11,14 +11,14 @@ pub struct StoreId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CopyId(pub u64);
 
-/// A master's tenure. No two proposers use the same term.
+/// A term identifies one master's tenure. No two proposers use the same term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Term {
     pub number: u64,
     pub(crate) proposer: StoreId,
 }
 
-/// Orders the records of a shard.
+/// A record's version, which orders the records of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     pub term: Term,
@@ -27,7 +27,7 @@ pub struct Version {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Voter {
-    /// The beginning of its node id or sentinel id.
+    /// A prefix of the voter's node ID or sentinel ID.
     pub name: String,
     pub store: StoreId,
 }
@@ -35,29 +35,29 @@ pub struct Voter {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Member {
     pub copy: CopyId,
-    /// Only for display to operators.
+    /// The member's address, used only for display to operators.
     pub address: String,
 }
 
-/// A shard's part in the change of owner of a slot migration.
+/// One shard's state in the ownership transfer of a slot migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The name of the migration.
     pub name: String,
     /// The other shard.
     pub peer: String,
-    /// Inclusive ranges.
+    /// The transferred slots, as inclusive ranges.
     pub slots: Vec<(u16, u16)>,
     pub step: TransferStep,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferStep {
-    /// The source serves the slots no more, unless the target refuses them.
+    /// The source has offered the slots, and no longer serves them unless the target refuses them.
     Offered,
     /// The target owns the slots that this version of the source's record offered.
     Taken(Version),
-    /// The target will never take them.
+    /// The target will never accept the slots that this version of the source's record offered.
     Refused(Version),
 }
 
@@ -65,9 +65,9 @@ pub enum TransferStep {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub version: Version,
-    /// Sorted, and including the master. Empty if synchronous replication has been turned off.
+    /// The members, sorted and including the master. Empty if synchronous replication has been turned off.
     pub members: Vec<Member>,
-    /// Sorted.
+    /// The voters, in sorted order.
     pub voters: Vec<Voter>,
     /// The voters that are replacing `voters`. A quorum needs a majority of both lists meanwhile.
     pub(crate) next_voters: Vec<Voter>,
@@ -77,7 +77,7 @@ pub struct Record {
 /// A node's stored state for one shard. Both fields only grow, so messages may be lost, repeated or reordered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Register {
-    /// The highest term that the node has heard of. It counts toward no quorum of a lower term.
+    /// The highest term that the node has seen. The node does not count toward a quorum for any lower term.
     pub promised: Term,
     pub record: Option<Record>,
 }

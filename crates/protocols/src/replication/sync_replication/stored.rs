@@ -14,11 +14,11 @@ pub struct Stored {
     format: u32,
     pub store: StoreId,
     pub copy: CopyId,
-    /// Lets `copy` survive a restart.
+    /// The proof of the node's data, which keeps `copy` valid across a restart.
     pub proof: Option<Proof>,
     /// This node's shard. In a cluster it is the shard id; under Sentinel it is random.
     pub shard: String,
-    /// By shard.
+    /// The registers, by shard ID.
     pub registers: BTreeMap<String, Register>,
     /// On a sentinel, the shard of each master, by the master's name.
     pub shards: BTreeMap<String, String>,
@@ -35,7 +35,7 @@ pub enum Proof {
     RdbSaved(String),
 }
 
-/// A point in the life of an AOF. Later points compare as greater.
+/// A position in an AOF's history. Later positions compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AofMark {
     pub base_seq: u64,

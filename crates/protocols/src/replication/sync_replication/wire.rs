@@ -6,7 +6,7 @@ use super::record::{CopyId, Record, Register, StoreId, Term, TransferStep, Voter
 use crate::base::commit::ReplOffset;
 use crate::base::slot::SLOTS;
 
-/// The longest message. It fits the voters of the largest cluster.
+/// The maximum length of a message. It is enough for the voters of the largest cluster.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The argument of the PING by which a master asks its replicas to open their acknowledgement links.
 pub const LINK_REQUEST: &[u8] = b"sync-replication";
@@ -29,7 +29,8 @@ pub enum Kind {
     Request {
         /// Has a quorum stored the register's record?
         is_committed: bool,
-        /// Is the sender a master that must be replaced, because it is no member or is shutting down?
+        /// Whether the sender is a master that must be replaced, because it is not in the in-sync set or is shutting
+        /// down.
         is_excluded: bool,
     },
     Reply(Option<SentinelView>),
@@ -37,23 +38,23 @@ pub enum Kind {
     SlotRequest(u16),
 }
 
-/// A sentinel's view of the group of the server that asked.
+/// A sentinel's view of the replication group to which the requesting server belongs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentinelView {
-    /// Does it regard that server as the master?
+    /// Whether the sentinel regards the requesting server as the master.
     pub is_master: bool,
     /// The names of all sentinels, each with whether it is reachable.
     pub sentinels: Vec<(String, bool)>,
 }
 
-/// From a master to a replica, on the acknowledgement link.
+/// A heartbeat from a master to a replica, sent on the acknowledgement link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The master's monotonic clock, in microseconds.
     pub stamp: u64,
     pub copy: CopyId,
     pub shard: String,
-    /// The record is left out if this link has carried it before.
+    /// The master's register. Its record is omitted if it has already been sent on this link.
     pub register: Register,
 }
 
@@ -61,32 +62,32 @@ pub struct Heartbeat {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     pub copy: CopyId,
-    /// A master of a lower term must not count this acknowledgement.
+    /// The replica's promised term. A master with a lower term must not count this acknowledgement.
     pub promised: Term,
     /// The replication offset up to which the replica has the stream, on disk if its `appendfsync` is `always`.
     pub offset: ReplOffset,
-    /// The stamp of the latest heartbeat. The echo grants a lease.
+    /// The timestamp of the latest heartbeat. Echoing it grants the master a lease.
     pub(crate) stamp: u64,
 }
 
 /// A replica's capability in the handshake. Other servers ignore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introduction {
-    /// Names the replication link, for `REPLCONF ack-for`.
+    /// A token that identifies the replication link in `REPLCONF ack-for`.
     pub stream_token: String,
-    /// Empty unless the replica has an active record.
+    /// The replica's shard ID. Empty unless the replica has an active record.
     pub shard: String,
     pub copy: CopyId,
     pub promised: Term,
     /// May the replica be promoted without an operator?
     pub is_eligible: bool,
-    /// Set if a master that has this replica's data may rely on `copy` and `promised`: a checksum of the slots that the
-    /// master must own. Older releases omit the field.
+    /// A checksum of the slots that the master must own. If it is set, a master that has copied this replica's data may
+    /// rely on `copy` and `promised`. Older releases omit the field.
     pub sponsored_slots: Option<u64>,
 }
 
 impl Message {
-    /// None if the bytes are malformed.
+    /// Parses a message. None if the bytes are malformed.
     pub fn parse(bytes: &[u8]) -> Option<Message> {
         let message: Message = parse_json(bytes)?;
         let mut sentinels = match &message.kind {
@@ -138,7 +139,7 @@ impl Ack {
 }
 
 impl Introduction {
-    /// None if this is another capability.
+    /// Parses the capability. None if the text is a different capability.
     pub fn parse(text: &[u8]) -> Option<Introduction> {
         let text = std::str::from_utf8(text).ok().filter(|text| is_word(text))?;
         let mut fields = text.strip_prefix("sync/")?.split('/');
