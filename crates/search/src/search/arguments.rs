@@ -15,12 +15,12 @@ pub fn is_keyword(argument: &[u8], keyword: &str) -> bool {
     argument.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
-/// The value that a table gives for a keyword.
+/// Looks up the value for a keyword in a table.
 pub fn lookup<T: Copy>(table: &[(&str, T)], argument: &[u8]) -> Option<T> {
     table.iter().find(|(keyword, _)| is_keyword(argument, keyword)).map(|&(_, value)| value)
 }
 
-/// The keyword that a table gives for a value.
+/// Looks up the keyword for a value in a table.
 pub fn keyword_of<T: PartialEq>(table: &[(&'static str, T)], value: T) -> &'static str {
     table.iter().find(|(_, other)| *other == value).expect("the table lists every value").0
 }
@@ -70,7 +70,7 @@ pub fn unsupported(feature: &str) -> CommandError {
     CommandError::err(format!("{feature} is not supported"))
 }
 
-/// Fails if a count exceeds its limit. `noun` is in the plural.
+/// Fails if a count exceeds its limit. `noun` is the plural noun for the error message.
 pub fn check_limit(count: usize, limit: usize, noun: &str) -> Result<(), CommandError> {
     if count > limit { Err(CommandError::err(format!("too many {noun}: the limit is {limit}"))) } else { Ok(()) }
 }

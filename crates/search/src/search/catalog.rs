@@ -26,7 +26,7 @@ pub struct Catalog {
     definitions: Vec<Definition>,
 }
 
-/// Identifies the content of a catalog. Of two catalogs, that with the greater stamp is kept.
+/// Identifies a version of the catalog's content. When two catalogs differ, the one with the greater stamp wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stamp {
     pub version: u64,
@@ -86,7 +86,8 @@ impl Change {
 }
 
 impl Catalog {
-    /// A catalog of definitions from a file. Those that no command could add are skipped with a warning.
+    /// Creates a catalog from the definitions in a file. Definitions that a command would reject are skipped with a
+    /// warning.
     pub fn new(version: u64, definitions: Vec<Definition>) -> Catalog {
         let mut catalog = Catalog { version, definitions: Vec::new() };
         let warn = |name: &[u8], result: Result<usize, CommandError>| {
@@ -158,7 +159,7 @@ impl Catalog {
         Ok(self.definitions[position].schema.clone())
     }
 
-    /// The commands that turn the definitions of `older` into these.
+    /// The commands that transform the catalog `older` into this one.
     pub fn commands_since(&self, older: &Catalog) -> Vec<Words> {
         let (mut removals, mut schemas, mut aliases) = (Vec::new(), Vec::new(), Vec::new());
         let counterpart = |catalog: &'_ Catalog, schema: &Schema| catalog.position(&schema.name);
@@ -203,7 +204,7 @@ impl Catalog {
         vec![b"_FT.VERSION".to_vec(), self.version.to_string().into_bytes()]
     }
 
-    /// The stamp of this content. It takes time proportional to the size of all definitions.
+    /// Computes the catalog's stamp, in time proportional to the size of all definitions.
     pub fn stamp(&self) -> Stamp {
         let digest = self
             .commands_since(&Catalog::default())
@@ -237,7 +238,7 @@ impl Catalog {
         self.definitions.binary_search_by(|definition| definition.schema.name.as_slice().cmp(name))
     }
 
-    /// The position of the index with this alias, and that of the alias in its list.
+    /// The position of the index that has this alias, and the alias's position in that index's list.
     fn find_alias(&self, alias: &[u8]) -> Option<(usize, usize)> {
         self.definitions.iter().enumerate().find_map(|(position, definition)| {
             Some((position, definition.aliases.binary_search_by(|known| known.as_slice().cmp(alias)).ok()?))
@@ -283,7 +284,7 @@ impl Catalog {
     }
 }
 
-/// Renames a command of `Catalog::commands_since` for the replicas in a cluster.
+/// Renames a command from `Catalog::commands_since` to the internal form that is propagated to replicas in a cluster.
 pub fn rename_for_shard(words: &mut Words) {
     if let Some(change) =
         Change::ALL.into_iter().find(|change| words.first().is_some_and(|name| name == change.command()))

@@ -21,9 +21,9 @@ use crate::types::json;
 /// The part of the keyspace that one step of a query may read.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
-    /// The current time in milliseconds. Documents that expired before it do not match.
+    /// The current time in milliseconds. Documents that expired earlier do not match.
     pub now_ms: i64,
-    /// The entry of a key, with no side effect.
+    /// Looks up a key's entry without side effects.
     pub read: &'a dyn Fn(&[u8]) -> Option<EntryRef<'a>>,
     /// If set, a document is counted or returned only if this function accepts its key.
     pub allows: Option<KeyFilter<'a>>,
@@ -58,7 +58,7 @@ impl Budget {
         result
     }
 
-    /// Must the step return?
+    /// Whether the budget is exhausted, so that the step must return.
     #[inline]
     pub fn is_spent(&self) -> bool {
         self.0 == 0

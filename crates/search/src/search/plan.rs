@@ -84,7 +84,7 @@ impl Plan {
         if let Plan::Aggregate(request) = self { request.cursor() } else { None }
     }
 
-    /// None for FT.INFO, which reads no documents.
+    /// Creates the per-shard collector. None for FT.INFO, which reads no documents.
     ///
     /// # Errors
     /// If the query exceeds a limit on this index.

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::schema::{Language, Schema};
 
-/// The word that stands for punctuation or a line end between two ideographs, which keeps them from being adjacent.
+/// A placeholder word for punctuation or a line end between two ideographs, so that they do not count as adjacent.
 pub const CLAUSE_END: &[u8] = "。".as_bytes();
 
 /// The words of a text, unescaped and in lower case.
@@ -63,7 +63,8 @@ pub fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
     lower.into()
 }
 
-/// Does the index omit this word? The word and the index's own stop words are in lower case, and those are in order.
+/// Whether the index omits this word as a stop word. The word must be in lower case; the schema's stop words are in
+/// lower case and sorted.
 pub fn is_stop_word(schema: &Schema, word: &[u8]) -> bool {
     match &schema.stop_words {
         Some(stop_words) => stop_words.binary_search_by(|stop_word| stop_word[..].cmp(word)).is_ok(),
@@ -90,7 +91,7 @@ fn is_ideograph(character: char) -> bool {
         && character.is_alphanumeric()
 }
 
-/// None if the text is empty or begins with invalid UTF-8.
+/// The first character of a text. None if the text is empty or begins with invalid UTF-8.
 fn first_character(text: &[u8]) -> Option<char> {
     text[..text.len().min(4)].utf8_chunks().next()?.valid().chars().next()
 }

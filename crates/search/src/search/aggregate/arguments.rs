@@ -26,7 +26,7 @@ pub struct Arguments<'a> {
     pub clauses: Vec<Clause<'a>>,
 }
 
-/// A step as it was written.
+/// One pipeline step as written in the request, before its names are resolved.
 pub enum Clause<'a> {
     Load {
         path: &'a [u8],
@@ -37,7 +37,8 @@ pub enum Clause<'a> {
         name: &'a [u8],
     },
     Filter(&'a [u8]),
-    /// SORTBY and LIMIT. Between two GROUPBY steps they form one step, at the position of the first.
+    /// SORTBY and LIMIT. All of these clauses between two GROUPBY steps form one step, at the position of the first
+    /// clause.
     Arrange(Arrangement<'a>),
     Group {
         properties: Vec<&'a [u8]>,
@@ -225,7 +226,7 @@ fn parse_reduction<'a>(args: &mut Args<'a>) -> Result<Reduction<'a>, CommandErro
             if !(0.0..=1.0).contains(&share) {
                 return Err(error("Percentage must be between 0.0 and 1.0"));
             }
-            // The optional resolution has no effect, because quantiles are exact.
+            // Ignore the optional RESOLUTION argument, because quantiles are computed exactly.
             if !list.is_empty() {
                 take_count(&mut list, context)?;
             }

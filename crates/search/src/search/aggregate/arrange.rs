@@ -1,4 +1,5 @@
-//! SORTBY and LIMIT: a bounded heap of encoded rows, or a window on the rows as they arrive.
+//! SORTBY and LIMIT. Sorting uses a bounded heap of encoded rows; without SORTBY, LIMIT selects a range of the rows as
+//! they arrive.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -16,11 +17,11 @@ const HEAP_NS: usize = 150;
 
 /// A step that keeps a range of the rows.
 pub struct Arrange {
-    /// None if the rows keep their order.
+    /// The sort keys, or None if the rows keep their order.
     pub keys: Option<Vec<SortKey>>,
     pub offset: usize,
     pub count: usize,
-    /// If false, the rows after the range are not counted, so a shard stops at the end of the range.
+    /// Whether rows after the range must still be counted. If not, a shard stops at the end of the range.
     pub counts_all: bool,
 }
 
@@ -56,7 +57,8 @@ impl Arrange {
 }
 
 impl Sorter {
-    /// May a row be among the first `capacity`? Only the slots of `keys` are read.
+    /// Whether a row may be among the first `capacity` rows in sort order. Reads only the row's slots that `keys`
+    /// refers to.
     pub fn offer(
         &mut self,
         keys: &[SortKey],

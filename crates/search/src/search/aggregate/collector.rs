@@ -16,13 +16,13 @@ use crate::search::results::{Loaded, all_fields};
 use crate::search::{Budget, Progress, Scope, Shards};
 use crate::storage::EntryRef;
 
-/// The estimated time to fill a slot, and to find a key.
+/// The estimated times to fill one slot of a row, and to look up a key.
 const LOAD_NS: usize = 30;
 const LOOKUP_NS: usize = 200;
 
 /// Turns the matches of one shard into a `Partial`.
 pub struct Collector {
-    /// None once no more matches are needed.
+    /// The running query; None once no more matches are needed.
     matcher: Option<Matcher>,
     sink: Sink,
 }
@@ -30,10 +30,11 @@ pub struct Collector {
 /// Runs the shard's steps on each match.
 struct Sink {
     request: Rc<Request>,
-    /// The number of row-wise steps that precede the step which the merger completes.
+    /// The number of per-row steps before the first step that needs the rows of all shards.
     split: usize,
     distance_names: Vec<Vec<u8>>,
-    /// The number of leading rows to leave out: with one shard, those before the offset of an unsorted LIMIT.
+    /// The number of leading rows to omit. With a single shard, these are the rows before the offset of an unsorted
+    /// LIMIT.
     skipped: usize,
     row: Vec<Value>,
     buffer: Vec<u8>,

@@ -31,7 +31,7 @@ pub struct Grouper {
     bytes: usize,
     key: Vec<u8>,
     buffer: Vec<u8>,
-    /// The output row of the first group, as far as it is computed.
+    /// The partly computed output row of the first group.
     row: Vec<Value>,
 }
 

@@ -22,7 +22,7 @@ pub struct Merger {
     /// The number of rows that reached the first step on all shards.
     seen_by_shards: usize,
     pipeline: Pipeline,
-    /// The step whose rows are passed on once the input is consumed.
+    /// The index of the step whose buffered rows are being passed on, after all input has been consumed.
     draining: usize,
     /// The number of rows of the current page that remain to be written.
     page_rows: usize,
@@ -150,7 +150,8 @@ impl Merger {
         size_of::<Merger>() + self.input.memory_bytes() + stages + self.pipeline.output.memory_bytes()
     }
 
-    /// The number of rows before the last SORTBY or LIMIT, or else of the result.
+    /// The total for the reply: the number of rows before the last SORTBY or LIMIT, or without one, the number of
+    /// result rows.
     fn total(&self) -> usize {
         let plan = &self.request.plan;
         let Some(counted) = plan.counted_step else { return self.pipeline.produced };
@@ -196,7 +197,7 @@ impl Pipeline {
         self.output.push(&self.buffer)
     }
 
-    /// Passes on one of the rows that a step has kept. Done if none remains.
+    /// Passes one of the rows that a step has buffered to the next step. Returns `Done` if none remains.
     fn drain(
         &mut self,
         request: &Request,

@@ -93,7 +93,7 @@ impl Request {
     }
 }
 
-/// An error without a code, as RediSearch sends them.
+/// Creates an error without an error code, as RediSearch does.
 fn error(text: impl Into<std::borrow::Cow<'static, str>>) -> CommandError {
     CommandError::coded(text)
 }

@@ -28,7 +28,7 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The properties of the result, in the order of the reply.
     pub columns: Vec<Column>,
-    /// For `LOAD *`: the slot of the result that lists the names and values of all fields.
+    /// For `LOAD *`: the slot in the result row that lists the names and values of all fields.
     pub all_fields: Option<usize>,
     /// The step whose number of input rows is the reply's total. If None, the total is the number of result rows.
     pub counted_step: Option<usize>,
@@ -57,7 +57,7 @@ pub struct Load {
 pub enum Source {
     Key,
     Score,
-    /// The distance with this alias.
+    /// The vector distance with this alias.
     Distance(Vec<u8>),
     /// The value that the index holds for sorting.
     Stored(FieldId),
@@ -94,7 +94,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The first step that needs the rows of all shards, or the number of steps.
+    /// The index of the first step that needs the rows of all shards, or the number of steps if none does.
     pub fn split(&self) -> usize {
         let is_row_wise = |step: &&Step| matches!(step, Step::Apply { .. } | Step::Filter(_));
         self.steps.iter().take_while(is_row_wise).count()
@@ -144,7 +144,8 @@ impl Planner<'_> {
         let step = match clause {
             Clause::Load { path, name } => {
                 let is_stored = |slot| self.load(slot).is_some_and(|load| matches!(load.source, Source::Stored(_)));
-                // An explicit LOAD shows the original text, not the form that an earlier step sorted by.
+                // An explicit LOAD returns the document's original text, not the normalized sort value that an earlier
+                // step may have loaded.
                 if self.column(name).is_none_or(is_stored) {
                     self.load_column(name, self.source(path)?)?;
                 }
@@ -235,7 +236,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The source of the argument of a LOAD.
+    /// Resolves the argument of a LOAD to the source of its value.
     fn source(&self, path: &[u8]) -> Result<Source, CommandError> {
         let (dialect, is_json) = (self.arguments.options.dialect, self.schema.key_type == KeyType::Json);
         Ok(match self.schema.field(path) {
@@ -252,7 +253,7 @@ impl Planner<'_> {
         self.plan.columns.iter().find(|column| column.name == name).map(|column| column.slot)
     }
 
-    /// Names a slot. A name that exists keeps its position in the reply.
+    /// Assigns a slot to a column name. An existing name keeps its position in the reply.
     fn set_column(&mut self, name: &[u8], slot: usize) {
         match self.plan.columns.iter_mut().find(|column| column.name == name) {
             Some(column) => column.slot = slot,

@@ -18,7 +18,7 @@ const CHUNK_BYTES: usize = 32 << 10;
 pub struct Partial {
     /// The number of rows that reached the shard's SORTBY or LIMIT.
     pub(super) seen: u64,
-    /// The number of leading rows that the shard left out, because it is the only shard and LIMIT skips them.
+    /// The number of leading rows that the shard omitted for LIMIT. It does so only if it is the only shard.
     pub(super) skipped: u64,
     pub(super) chunks: Vec<Chunk>,
 }
@@ -90,7 +90,7 @@ pub fn check_bytes(bytes: usize) -> Result<(), CommandError> {
     check_limit(bytes, BYTES_MAX, "bytes in an aggregation")
 }
 
-// The derived implementations would handle one byte at a time.
+// Implemented by hand, because derived implementations would process one byte at a time.
 impl Serialize for Chunk {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)

@@ -1,4 +1,4 @@
-//! The reducers of GROUPBY. Their states merge, so each shard reduces its own rows.
+//! The reducers of GROUPBY. Their states can be merged, so each shard reduces its own rows.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,7 +19,7 @@ use crate::search::arguments::check_limit;
 const SKETCH_LEN: usize = 4096;
 /// The seed is fixed, because all shards must compute the same hash for a value.
 const HASH_SEED: u64 = 0;
-/// A state with more bytes of items is sent in several records.
+/// A state with more than this many bytes of items is split across several records.
 const RECORD_BYTES: usize = 4096;
 /// The estimated memory of an item apart from long content, and of a map with one item.
 const ITEM_BYTES: usize = 56;
@@ -56,15 +56,16 @@ pub struct Reducer {
 pub enum State {
     Numbers(Numbers),
     Items(Box<Items>),
-    /// The smallest sort key so far, prefixed with its length, then the encoded value of that row. Initially empty.
+    /// The state of FIRST_VALUE: the smallest sort key so far, prefixed with its length, followed by that row's encoded
+    /// value. Initially empty.
     First(Vec<u8>),
 }
 
-/// A count and up to two numbers.
+/// The state of a numeric reducer: a count and up to two numbers.
 #[derive(Clone, Copy, Default)]
 pub struct Numbers {
     count: u64,
-    /// The sum, the extreme, or for STDDEV the mean.
+    /// The sum, the minimum or maximum, or for STDDEV the mean.
     value: f64,
     /// The rounding error of the sum, or for STDDEV the sum of squared deviations.
     rest: f64,
@@ -339,7 +340,7 @@ impl Items {
     }
 }
 
-/// Does a sort key come before that of a FIRST_VALUE state? True if the state is empty.
+/// Whether a sort key precedes the key stored in a FIRST_VALUE state. True if the state is empty.
 fn precedes(key: &[u8], first: &[u8]) -> bool {
     first.is_empty() || Reader(first).sized().is_ok_and(|least| key < least)
 }

@@ -79,7 +79,8 @@ fn vector(x: f32, y: f32) -> Vec<u8> {
     [x.to_le_bytes(), y.to_le_bytes()].concat()
 }
 
-/// The same random documents for any number of shards.
+/// Generates random documents and distributes them over `count` shards. The documents are the same for any number of
+/// shards.
 fn random_shards(seed: u64, documents: usize, count: usize) -> Vec<Shard> {
     let (mut rng, mut shards) = (Rng::new(seed), (0..count).map(|_| Shard::new(SCHEMA)).collect::<Vec<_>>());
     for number in 0..documents {

@@ -26,7 +26,7 @@ const NUMBER: u8 = 2;
 const TEXT: u8 = 3;
 const LIST: u8 = 4;
 const MISSING: u8 = 255;
-/// Only `split` and reducers make lists, so each GROUPBY adds at most one level.
+/// The maximum nesting depth of lists. Only `split` and reducers create lists, so each GROUPBY adds at most one level.
 const LIST_DEPTH_MAX: usize = GROUPINGS_MAX + 1;
 const SIGN: u64 = 1 << 63;
 
@@ -99,12 +99,13 @@ impl Value {
             }
     }
 
-    /// Appends the encoding to that of a row.
+    /// Appends the value's encoding to an encoded row.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), CommandError> {
         self.encode_nested(0, out)
     }
 
-    /// Fails for lists that `Reader` would refuse, which only a malformed partial result can lead to.
+    /// Encodes a value at this nesting depth. Fails for lists nested too deeply for `Reader`, which can result only
+    /// from a malformed partial result.
     fn encode_nested(&self, depth: usize, out: &mut Vec<u8>) -> Result<(), CommandError> {
         match self {
             Value::Missing => out.push(MISSING),

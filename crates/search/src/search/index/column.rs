@@ -25,7 +25,7 @@ pub struct Column<T> {
     bytes: usize,
 }
 
-/// At most one of the vectors is in use.
+/// A page of cells, which is either dense or sparse. At most one of the two vectors is in use.
 struct Page<T> {
     /// All cells up to the last occupied one, and possibly more.
     dense: Vec<T>,
@@ -54,7 +54,7 @@ impl<T: Cell> Column<T> {
         page.and_then(|page| page.dense.get(offset).or_else(|| page.sparse_cell(offset))).unwrap_or(&self.vacant)
     }
 
-    /// The cells from `id` to the end of its page, unless that is sparse. Vacant cells at the end may be left out.
+    /// The cells from `id` to the end of its page, or None if the page is sparse. Trailing vacant cells may be omitted.
     #[inline]
     pub fn run(&self, id: u32) -> Option<&[T]> {
         let Some(page) = self.pages.get(id as usize / PAGE_CELLS) else { return Some(&[]) };
@@ -159,7 +159,7 @@ impl<T: Cell> Page<T> {
         }
     }
 
-    /// `removed` is 1 if the cell was occupied, and otherwise 0.
+    /// Updates a page after a cell was left vacant. `removed` is 1 if the cell was occupied before, and otherwise 0.
     fn note_vacancy(&mut self, offset: usize, removed: usize) {
         self.occupied -= removed;
         if let Ok(index) = self.search(offset) {

@@ -27,7 +27,8 @@ pub struct Posting {
     pub doc: DocId,
     /// The bits of the TEXT fields that contain the term.
     pub fields: u8,
-    /// The weighted number of occurrences. It saturates; the document's record has the exact number.
+    /// The weighted number of occurrences. It saturates; the exact number can be computed from the document's word
+    /// record.
     pub frequency: u8,
 }
 
@@ -71,7 +72,7 @@ impl Dictionary {
         (id, is_new)
     }
 
-    /// Forgets a term that has no postings.
+    /// Removes a term that has no postings, and frees its ID.
     pub fn release(&mut self, term: TermId) {
         debug_assert!(self.postings(term).is_vacant());
         self.order.remove(compare_with(&self.terms, self.terms.bytes(term)));
@@ -83,7 +84,7 @@ impl Dictionary {
         self.edit(term, |postings| postings.insert(posting));
     }
 
-    /// Removes the posting of a document. Returns true if the term has no other.
+    /// Removes the posting of a document. Returns true if the term has no postings left.
     pub fn remove(&mut self, term: TermId, doc: DocId) -> bool {
         self.edit(term, |postings| postings.remove(doc)) == 0
     }
@@ -92,7 +93,7 @@ impl Dictionary {
         self.terms.memory_bytes() + self.order.memory_bytes() + self.postings.memory_bytes()
     }
 
-    /// Returns the new number of postings.
+    /// Applies `change` to a term's postings, and returns their new number.
     fn edit(&mut self, term: TermId, change: impl FnOnce(&mut Postings)) -> usize {
         self.postings.update(term, |postings| {
             self.posting_count -= postings.len();
@@ -102,7 +103,7 @@ impl Dictionary {
         })
     }
 
-    /// All postings, by term and then by document. Panics unless the structure is sound.
+    /// All postings, by term and then by document. Panics if an invariant is violated.
     #[cfg(test)]
     pub fn checked_postings(&self) -> Vec<(TermId, Posting)> {
         let order = self.order.checked_items();

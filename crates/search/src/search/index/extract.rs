@@ -30,7 +30,7 @@ pub struct Extractor {
 /// The indexed content of one key.
 #[derive(Default)]
 pub struct Content<'a> {
-    /// By field id.
+    /// The values of each field, indexed by field ID.
     pub fields: Vec<Values<'a>>,
     pub score: Option<f64>,
     pub expire_at: Option<i64>,
@@ -40,7 +40,7 @@ pub struct Content<'a> {
 /// The values of one field.
 #[derive(Default)]
 pub struct Values<'a> {
-    /// A JSON null or empty array is present, but has no values.
+    /// Whether the document has the field. A JSON null or empty array is present, but has no values.
     pub is_present: bool,
     /// The values of a TEXT, TAG or GEO field.
     pub texts: SmallVec<[Text<'a>; 1]>,
@@ -58,7 +58,8 @@ impl Extractor {
         }
     }
 
-    /// None if the entry has another type than the schema covers. An error is the reason that FT.INFO reports.
+    /// Extracts the indexed content of a key. None if the key's type differs from the schema's. An error is the failure
+    /// reason that FT.INFO reports.
     pub fn extract<'a>(
         &'a self,
         schema: &Schema,

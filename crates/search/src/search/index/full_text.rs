@@ -18,11 +18,11 @@ use super::{DocId, POSTING_NS, varint};
 use crate::search::schema::{FieldId, FieldKind, Language, Schema};
 use crate::search::{Budget, text};
 
-/// Shorter words of a document have no stem.
+/// Words of a document that are shorter than this are not stemmed.
 const STEMMED_BYTES_MIN: usize = 4;
-/// Longer words are their own stems. Some stemmers take quadratic time.
+/// Words longer than this are used as their own stems, because some stemmers take quadratic time.
 const STEMMED_BYTES_MAX: usize = 128;
-/// An occurrence counts for its stem with this share of the field's weight.
+/// The fraction of a field's weight with which a word's occurrence counts toward its stem.
 const STEM_WEIGHT: f64 = 0.2;
 /// The distance between the last word of a value and the first word of the field's next value, as in RediSearch.
 const VALUE_DISTANCE: usize = 100;
@@ -30,16 +30,16 @@ const FINGERPRINT_BYTES: usize = 8;
 
 pub struct TextIndex {
     words: Dictionary,
-    /// Only the stems that differ from their words.
+    /// The dictionary of stems. It holds only stems that differ from their words.
     stems: Dictionary,
     /// The stem of each word, by word id.
     stem_of: Column<TermId>,
-    /// By stem: the number of words that refer to it.
+    /// For each stem, the number of words that refer to it.
     word_counts: Column<u32>,
     records: Column<Option<SmallBytes>>,
     lengths: Column<Length>,
     total_length: u64,
-    /// By field id.
+    /// The indexing parameters of each field, indexed by field ID.
     fields: Vec<TextField>,
     language: Language,
 }
@@ -129,7 +129,7 @@ impl TextIndex {
         }
     }
 
-    /// Adopts the fields of a schema that has the previous fields at its start.
+    /// Updates the fields from a schema, which must start with the previous fields.
     pub fn set_fields(&mut self, schema: &Schema) {
         let mut bits = (0..).map(|ordinal: u32| 1 << ordinal.min(7));
         let frequency = |weight: f64| (weight as u32).max(1);
@@ -227,7 +227,7 @@ impl TextIndex {
         dictionaries + links + self.records.memory_bytes() + self.lengths.memory_bytes()
     }
 
-    /// A seeded hash, by which unchanged text is recognized without being split again.
+    /// A seeded hash of a document's text, which detects unchanged text without tokenizing it again.
     fn fingerprint(&self, values: &[(FieldId, &[u8])]) -> [u8; FINGERPRINT_BYTES] {
         let hash = |bytes: &[u8]| self.words.terms().hash(bytes).to_le_bytes();
         values.iter().fold([0; FINGERPRINT_BYTES], |previous, (field, value)| {
@@ -323,7 +323,7 @@ fn merged(mut counts: Vec<Count>) -> Vec<Count> {
     counts
 }
 
-/// Changes the postings that differ. Returns the terms that are left without any.
+/// Updates a document's postings that differ between `old` and `new`. Returns the terms that have no postings left.
 fn replace_postings(dictionary: &mut Dictionary, doc: DocId, old: &[Count], new: &[Count]) -> Vec<TermId> {
     let find = |counts: &[Count], term| counts.binary_search_by_key(&term, |count| count.term).ok();
     for count in new.iter().filter(|count| find(old, count.term).is_none_or(|index| old[index] != **count)) {

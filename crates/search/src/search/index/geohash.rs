@@ -5,9 +5,10 @@ use std::ops::RangeInclusive;
 use crate::types::geo::{LATITUDE_MAX, LONGITUDE_MAX, Point};
 
 const STEP_MAX: u32 = 26;
-/// A cover has at most this many cells, plus one, along each axis.
+/// The maximum number of geohash cells along each axis that cover a circle, plus possibly one more for alignment.
 const COVER_CELLS: f64 = 6.0;
-/// Slightly less than the true length, so that a cover errs on the large side.
+/// Slightly less than the true length of a degree of latitude, so that the cells covering a circle err on the large
+/// side.
 const METRES_PER_DEGREE: f64 = 111_000.0;
 
 /// A circle on the globe, prepared for many tests.
@@ -31,13 +32,15 @@ impl Circle {
         Circle { centre, radius_m, sine, cosine, inner: haversine(radius_m - 1.0), outer: haversine(radius_m + 1.0) }
     }
 
-    /// Taylor bounds of the haversine formula decide most points without trigonometry.
+    /// Whether the circle contains a point. Taylor bounds on the haversine formula decide most points without
+    /// trigonometry.
     pub fn contains(&self, hash: f64) -> bool {
         let point = Point::from_score(hash);
         let north = (point.latitude - self.centre.latitude).to_radians();
         let east = (point.longitude - self.centre.longitude).to_radians();
         let (y, x) = (north * north / 4.0, east * east / 4.0);
-        // The cosine of the point's latitude is within `2 * y` of its tangent line.
+        // Approximate the cosine of the point's latitude by its tangent line at the centre. The error is at most `2 *
+        // y`.
         let cosine = self.cosine - self.sine * north;
         if y + self.cosine * (cosine + 2.0 * y) * x < self.inner {
             return true;

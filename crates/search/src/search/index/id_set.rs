@@ -1,10 +1,10 @@
 //! Sets of ids as bitmaps, one per block of consecutive ids.
 
-/// The ids of a block.
+/// The number of IDs in a block.
 pub const BLOCK_IDS: u32 = 4096;
 const BLOCK_WORDS: usize = BLOCK_IDS as usize / 64;
 
-/// A subset of one block. Only the offset of an id within its block counts.
+/// A set of IDs within one block, indexed by their offsets in the block.
 #[derive(Clone)]
 pub struct Bitmap(pub [u64; BLOCK_WORDS]);
 

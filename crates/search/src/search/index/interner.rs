@@ -14,10 +14,10 @@ pub const NO_ID: u32 = 0;
 pub struct Interner {
     secrets: RapidSecrets,
     slots: Column<Slot>,
-    /// The first id of each chain.
+    /// For each hash bucket, the first ID in its chain.
     buckets: Column<u32>,
     bucket_count: u32,
-    /// The ids from here on have never been assigned.
+    /// The first ID that has never been assigned.
     end: u32,
     free: IdSet,
     /// No id below this one is free.
@@ -48,7 +48,7 @@ impl Interner {
         self.end as usize - 1 - self.free.len()
     }
 
-    /// An upper bound of the ids.
+    /// An upper bound on the assigned IDs.
     pub fn end(&self) -> u32 {
         self.end
     }
@@ -124,7 +124,7 @@ impl Interner {
         std::iter::successors(link(*self.buckets.get(bucket)), move |(_, slot)| link(slot.next))
     }
 
-    /// Moves the strings of a bucket to the buckets that they belong to under the current count.
+    /// Rehashes the strings of a bucket for the current number of buckets.
     fn redistribute(&mut self, bucket: u32) {
         let mut id = self.buckets.take(bucket);
         while id != NO_ID {

@@ -54,7 +54,7 @@ pub struct Index {
     seed: u64,
     documents: Documents,
     text: TextIndex,
-    /// By field id.
+    /// The index structures of each field, indexed by field ID.
     fields: Vec<FieldIndex>,
     failures: u64,
     last_error: Option<(String, Vec<u8>)>,
@@ -71,9 +71,9 @@ pub enum SortValue<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexStats {
     pub documents: usize,
-    /// Distinct words and stems.
+    /// The number of distinct words and stems.
     pub terms: usize,
-    /// Postings, numbers and vectors.
+    /// The number of postings, numeric values and vectors.
     pub records: usize,
     /// The memory of the whole index, including `vector_bytes`.
     pub memory_bytes: usize,
@@ -93,7 +93,7 @@ struct Documents {
     expiries: Column<Expiry>,
     field_expiries: Column<Option<FieldExpiries>>,
     has_field_expiries: IdSet,
-    /// From SCORE_FIELD.
+    /// The documents' scores, read from SCORE_FIELD.
     scores: Column<f64>,
 }
 
@@ -113,14 +113,15 @@ type FieldExpiries = Box<[(FieldId, i64)]>;
 
 struct FieldIndex {
     structure: Structure,
-    /// Only with INDEXMISSING.
+    /// The documents that lack the field. Maintained only with INDEXMISSING.
     missing: IdSet,
-    /// Only for a SORTABLE field that is not NUMERIC.
+    /// The documents' sort values. Maintained only for a SORTABLE field that is not NUMERIC.
     sort_texts: Column<Option<SmallBytes>>,
 }
 
 enum Structure {
-    /// A TEXT field, which is in the shared `TextIndex`, or a NOINDEX field that is not NUMERIC.
+    /// No per-field structure: a TEXT field, which is in the shared `TextIndex`, or a NOINDEX field that is not
+    /// NUMERIC.
     None,
     Tags(Box<TagIndex>),
     Numbers(Box<NumberIndex>),
@@ -148,7 +149,7 @@ impl Index {
         &self.schema
     }
 
-    /// Adopts the same schema with more fields. The caller then updates every key again.
+    /// Switches to a schema that extends the current one with more fields. The caller must then update every key again.
     pub fn extend(&mut self, schema: Arc<Schema>) {
         self.extractor = Extractor::new(&schema);
         self.schema = schema;
@@ -157,8 +158,8 @@ impl Index {
 
     /// Updates the document of a covered key from its entry. Unchanged fields cost little.
     ///
-    /// No entry, or one of another type, removes the document. So does a value that cannot be indexed, which also
-    /// counts as a failure.
+    /// The document is removed if the key has no entry or has another type. It is also removed if a value cannot be
+    /// indexed, which counts as an indexing failure.
     pub fn update(&mut self, key: &[u8], entry: Option<EntryRef<'_>>, budget: &mut Budget) {
         budget.spend(200);
         let Index { schema, extractor, documents, text, fields, .. } = self;
@@ -225,7 +226,7 @@ impl Index {
         }
     }
 
-    /// Takes time proportional to the number of fields.
+    /// The statistics for FT.INFO. Takes time proportional to the number of fields.
     pub fn stats(&self) -> IndexStats {
         let (words, stems) = (self.text.words(), self.text.stems());
         let mut stats = IndexStats {

@@ -6,7 +6,7 @@ use super::sorted::{KeyedId, Runs, SortedList};
 use super::{DocId, POSTING_NS};
 use crate::search::Budget;
 
-/// The values by document, for sorting and for wide ranges, and the documents by value, for narrow ranges.
+/// A two-way index: values by document, for sorting and wide ranges, and documents by value, for narrow ranges.
 #[derive(Default)]
 pub struct NumberIndex {
     first: Column<f64>,

@@ -6,11 +6,11 @@ use smallvec::SmallVec;
 
 const CHUNK_ITEMS_MAX: usize = 256;
 
-/// The list. Each method takes a function that compares an item with the target, so the order may depend on outside
-/// data.
+/// A sorted list. Each method takes a function that compares an item with the target, so the order may depend on
+/// external data.
 #[derive(Clone)]
 pub struct SortedList<T> {
-    /// No chunk is empty.
+    /// The chunks in order. None of them is empty.
     chunks: SmallVec<[Chunk<T>; 1]>,
     len: usize,
     /// The total capacity of all chunks, in items.
@@ -30,7 +30,7 @@ pub struct Runs<'a, T> {
     rest: &'a [Chunk<T>],
 }
 
-/// An id under a sort key, in 12 bytes.
+/// An ID with its sort key, packed into 12 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
 pub struct KeyedId {

@@ -46,7 +46,7 @@ pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     find_all(haystack, needle).next().is_some()
 }
 
-/// The positions, counted in integers, at which a sequence that is not empty begins in `haystack`.
+/// The positions, counted in integers, at which the non-empty sequence `needle` occurs in `haystack`.
 pub fn find_all<'a>(haystack: &'a [u8], needle: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
     // Knuth-Morris-Pratt over the integers takes linear time, however often the bytes match inside an integer.
     let needle: Vec<u32> = ids(needle).collect();

@@ -36,7 +36,7 @@ impl<'a> Parser<'a> {
                 _ => return Err(attribute.unknown()),
             }
         }
-        // As in RediSearch, a phrase stays exact.
+        // As in RediSearch, SLOP and INORDER apply only to intersections; a phrase stays exact.
         if let Some(Node::And(children)) = &mut node
             && proximity != Proximity::default()
         {
@@ -110,7 +110,7 @@ impl<'a> Parser<'a> {
 }
 
 impl Attribute<'_> {
-    /// Validates an option of a vector search that changes no result.
+    /// Validates a tuning option of a vector search, which does not affect the result.
     fn check_hint(&self) -> Result<(), CommandError> {
         match &self.name.to_ascii_lowercase()[..] {
             b"hybrid_policy" => lookup(&HYBRID_POLICIES, &self.value).ok_or_else(|| self.invalid()),

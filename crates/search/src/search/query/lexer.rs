@@ -15,11 +15,11 @@ pub struct Located<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token<'a> {
     Term(Term<'a>),
-    /// `@name`.
+    /// A field reference, `@name`.
     Field(&'a [u8]),
     /// A comparison operator directly after a field.
     Comparison(&'a [u8]),
-    /// `=>`.
+    /// The token `=>`.
     Arrow,
     /// A character of `(){}[]|-~:;*%`, or a quote that is never closed.
     Symbol(u8),
@@ -30,7 +30,7 @@ pub enum Token<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term<'a> {
     pub form: Form,
-    /// Without `$`, quotes and asterisks.
+    /// The term's text, without `$`, quotes and asterisks.
     pub text: &'a [u8],
     pub has_leading_star: bool,
     pub has_trailing_star: bool,
@@ -41,10 +41,10 @@ pub struct Term<'a> {
 pub enum Form {
     /// A word or a number.
     Bare,
-    /// `$name`.
+    /// A parameter reference, `$name`.
     Parameter,
     Quoted,
-    /// `w'pattern'`.
+    /// A wildcard pattern, `w'pattern'`.
     Wildcard,
 }
 
@@ -108,7 +108,8 @@ impl<'a> Lexer<'a> {
             [b'=', b'>', ..] => (Some(Token::Arrow), 2),
             [b'<' | b'>' | b'=' | b'!', b'=', ..] if may_compare => (Some(Token::Comparison(&rest[..2])), 2),
             [b'<' | b'>', ..] if may_compare => (Some(Token::Comparison(&rest[..1])), 1),
-            // The rest of the query is invalid, so no further quote has to search for its end.
+            // An unclosed quote makes the query invalid. Consume the rest, so that later quotes need not search for
+            // their end.
             [b'"', ..] => (Some(Token::Symbol(b'"')), rest.len()),
             [symbol, ..] if b"(){}[]|-~:;*%".contains(symbol) => (Some(Token::Symbol(*symbol)), 1),
             _ => (None, 1),
@@ -128,7 +129,7 @@ impl<'a> Lexer<'a> {
         let has_leading_star = self.text[self.offset] == b'*';
         let start = self.offset + usize::from(has_leading_star);
         let rest = &self.text[start..];
-        // An apostrophe inside a word opens no quotation.
+        // An apostrophe inside a word does not start a quoted string.
         let may_quote = self.dialect > 1 && !self.text[..start].last().is_some_and(|&byte| is_word_byte(byte));
         let (form, text, len) = match rest {
             [b'$', name @ ..] if word_len(name) > 0 => (Form::Parameter, &name[..word_len(name)], 1 + word_len(name)),

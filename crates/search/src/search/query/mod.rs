@@ -18,7 +18,7 @@ use super::arguments::check_limit;
 use super::schema::FieldId;
 use crate::resp::CommandError;
 
-/// The longest query text.
+/// The maximum length of a query's text.
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of terms and operators of a query, including the words of its phrases.
 pub const TOKENS_MAX: usize = 65_536;
@@ -39,7 +39,7 @@ pub const NEAR_OPERANDS_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
     pub filter: Node,
-    /// If set, only the matches of `filter` that are nearest to a vector match.
+    /// The KNN clause, if any. It restricts the matches of `filter` to those nearest to a vector.
     pub knn: Option<Knn>,
 }
 
@@ -55,7 +55,7 @@ pub enum Node {
     Not(Box<Node>),
     /// `~`: matches every document, and adds to the score of those that match the child.
     Optional(Box<Node>),
-    /// `=>{$weight: w}`.
+    /// A node whose score is multiplied by a weight: `=>{$weight: w}`.
     Weighted(f64, Box<Node>),
     /// A word in one of these TEXT fields. With `stems`, an exact pattern also matches words with the same stem.
     Word {
@@ -68,8 +68,8 @@ pub enum Node {
         fields: Vec<FieldId>,
         words: Vec<Vec<u8>>,
     },
-    /// Three or more ideographs, which may be several words. Each must occur next to one of its neighbors, in one of
-    /// these TEXT fields.
+    /// Three or more ideographs, which may form several words. Each must occur next to one of its neighbors from the
+    /// query, in one of these TEXT fields.
     Ideographs {
         fields: Vec<FieldId>,
         characters: Vec<Vec<u8>>,
@@ -91,7 +91,8 @@ pub enum Node {
         radius_m: f64,
     },
     Missing(FieldId),
-    /// `vector` has the field's size. `alias` names the distance in results.
+    /// The documents within a distance of `vector`, which has the field's dimension. `alias` names the distance in
+    /// results.
     VectorRange {
         field: FieldId,
         vector: Vec<u8>,
@@ -101,7 +102,7 @@ pub enum Node {
     },
 }
 
-/// SLOP and INORDER. The default restricts nothing.
+/// The SLOP and INORDER conditions. The default imposes no restriction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Proximity {
     /// The maximum number of other words between the operands, in total.
@@ -126,7 +127,7 @@ pub enum Pattern {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Knn {
     pub field: FieldId,
-    /// Has the field's size.
+    /// The query vector, which has the field's dimension and element type.
     pub vector: Vec<u8>,
     pub k: usize,
     pub ef_runtime: Option<usize>,

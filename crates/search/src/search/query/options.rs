@@ -26,11 +26,11 @@ const UNSUPPORTED_OPTIONS: [&str; 4] = ["EXPANDER", "PAYLOAD", "EXPLAINSCORE", "
 #[derive(Clone, Debug)]
 pub struct QueryOptions {
     pub scorer: Scorer,
-    /// None for the language of the index.
+    /// The language of the query; None means the language of the index.
     pub language: Option<Language>,
-    /// Zero disables the timeout.
+    /// The timeout in milliseconds. Zero disables it.
     pub timeout_ms: Option<u64>,
-    /// From 1 to 4.
+    /// The query dialect, from 1 to 4.
     pub dialect: u8,
     pub(super) is_verbatim: bool,
     pub(super) keeps_stop_words: bool,

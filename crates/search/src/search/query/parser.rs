@@ -21,7 +21,8 @@ use crate::search::schema::{Field, FieldId, Schema};
 /// because each level of nesting copies them.
 const FLATTENED_MAX: usize = 64;
 
-/// None stands for stop words, which the enclosing expression ignores.
+/// The result of parsing an expression. None means that it had only stop words, and the enclosing expression ignores
+/// it.
 pub type Parsed = Result<Option<Node>, CommandError>;
 
 /// The state of parsing one query.
@@ -33,7 +34,7 @@ pub struct Parser<'a> {
     position: usize,
     depth: usize,
     substituted_bytes: usize,
-    /// The tokens, and the words of the phrases so far.
+    /// The number of tokens plus the words of the phrases parsed so far, for the limit on query size.
     pub term_count: usize,
 }
 
@@ -119,7 +120,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Every recursion passes through here.
+    /// Parses one operand. Every recursion of the parser passes through here, so this enforces the depth limit.
     fn operand(&mut self, scope: TextScope<'_>) -> Parsed {
         check_limit(self.depth, DEPTH_MAX, "levels of nesting in the query")?;
         self.depth += 1;
@@ -305,7 +306,7 @@ impl<'a> Parser<'a> {
         if self.take(symbol) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
-    /// The error for the next token. It quotes the last term up to there.
+    /// The syntax error for the next token. Its message quotes the last term up to that position.
     pub fn syntax_error(&self) -> CommandError {
         let offset = self.tokens[self.position].offset;
         let near = self.tokens[..=self.position].iter().rev().map(Located::text).find(|text| !text.is_empty());
@@ -327,7 +328,7 @@ fn error_at(message: &str, token: Located<'_>) -> CommandError {
     CommandError::coded(format!("{message} at offset {} near {}", token.offset, excerpt(token.text())))
 }
 
-/// The operator over several children, or the only child.
+/// Combines several children with an operator. A single child is returned unchanged.
 pub fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
     if children.len() > 1 { Some(operator(children)) } else { children.pop() }
 }

@@ -45,7 +45,7 @@ impl Parser<'_> {
         let edits = (0..EDITS_MAX).take_while(|_| self.take(b'%')).count();
         let word = lowercase(&self.value()?).into_owned();
         (0..edits).try_for_each(|_| self.expect(b'%'))?;
-        // Any ideograph is one edit from any other, so a term with ideographs is not fuzzy.
+        // Any ideograph is one edit away from any other, so a term with ideographs is not matched fuzzily.
         if self.schema.language == Language::Chinese
             && tokens(Language::Chinese, &word).any(|(_, word)| starts_with_ideograph(&word))
         {
@@ -95,7 +95,7 @@ impl Parser<'_> {
         Ok((first, text))
     }
 
-    /// The index has no positions for stop words, so the phrase omits them too.
+    /// Builds a phrase. The index has no positions for stop words, so the phrase omits them too.
     fn phrase(&mut self, text: &[u8], fields: &[FieldId]) -> Result<Node, CommandError> {
         let mut kept = Vec::new();
         for (_, word) in tokens(self.schema.language, text) {
@@ -105,7 +105,8 @@ impl Parser<'_> {
         Ok(sequence(fields, kept))
     }
 
-    /// Chinese has no spaces, so a term may hold several words. Its asterisks apply only to words of other scripts.
+    /// Splits a Chinese term, which may hold several words because Chinese has no spaces. The term's asterisks apply
+    /// only to words in other scripts.
     fn chinese_term(&mut self, term: Term<'_>, text: &[u8], fields: &[FieldId]) -> Parsed {
         let (mut children, mut tokens) =
             (Vec::new(), tokens(Language::Chinese, text).filter(|(_, word)| **word != *CLAUSE_END).peekable());
@@ -166,7 +167,7 @@ impl Parser<'_> {
     }
 }
 
-/// Consecutive words, without their stems.
+/// Builds a node that matches consecutive words exactly, without stemming.
 fn sequence(fields: &[FieldId], mut words: Vec<Vec<u8>>) -> Node {
     match words.len() {
         _ if fields.is_empty() => Node::Nothing,

@@ -27,7 +27,8 @@ pub struct Collector {
     /// For each of `Query::distance_aliases`, its position in `Match::distances`.
     distance_positions: Vec<Option<usize>>,
     top: Top,
-    /// The keys of the rows so far, if matching took several steps: a key that changed may have matched twice.
+    /// The keys of the rows so far, to remove duplicates. Needed only if matching took several steps, because a key
+    /// that changed meanwhile may have matched twice.
     seen_keys: Option<BTreeSet<Vec<u8>>>,
     /// The rows before the page that remain to be dropped.
     skip_count: usize,
@@ -233,7 +234,7 @@ fn load_sort_value(
     Ok(value)
 }
 
-/// The entry of a key, unless it has expired or has left the scope since it matched.
+/// The entry of a key, unless it has expired or `scope` no longer allows it.
 fn read<'a>(key: &[u8], scope: Scope<'a>) -> Option<EntryRef<'a>> {
     let entry =
         (scope.read)(key).filter(|entry| entry.expire_at().is_none_or(|expire_at| expire_at >= scope.now_ms))?;

@@ -27,7 +27,7 @@ struct Highlight {
 struct Summary {
     fields: Fields,
     fragments_max: usize,
-    /// The words of a fragment, including stop words.
+    /// The length of a fragment in words, including stop words.
     fragment_words: usize,
     separator: Vec<u8>,
 }
@@ -80,7 +80,7 @@ impl Markup {
         self.highlight_of(field).is_some() || self.summary_of(field).is_some()
     }
 
-    /// The text of a field in the reply. `words` are those of its document.
+    /// Applies highlighting and summarizing to a field's text. `words` are the indexed words of its document.
     pub fn apply(
         &self,
         language: Language,
@@ -138,8 +138,8 @@ impl Fields {
 }
 
 impl Summary {
-    /// Ranges of tokens that are not empty and do not overlap, in order. Those with the most distinct matching words
-    /// are chosen, and of these, those with the most matches.
+    /// Chooses the fragments of a summary, as non-empty, non-overlapping token ranges in order. Fragments with more
+    /// distinct matching words are preferred, and then those with more matches.
     fn fragments(&self, tokens: &[Token<'_>]) -> Vec<Range<usize>> {
         let (len, is_match) = (self.fragment_words.min(tokens.len()), |token: &Token<'_>| token.matched.is_some());
         let (mut groups, mut end) = (Vec::new(), 0);
@@ -153,7 +153,7 @@ impl Summary {
         groups.sort_by_key(|(rank, _)| *rank);
         let mut fragments: Vec<_> = groups.into_iter().take(self.fragments_max).map(|(_, group)| group).collect();
         fragments.sort_unstable_by_key(|fragment| fragment.start);
-        // Each group is centered in its context, as far as its neighbors allow.
+        // Center each group of matches in its fragment, as far as the neighboring fragments allow.
         let mut lower = 0;
         for at in 0..fragments.len() {
             let upper = fragments.get(at + 1).map_or(tokens.len(), |next| next.start);
@@ -174,7 +174,7 @@ fn tokens<'a>(language: Language, field: FieldId, text: &[u8], words: &[Word<'a>
         later.iter().take_while(|word| word.field == field).filter(|word| !word.bytes.is_empty()).peekable();
     let tokens = text::tokens(language, text).map(|(bytes, token)| {
         let word = words.next_if(|word| *word.bytes == *token);
-        // Line breaks next to a word are not part of it, but are included in its byte range.
+        // A token's byte range includes adjacent line breaks, which are not part of the word, so trim them.
         let start = bytes.end - text[bytes.clone()].trim_ascii_start().len();
         let end = start + text[start..bytes.end].trim_ascii_end().len();
         Token { bytes: start..end, matched: word.filter(|word| word.is_match).map(|word| word.bytes) }

@@ -38,7 +38,7 @@ enum Source {
 }
 
 impl Projection {
-    /// `name` is the name of a field of the schema, a hash field, a JSON path, or `__key`.
+    /// Resolves `name`, which is a field of the schema, a hash field, a JSON path, or `__key`.
     pub fn new(schema: &Schema, name: &[u8], dialect: u8) -> Result<Projection, CommandError> {
         let field = schema.field(name).map(|(_, field)| field);
         let identifier = field.map_or(name, |field| &field.identifier);
@@ -50,7 +50,7 @@ impl Projection {
             (KeyType::Json, _) => {
                 let path = Path::parse(identifier)
                     .map_err(|_| CommandError::coded(format!("Invalid JSONPath '{}'", excerpt(identifier))))?;
-                // RediSearch returns a sortable field from its sort value, which is never an array.
+                // RediSearch returns a sortable field from its stored sort value, which is never an array.
                 let is_array = dialect >= ARRAY_DIALECT && !field.is_some_and(|field| field.is_sortable);
                 if is_array { Source::AllMatches(path) } else { Source::FirstMatch(path) }
             }

@@ -16,10 +16,10 @@ const WRITE_NS: usize = 100;
 pub struct Merger {
     request: Rc<Request>,
     total: u64,
-    /// Are the incoming rows already the requested page? A query with a single shard applies LIMIT there.
+    /// Whether the incoming rows are already the requested page. If there is only one shard, it applies LIMIT itself.
     is_page: bool,
     incoming: Vec<std::vec::IntoIter<Row>>,
-    /// A key may be on two shards while its slot migrates.
+    /// The keys seen so far, to remove duplicates: a key may be on two shards while its slot migrates.
     seen_keys: BTreeSet<Vec<u8>>,
     /// The k nearest rows by distance and id, if KNN results are ranked by something else.
     nearest: BTreeSet<(u64, u32, Row)>,
@@ -130,7 +130,7 @@ impl Merger {
         }
     }
 
-    /// RESP2 has the bare parts in the outer array; RESP3 has a map for each row.
+    /// Writes one result row. In RESP2 its parts go directly into the outer array; in RESP3 each row is a map.
     fn write_row(&self, row: &Row, reply: &mut Reply<'_>) {
         let label = |name: &str, reply: &mut Reply<'_>| {
             if reply.is_resp3() {
@@ -171,7 +171,7 @@ impl Merger {
             + usize::from(request.layout.is_some())
     }
 
-    /// `#` and a number, or `$` and a text.
+    /// The sort key for WITHSORTKEYS: `#` followed by a number, or `$` followed by a text.
     fn sort_key(&self, rank: &Rank<'_>) -> Option<Vec<u8>> {
         (self.request.has_sort_by && *rank != Rank::Missing).then(|| match rank.number(self.request.is_descending) {
             Some(number) => format!("#{}", format_17g(number)).into_bytes(),

@@ -26,7 +26,7 @@ pub struct Request {
     pub(super) count: usize,
     pub(super) with_scores: bool,
     pub(super) with_sort_keys: bool,
-    /// None for NOCONTENT.
+    /// The fields to return for each document; None for NOCONTENT.
     pub(super) layout: Option<Layout>,
     pub(super) markup: Markup,
 }
@@ -34,7 +34,7 @@ pub struct Request {
 /// The value by which matches are ranked.
 pub(super) enum Order {
     Score,
-    /// A position in `Query::distance_aliases`.
+    /// The vector distance at this position in `Query::distance_aliases`.
     Distance(usize),
     /// A field whose value the index stores.
     Stored(FieldId),
@@ -53,7 +53,7 @@ pub(super) struct Layout {
 
 /// The source of a field in the reply.
 pub(super) enum Column {
-    /// A position in `Query::distance_aliases`.
+    /// The vector distance at this position in `Query::distance_aliases`.
     Distance(usize),
     Field(Projection),
 }
@@ -131,8 +131,8 @@ impl Request {
         self.query.knn.as_ref().map_or(end, |knn| end.min(knn.k))
     }
 
-    /// The k of a KNN search whose results are sorted by something other than distance. A shard cannot determine which
-    /// of its neighbors belong on such a page.
+    /// The k of a KNN search whose results are sorted by something other than distance. In that case a shard alone
+    /// cannot determine which of its neighbors belong on the requested page.
     pub(super) fn reordered_k(&self) -> Option<usize> {
         let is_nearest_first = matches!(self.order, Order::Distance(0)) && !self.is_descending;
         self.query.knn.as_ref().filter(|_| !is_nearest_first && self.count > 0).map(|knn| knn.k)
@@ -147,7 +147,7 @@ impl<'a, 'b> Clauses<'a, 'b> {
             b"NOCONTENT" => self.no_content = true,
             b"WITHSCORES" => self.with_scores = true,
             b"WITHSORTKEYS" => self.with_sort_keys = true,
-            // The count is always exact.
+            // These options have no effect, because the count is always exact.
             b"WITHCOUNT" | b"WITHOUTCOUNT" => {}
             b"FILTER" => self.filters.push(Node::take_filter(args, schema)?),
             b"GEOFILTER" => self.filters.push(Node::take_geo_filter(args, schema)?),
@@ -173,7 +173,8 @@ impl<'a, 'b> Clauses<'a, 'b> {
         Ok(true)
     }
 
-    /// As in RediSearch, distances and the sort field come first, and the first use of a name counts.
+    /// Builds the reply's columns for RETURN. As in RediSearch, distances and the sort field come first, and only the
+    /// first use of a name counts.
     fn returned_layout(
         &self,
         schema: &Schema,

@@ -36,14 +36,14 @@ pub(super) struct Position<'a> {
     pub rank: Rank<'a>,
     /// The KNN distance as `ordered_bits`, or zero.
     pub distance: u64,
-    /// The document's id, or its complement for SORTBY DESC.
+    /// The tie-breaker: the document's ID, or its complement for SORTBY DESC.
     pub tie: u32,
 }
 
 /// A score or sort value, with its direction applied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Rank<'a> {
-    /// `ordered_bits`, or their complement in descending order.
+    /// The number as `ordered_bits`, complemented for descending order.
     Number(u64),
     Ascending(Cow<'a, [u8]>),
     Descending(Reverse<Cow<'a, [u8]>>),
@@ -126,7 +126,7 @@ impl<'a> Rank<'a> {
 }
 
 impl Content {
-    /// The caller limits the size, so every length fits.
+    /// Appends a field. The caller limits the total size, so every length fits into four bytes.
     pub fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
         for item in [Some(name), value] {
             self.0.extend(item.map_or(NULL_LEN, |bytes| bytes.len() as u32).to_le_bytes());
@@ -134,7 +134,7 @@ impl Content {
         }
     }
 
-    /// Moves the fields into an allocation of their size, and keeps this buffer for the next row.
+    /// Copies the fields into an exactly sized allocation, and clears this buffer for the next row.
     pub fn take(&mut self) -> Content {
         let content = Content(self.0.clone());
         self.0.clear();

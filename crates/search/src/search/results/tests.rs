@@ -84,7 +84,7 @@ impl Shard {
     }
 }
 
-/// Makes small inputs take several steps.
+/// A budget so small that even small inputs take several steps.
 fn small_budget() -> Budget {
     Budget(2000)
 }

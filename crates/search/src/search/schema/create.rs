@@ -63,7 +63,8 @@ impl Schema {
         out
     }
 
-    /// The arguments of the FT.ALTER that turns `older` into this schema, after the index name. None if there is none.
+    /// The arguments, after the index name, of the FT.ALTER that turns `older` into this schema. None if no FT.ALTER
+    /// can do that.
     pub fn alter_arguments(&self, older: &Schema) -> Option<Vec<Vec<u8>>> {
         let (kept, added) = self.fields.split_at_checked(older.fields.len())?;
         if added.is_empty() || (Schema { fields: kept.to_vec(), ..self.clone() }) != *older {
@@ -84,7 +85,8 @@ impl Schema {
         parse_create(&self.arguments().iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 
-    /// Definitions are replicated as arguments, so a schema that its arguments do not reproduce must not exist.
+    /// Checks that the schema is reproduced by parsing its own FT.CREATE arguments. That must hold, because definitions
+    /// are replicated as arguments.
     pub(super) fn checked(self) -> Result<Schema, CommandError> {
         if self.reparsed()? != self {
             return Err(CommandError::err("a field name is ambiguous with a keyword of the schema"));

@@ -81,12 +81,12 @@ impl Field {
         out.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|&(flag, _)| flag.into()));
     }
 
-    /// Is it a TEXT field with NOSTEM?
+    /// Whether this is a TEXT field with NOSTEM.
     pub(super) fn is_unstemmed(&self) -> bool {
         matches!(self.kind, FieldKind::Text { no_stem: true, .. })
     }
 
-    /// Is it a TAG field with CASESENSITIVE?
+    /// Whether this is a TAG field with CASESENSITIVE.
     pub fn is_case_sensitive(&self) -> bool {
         matches!(self.kind, FieldKind::Tag { is_case_sensitive: true, .. })
     }

@@ -1,4 +1,4 @@
-//! The reply of FT.INFO. Clients read the definition and the attributes by position, so their order is RediSearch's.
+//! The reply of FT.INFO. Clients read the definition and the attributes by position, so their order matches RediSearch.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::search::arguments::keyword_of;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     pub documents: u64,
-    /// Distinct words. A word counts once for each shard that has it.
+    /// The number of distinct words. A word counts once for each shard that has it.
     pub terms: u64,
     pub records: u64,
     /// The memory of the whole index, including `vector_bytes`.
@@ -35,7 +35,7 @@ enum Item<'a> {
     Number(f64),
     List(Vec<Item<'a>>),
     Map(Vec<(&'static str, Item<'a>)>),
-    /// RESP3 nests the flags in the map; RESP2 appends them to the pairs.
+    /// A field's name-value pairs and flags. RESP3 nests the flags in the map; RESP2 appends them to the pairs.
     Attribute(Vec<(&'static str, Item<'a>)>, Vec<&'static str>),
 }
 
@@ -134,7 +134,8 @@ fn attribute(field: &Field) -> Item<'_> {
     Item::Attribute(pairs, flags.iter().filter(|(_, is_set)| *is_set).map(|&(flag, _)| flag).collect())
 }
 
-/// All memory other than vectors counts as `inverted_sz_mb`. The finer divisions, which clients expect, are zero.
+/// The statistics of FT.INFO. All memory other than vectors is reported as `inverted_sz_mb`. The other memory fields,
+/// which clients expect, are zero.
 fn statistics(summary: &Summary) -> Vec<(&'static str, Item<'static>)> {
     let megabytes = |bytes: u64| Item::Number(bytes as f64 / f64::from(1 << 20));
     let average = |sum: u64, count: u64| Item::Number(if count == 0 { 0.0 } else { sum as f64 / count as f64 });

@@ -89,13 +89,13 @@ pub enum Language {
 pub struct Schema {
     pub name: Vec<u8>,
     pub key_type: KeyType,
-    /// At least one; the empty prefix covers every key.
+    /// The key prefixes, of which there is at least one. The empty prefix covers every key.
     pub prefixes: Vec<Vec<u8>>,
     pub language: Language,
     pub default_score: f64,
     /// The hash field or JSON path that holds a document's score.
     pub score_field: Option<Vec<u8>>,
-    /// None for the default list.
+    /// The stop words; None for the default list.
     pub stop_words: Option<Vec<Vec<u8>>>,
     /// SKIPINITIALSCAN: keys that exist at creation are not indexed until they change.
     pub skips_initial_scan: bool,
@@ -117,7 +117,7 @@ pub struct Field {
     pub no_index: bool,
     pub index_empty: bool,
     pub index_missing: bool,
-    /// WITHSUFFIXTRIE, which changes no result.
+    /// WITHSUFFIXTRIE, which is recorded but does not affect results.
     pub with_suffix_trie: bool,
 }
 

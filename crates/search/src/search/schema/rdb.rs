@@ -8,7 +8,8 @@
 //! field:  name, [path], type, options, sort position, then a part that depends on the type
 //! ```
 //!
-//! A list follows its count, and `[x]` follows a flag. Strings end with a NUL, except stop words and tag separators.
+//! Each list is preceded by its count, and each optional `[x]` by a flag. Strings end with a NUL, except stop words and
+//! tag separators.
 
 use std::ops::RangeInclusive;
 
@@ -31,7 +32,7 @@ const NO_TEXT_NUMBER: u64 = u16::MAX as u64;
 const NO_TIMEOUT: u64 = -1000_i64 as u64;
 /// RediSearch's default for the initial capacity and the block size of a vector index.
 const VECTOR_BLOCK_SIZE: u64 = 1024;
-/// The length from which a list is certain to exceed the limits of an index.
+/// A list with at least this many items certainly exceeds the limits of an index.
 const LIST_ITEMS_MAX: usize = 4096;
 
 mod index_flag {
@@ -78,7 +79,7 @@ mod tag_flag {
 mod algorithm {
     pub const FLAT: u64 = 0;
     pub const HNSW: u64 = 1;
-    /// Wraps another algorithm.
+    /// The tiered vector algorithm, which wraps another algorithm.
     pub const TIERED: u64 = 2;
     pub const SVS_VAMANA: u64 = 3;
 }
@@ -303,7 +304,7 @@ impl Loader<'_> {
         })
     }
 
-    /// None for a field of an unsupported type.
+    /// Reads a field definition. None if the field's type is unsupported.
     fn field(&mut self) -> Result<Option<Field>, &'static str> {
         let name = self.text()?;
         let identifier = self.optional()?.unwrap_or_else(|| name.clone());
@@ -345,7 +346,8 @@ impl Loader<'_> {
         }))
     }
 
-    /// None for an unsupported algorithm. The parameters of a graph are clamped to Russet's limits.
+    /// Reads the options of a vector field. None if its algorithm is unsupported. HNSW parameters are clamped to
+    /// Russet's limits.
     fn vector(&mut self) -> Result<Option<VectorSpec>, &'static str> {
         let [_vector_bytes, mut algorithm_number] = self.numbers()?;
         if algorithm_number == algorithm::TIERED {
@@ -390,7 +392,7 @@ impl Loader<'_> {
         }))
     }
 
-    /// Returns the number of terms.
+    /// Skips the synonym map, and returns its number of terms.
     fn skip_synonyms(&mut self) -> Result<u64, &'static str> {
         let count = self.fields.number()?;
         for _ in 0..count {
@@ -402,7 +404,7 @@ impl Loader<'_> {
         Ok(count)
     }
 
-    /// Reads a whole list, but keeps no more items than needed to find that it exceeds a limit.
+    /// Reads a whole list, but keeps only as many items as are needed to detect that it exceeds a limit.
     fn list<T>(&mut self, item: fn(&mut Self) -> Result<T, &'static str>) -> Result<Vec<T>, &'static str> {
         let mut items = Vec::new();
         for _ in 0..self.fields.number()? {
@@ -451,7 +453,8 @@ mod tests {
     use crate::search::schema::create::tests::random_line;
     use crate::storage::paged::PagedBytes;
 
-    /// Fields as words: an integer, `d` and a double, or `'` and a string in which `~` stands for NUL.
+    /// A textual form of a record's fields for tests. Each word is an integer, `d` and a double, or `'` and a string in
+    /// which `~` stands for NUL.
     #[derive(Default)]
     struct Words(VecDeque<String>);
 

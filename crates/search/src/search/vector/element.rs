@@ -25,7 +25,8 @@ pub fn components(element: Element, blob: &[u8]) -> Vec<f32> {
     }
 }
 
-/// Rounds components to a 16-bit element type, so that the numbers of a JSON document equal the blob made from them.
+/// Rounds components to the precision of a 16-bit element type, so that a vector from a JSON document equals the binary
+/// blob made from the same numbers.
 pub(super) fn rounded(element: Element, vector: &[f32]) -> Cow<'_, [f32]> {
     match element {
         Element::Bfloat16 => vector.iter().map(|&component| without_low_bits(component, 16)).collect(),

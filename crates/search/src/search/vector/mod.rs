@@ -23,12 +23,13 @@ pub use nearest::Nearest;
 const NONE: u32 = u32::MAX;
 /// The sentinel value for the first element of a document that has vectors, but none with a defined distance.
 const UNDEFINED: u32 = u32::MAX - 1;
-/// A scan tests this many documents at once.
+/// The number of documents that a scan tests at once.
 const WINDOW: usize = 64;
-/// Entries in a page of a `Table`.
+/// The number of entries in a page of a `Table`.
 const PAGE_LEN: usize = 256;
 
-/// The vectors of one field. A document may have several; its distance is the least of theirs.
+/// The vectors of one field. A document may have several, in which case its distance is the smallest of their
+/// distances.
 pub struct VectorIndex {
     spec: VectorSpec,
     set: UnnamedSet,
@@ -49,7 +50,8 @@ pub struct VectorIndex {
 #[derive(Clone, Debug)]
 pub struct Probe(Option<Stored>);
 
-/// An array of numbers that are `NONE` by default. Only pages with other entries are allocated, so growth copies none.
+/// A paged array of numbers that default to `NONE`. Only pages with other values are allocated, so growth copies no
+/// entries.
 #[derive(Default)]
 struct Table {
     pages: Vec<Option<Box<[u32; PAGE_LEN]>>>,
@@ -128,7 +130,7 @@ impl VectorIndex {
         let Some(vector) = probe.0.as_ref().filter(|_| first < UNDEFINED) else {
             return (first != NONE && limit == f64::INFINITY).then_some(limit);
         };
-        // The conversion rounds, so the exact limit is applied last.
+        // Converting the limit to `f32` rounds it, so apply the exact limit afterwards.
         let distances = self.elements(doc).filter_map(|id| self.set.distance_within(vector, id, limit as f32));
         distances.reduce(f32::min).map(f64::from).filter(|&distance| distance <= limit)
     }

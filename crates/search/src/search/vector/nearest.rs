@@ -14,7 +14,8 @@ use crate::storage::vectors::Filter;
 
 /// The maximum number of candidates that a graph search keeps.
 const GRAPH_EF_MAX: usize = 1024;
-/// An index with at most this many vectors per candidate is scanned, which is exact and no slower.
+/// An index with at most this many vectors per search candidate (`ef`) is scanned instead, which is exact and no
+/// slower.
 const SCANNED_PER_EF: usize = 24;
 /// A graph search is abandoned once it has passed this many elements to the filter, or 1/`OFFERED_SHARE_MAX` of the
 /// index.
@@ -42,8 +43,8 @@ pub struct Nearest {
     results: Vec<(u32, f64)>,
     /// The version of the index when the search began.
     version: u64,
-    /// Has the filter rejected a result of the graph? Until then only results are filtered, not all candidates, which
-    /// saves a cache miss per candidate.
+    /// Whether the filter is applied to every candidate during the graph search. At first only the results are
+    /// filtered, which saves a cache miss per candidate. This is set once the filter rejects a result.
     filters_graph: bool,
     /// The numbers of documents that the filter accepted and rejected in the scan.
     accepted: usize,
@@ -118,7 +119,7 @@ impl Nearest {
         }
     }
 
-    /// Returns `k` documents, or else chooses the next phase.
+    /// Runs the graph search. Returns `k` documents, or else selects the next phase of the search.
     fn search_graph(
         &mut self,
         index: &VectorIndex,
@@ -173,7 +174,7 @@ impl Nearest {
         budget: &mut Budget,
     ) {
         let compare_ns = index.compare_ns();
-        // The test that rejects more documents comes first.
+        // Run first whichever test, the filter or the distance, rejects more documents.
         let filters_first = self.rejected > self.accepted;
         let limit = if filters_first { f64::INFINITY } else { self.limit() };
         let mut docs = remaining.unwrap_or_else(|| index.may_be_within(&self.probe, start, limit, budget));

@@ -100,7 +100,7 @@ fn the_graph_finds_most_neighbours_before_and_after_churn() {
             }
             index.check_invariants();
             sizes.push(index.memory_bytes());
-            // A scan would need more than one step.
+            // Finishing in one step shows that the graph was used; a scan would need several.
             let mut search = Nearest::new(&index, probe(&index, &vector(&mut rng, DIM)), 10, Some(30));
             assert!(search.step(&index, &mut |_, _| true, &mut Budget(1)).is_some());
             let filters: [fn(u32) -> bool; 3] = [|_| true, |doc| doc % 2 == 0, |doc| doc % 90 == 0];

@@ -14,7 +14,7 @@ use crate::types::geo::Point;
 /// The estimated time of a call, apart from the bytes of its arguments.
 const CALL_NS: usize = 40;
 
-/// A function, with the numbers of arguments that it takes.
+/// An expression function, with the range of argument counts that it accepts.
 pub struct Function {
     name: &'static str,
     arity: RangeInclusive<usize>,
@@ -27,7 +27,7 @@ enum Body {
     /// A function of a Unix time. Yields null if the argument is negative or not a number.
     Calendar(fn(&DateTime) -> i64),
     General(fn(&mut Call<'_>) -> Result<Value, CommandError>),
-    /// Evaluates its arguments itself.
+    /// A function that evaluates its own arguments, so that it can skip some.
     Lazy(LazyBody),
 }
 
@@ -144,7 +144,7 @@ fn map_text(call: &Call<'_>, map: fn(&[u8]) -> Vec<u8>) -> Value {
     if let Value::Text(text) = &call.arguments[0] { Value::Text(map(text).into()) } else { Value::Null }
 }
 
-/// The number of occurrences, which may overlap.
+/// Counts the occurrences of a substring, which may overlap.
 fn contains(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let (text, needle) = (call.text(0)?, call.text(1)?);
     let (finder, mut start, mut count) = (memchr::memmem::Finder::new(needle), 0, 0u32);
@@ -164,7 +164,8 @@ fn substr(call: &mut Call<'_>) -> Result<Value, CommandError> {
     Ok(Value::text(if (0..end).contains(&start) { &text[start as usize..end as usize] } else { b"" }))
 }
 
-/// The result is no longer than the arguments, whose bytes are already charged.
+/// Implements `format`. No work is charged, because the result is no longer than the arguments, whose bytes are already
+/// charged.
 fn format(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let (mut pattern, mut arguments, mut out) = (call.text(0)?.iter(), call.arguments[1..].iter(), Vec::new());
     while let Some(&byte) = pattern.next() {
@@ -220,7 +221,8 @@ fn parsetime(call: &mut Call<'_>) -> Result<Value, CommandError> {
     Ok(time::parse(call.text(0)?, call.text(1)?).map_or(Value::Null, |seconds| Value::Number(seconds as f64)))
 }
 
-/// Metres, to the centimetre, between two points. Each is a string or a longitude and a latitude.
+/// The distance between two points in metres, rounded to centimetres. Each point is either a string, or a longitude and
+/// a latitude.
 fn geodistance(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let mut coordinates = Vec::with_capacity(4);
     for argument in call.arguments {

@@ -28,7 +28,7 @@ pub enum Expression {
         name: Box<[u8]>,
     },
     Not(Box<Expression>),
-    /// Operators that apply from left to right. A long chain does not deepen the tree.
+    /// A left-associative chain of operators. It is stored as a list, so that a long chain does not deepen the tree.
     Chain(Box<Expression>, Vec<(Operator, Expression)>),
     Call(&'static Function, Vec<Expression>),
 }
@@ -51,7 +51,7 @@ pub enum Operator {
     Power,
 }
 
-/// Gives the slot of a property.
+/// A callback that resolves a property name to its slot in the row.
 pub type Resolve<'a> = &'a mut dyn FnMut(&[u8]) -> Result<usize, CommandError>;
 
 impl Expression {

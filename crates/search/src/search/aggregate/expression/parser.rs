@@ -55,7 +55,7 @@ impl<'a> Parser<'a, '_> {
         while let Some(&(_, operator, strength)) =
             OPERATORS.iter().find(|(symbol, _, strength)| *strength >= strength_min && self.take(symbol))
         {
-            // Only powers associate to the right.
+            // Only exponentiation is right-associative.
             rest.push((operator, self.expression((strength + 1).min(POWER))?));
         }
         self.depth -= 1;

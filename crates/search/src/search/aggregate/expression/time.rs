@@ -6,7 +6,7 @@ pub const DAY: i64 = 24 * HOUR;
 /// The estimated time to format one byte of a pattern. It is also an upper bound of the output bytes per pattern byte.
 pub const PATTERN_BYTE_NS: usize = 32;
 
-/// Times further from 1970 have years that do not fit 32 bits.
+/// The largest supported distance from 1970, in seconds. Beyond it, the year does not fit into 32 bits.
 const SECONDS_MAX: f64 = 6.7e16;
 const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 const MONTHS: [&str; 12] = [
@@ -47,7 +47,7 @@ struct Fields {
 }
 
 impl DateTime {
-    /// None if the time is out of range.
+    /// The date of a Unix time. None if the time is out of range.
     pub fn at(seconds: f64) -> Option<DateTime> {
         let unix = (seconds.abs() <= SECONDS_MAX).then_some(seconds as i64)?;
         let days = unix.div_euclid(DAY);
@@ -58,12 +58,12 @@ impl DateTime {
         Some(DateTime { unix, year, month, day: days - days_to(year, month) + 1 })
     }
 
-    /// 0 for Sunday.
+    /// The day of the week, with 0 for Sunday.
     pub fn weekday(&self) -> i64 {
         (self.unix.div_euclid(DAY) + 4).rem_euclid(7)
     }
 
-    /// 0 for the first of January.
+    /// The day of the year, with 0 for January 1.
     pub fn day_of_year(&self) -> i64 {
         self.unix.div_euclid(DAY) - days_to(self.year, 1)
     }
@@ -220,7 +220,7 @@ fn read_name(text: &mut &[u8], names: &[&str]) -> Option<i64> {
     Some(index)
 }
 
-/// The pattern that a conversion abbreviates.
+/// The expansion of a shorthand conversion specifier such as `%T`.
 fn expansion(conversion: u8) -> Option<&'static str> {
     Some(match conversion {
         b'c' => "%a %b %e %H:%M:%S %Y",

@@ -1,4 +1,4 @@
-//! KNN queries. The condition applies before the nearest documents are chosen.
+//! KNN queries. The query's filter condition is applied before the nearest documents are chosen.
 //!
 //! The condition is scanned first. If it has few matches, their distances are computed directly, which is exact. Once
 //! it has so many that a graph search is cheaper, the scan is abandoned, and the graph search tests the condition on
@@ -31,7 +31,7 @@ pub struct KnnSearch {
     ef_runtime: Option<usize>,
     has_filter: bool,
     phase: Phase,
-    /// Farthest first.
+    /// The nearest documents with their distances, farthest first.
     results: Vec<(DocId, f64)>,
     emitted: usize,
 }
@@ -48,7 +48,7 @@ struct BruteForce {
     /// Matches whose distances remain to be computed.
     batch: Vec<DocId>,
     batch_len_max: usize,
-    /// Does a full batch mean that the graph is cheaper?
+    /// Whether to switch to a graph search when the batch fills up, because that is then cheaper.
     yields_to_graph: bool,
     is_batch_complete: bool,
     is_scan_complete: bool,
@@ -66,8 +66,8 @@ impl KnnSearch {
                 Phase::Whole(Box::new(Nearest::new(vectors, probe, k, ef_runtime)))
             }
             Some((vectors, probe)) => {
-                // If n of N documents are accepted, a graph search makes N / n times its usual comparisons, whereas a
-                // brute-force search makes n.
+                // Compute the number of matches at which both methods cost the same. If n of N documents are accepted,
+                // a graph search makes N / n times its usual comparisons, whereas a brute-force search makes n.
                 let break_even = graph_ef(index, knn)
                     .map(|ef| ef.saturating_mul(COMPARISONS_PER_EF).saturating_mul(vectors.len()).isqrt())
                     .filter(|&count| count < vectors.len() / 2);

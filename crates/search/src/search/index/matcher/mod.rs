@@ -1,8 +1,8 @@
 //! Finds the documents that match a query, in bounded steps.
 //!
 //! A query is compiled into a tree of operators. They evaluate one window of consecutive document ids at a time into
-//! bitmaps, and the documents of the root's bitmap are then visited one by one: to verify what a bitmap cannot tell
-//! (phrases, distances), and to score them. The position of a query is thus only the next document id.
+//! bitmaps, and the documents of the root's bitmap are then visited one by one: to verify what a bitmap cannot
+//! represent (phrases, distances), and to score them. The position of a query is thus only the next document id.
 //!
 //! The index may change between steps. Bitmaps and term ids stay valid for every document that has not changed since
 //! the query began. A document that has changed is evaluated against its own records instead, and one that was added is
@@ -68,7 +68,7 @@ struct Filter {
     root: Operator,
     /// The version of the index when the query began.
     version: u64,
-    /// Can the expiry of a hash field make a document match?
+    /// Whether the query can match an absent field, so that the expiry of a hash field can make a document match.
     matches_absence: bool,
     expansions_left: usize,
     /// The rest of the current window.
@@ -76,7 +76,7 @@ struct Filter {
     candidates: Bitmap,
     /// The distances of the document that was visited last.
     distances: Vec<f64>,
-    /// Has a visit been aborted?
+    /// Whether the evaluation of any document was aborted by the work limit.
     is_aborted: bool,
 }
 
@@ -84,15 +84,15 @@ struct Filter {
 struct Visit<'a> {
     index: &'a Index,
     doc: DocId,
-    /// Do the operators' bitmaps apply to the document?
+    /// Whether the operators' bitmaps are valid for this document.
     has_bitmaps: bool,
-    /// Empty unless a field has expired.
+    /// The expiry times of the document's indexed hash fields. Empty unless one of them has expired.
     due_expiries: &'a [(FieldId, i64)],
     now_ms: i64,
     distances: &'a mut [f64],
     cost_ns: usize,
     concordance: Option<Box<Concordance>>,
-    /// Has the visit exceeded the work limit for spans? Its result is then meaningless.
+    /// Whether evaluating the document exceeded the work limit for word positions. The result is then meaningless.
     is_aborted: bool,
 }
 
@@ -104,7 +104,8 @@ enum Origin {
 }
 
 impl Matcher {
-    /// Without a scorer, all scores are zero. `language` is that of the query's stems.
+    /// Compiles a query for matching. Without a scorer, all scores are zero. `language` selects the stemmer for the
+    /// query's words.
     ///
     /// # Errors
     /// If a wildcard pattern or a fuzzy term is too long.
@@ -135,13 +136,13 @@ impl Matcher {
         Ok(Matcher { filter, knn, scoring, distance_names: compiler.distance_names })
     }
 
-    /// The aliases of KNN and of ranges, in the order of `Match::distances`; that of KNN first.
+    /// The distance aliases of the KNN clause (first) and of vector ranges, in the order of `Match::distances`.
     pub fn distance_names(&self) -> &[Vec<u8>] {
         &self.distance_names
     }
 
-    /// Passes matches that are unexpired and allowed to `sink`, which may spend budget too. KNN matches come nearest
-    /// first; the scope applies before the k are chosen.
+    /// Passes the unexpired, allowed matches to `sink`, which may spend budget too. KNN matches are passed nearest
+    /// first, and `scope` filters the documents before the k nearest are chosen.
     pub fn step(
         &mut self,
         index: &Index,
@@ -273,7 +274,8 @@ impl Filter {
         let mut cost_ns = 8;
         if documents.version != self.version {
             let versions = documents.versions.get(doc);
-            // A key that was removed and added again may have been returned under another id.
+            // Skip a document created after the query began: its key may already have been returned under an earlier
+            // ID.
             if versions.created > self.version {
                 return (None, cost_ns);
             }

@@ -27,7 +27,7 @@ pub struct Operator {
     ordinal: usize,
     /// The candidates of the current window that may match.
     bitmap: Box<Bitmap>,
-    /// None until the operator is prepared.
+    /// The operator's estimates; None until it is prepared.
     plan: Option<Plan>,
 }
 
@@ -48,14 +48,14 @@ enum Kind {
     Or(Vec<Operator>),
     Not(Box<Operator>),
     Optional(Box<Operator>),
-    /// The child matches the documents that contain all words.
+    /// A phrase. The child operator matches the documents that contain all its words.
     Phrase(Phrase, Box<Operator>),
-    /// The child is the intersection.
+    /// A proximity condition. The child operator is the intersection of its operands.
     Near(Proximity, Box<Operator>),
     Terms(Box<TermScan>),
     Range(Box<RangeScan>),
     Missing(FieldId),
-    /// `slot` is the position of its alias among the distances.
+    /// A vector range condition. `slot` is the position of its alias among the distances.
     VectorRange {
         field: FieldId,
         probe: Probe,
@@ -136,7 +136,8 @@ impl Compiler<'_> {
 
     fn intersection(&mut self, nodes: &[Node]) -> Result<Kind, CommandError> {
         let mut children = self.compile_all(nodes)?;
-        // Exact terms know their sizes at once, and those decide how the other children are evaluated.
+        // Prepare exact terms first: their sizes are known immediately, and decide how the other children are
+        // evaluated.
         children.sort_by_key(|child| !matches!(&child.kind, Kind::Terms(scan) if !scan.has_pattern()));
         Ok(Kind::And(children))
     }
@@ -145,7 +146,7 @@ impl Compiler<'_> {
         self.index.schema.fields.get(usize::from(field)).is_some_and(|field| !field.no_index)
     }
 
-    /// The word itself, and in stemmed fields also its stem and the other words with that stem.
+    /// Matches the word itself, and in stemmed fields also its stem and all words with that stem.
     fn stemmed_word(&self, fields: &[FieldId], word: &[u8]) -> Kind {
         let text = &self.index.text;
         let is_stemmed = |field: &FieldId| text.fields().get(usize::from(*field)).is_some_and(|f| f.stem_frequency > 0);
@@ -169,8 +170,9 @@ impl Compiler<'_> {
         Kind::Phrase(Phrase::new(fields, words), Box::new(Operator::new(Kind::And(all.collect()))))
     }
 
-    /// Requires the first and the last pair, and for each ideograph between those, one of its two pairs. A document
-    /// that has the whole sequence scores higher.
+    /// Matches a sequence of ideographs by adjacent pairs. It requires the first and the last pair, and for each
+    /// ideograph between them, at least one of its two pairs. A document that contains the whole sequence scores
+    /// higher.
     fn ideographs(&self, fields: &[FieldId], characters: &[Vec<u8>]) -> Kind {
         let pairs = |characters: &[Vec<u8>]| any_of(characters.windows(2).map(|pair| self.phrase(fields, pair)));
         let [_, inner @ .., _] = characters else { return self.phrase(fields, characters) };
@@ -233,7 +235,7 @@ impl Operator {
         if self.plan.is_some() { Progress::Done } else { Progress::More }
     }
 
-    /// None if the budget is spent first.
+    /// Computes the operator's estimates. None if the budget is spent first.
     fn try_plan(
         &mut self,
         index: &Index,
@@ -281,7 +283,7 @@ impl Operator {
         }
     }
 
-    /// No document between `from` and the result matches. None if no later document does.
+    /// A lower bound on the next matching document at or after `from`. None if no such document can match.
     pub fn next_candidate(&self, index: &Index, from: DocId) -> Option<DocId> {
         match &self.kind {
             Kind::All | Kind::Not(_) | Kind::Optional(_) | Kind::VectorRange { .. } => Some(from),
@@ -294,7 +296,7 @@ impl Operator {
         }
     }
 
-    /// Sets the bitmap to the candidates that may match. Windows come in ascending order.
+    /// Sets the bitmap to the candidates that may match. Windows must be filled in ascending order.
     pub fn fill(
         &mut self,
         index: &Index,
@@ -363,7 +365,8 @@ impl Operator {
         Some(self.weight * score?)
     }
 
-    /// The operands for the proximity penalty of the legacy scorers, and the operand count that the penalty uses.
+    /// The operands for the proximity penalty of the legacy scorers, and the number of operands that the penalty
+    /// assumes.
     pub fn parts(&mut self) -> (&mut [Operator], usize) {
         match &mut self.kind {
             Kind::And(children) => {
@@ -386,8 +389,8 @@ impl Operator {
         }
     }
 
-    /// Where the operator's words occur in the fields that it searches. None if words that it requires are missing.
-    /// Conditions on other types of fields have no spans, and are assumed to hold.
+    /// The position ranges (spans) at which the operator's words occur in the fields that it searches. None if a
+    /// required word is missing. Conditions on non-text fields have no spans, and are assumed to hold.
     pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
         if visit.abort_if_over_limit() {
             return None;
@@ -427,7 +430,8 @@ impl Operator {
 }
 
 impl Kind {
-    /// With `is_known`, the document is known to match, and only its score is needed.
+    /// Returns the document's score if it matches. With `is_known`, the match is already established, and only the
+    /// score is computed.
     fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
         let (index, doc) = (visit.index, visit.doc);
         let condition_score = || scoring.map_or(0.0, Scoring::condition);
@@ -443,7 +447,7 @@ impl Kind {
             Kind::Not(child) => (is_known || child.evaluate(visit, None).is_none()).then_some(0.0),
             Kind::Optional(child) => child.evaluate(visit, scoring).or(Some(0.0)),
             Kind::Phrase(phrase, child) => phrase.occurs(visit).then(|| child.evaluate(visit, scoring))?,
-            // The spans come first, because their work limit then also bounds the scoring of the same words.
+            // Check the word positions first, because their work limit then also bounds the scoring of the same words.
             Kind::Near(proximity, child) => child.is_near(visit, *proximity).then(|| child.evaluate(visit, scoring))?,
             Kind::Terms(scan) => scan.evaluate(visit, scoring, is_known),
             Kind::Range(scan) => (is_known || scan.matches(visit)).then(condition_score),

@@ -6,9 +6,9 @@ use crate::resp::CommandError;
 use crate::search::arguments::check_limit;
 use crate::search::query::Pattern;
 
-/// The longest wildcard pattern. Matching takes time proportional to the lengths of both pattern and term.
+/// The maximum length of a wildcard pattern. Matching takes time proportional to the lengths of both pattern and term.
 pub const WILDCARD_BYTES_MAX: usize = 256;
-/// The longest fuzzy term.
+/// The maximum length of a fuzzy term.
 const FUZZY_BYTES_MAX: usize = 256;
 
 pub enum TermPattern {
@@ -29,7 +29,7 @@ pub enum Symbol {
 }
 
 impl TermPattern {
-    /// None for an exact term.
+    /// Compiles a pattern. None for an exact term, which needs no matching.
     pub fn compile(pattern: &Pattern) -> Result<Option<TermPattern>, CommandError> {
         Ok(Some(match pattern {
             Pattern::Exact(_) => return Ok(None),
@@ -55,7 +55,7 @@ impl TermPattern {
         }
     }
 
-    /// No pattern matches the empty term.
+    /// Whether a term matches the pattern. The empty term never does.
     pub fn matches(&self, term: &[u8]) -> bool {
         match self {
             _ if term.is_empty() => false,

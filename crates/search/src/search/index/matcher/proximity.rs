@@ -32,8 +32,8 @@ pub fn holds(proximity: Proximity, operands: &[Spans]) -> bool {
     }
 }
 
-/// Follows each span of the first operand with the earliest spans of the others. As in RediSearch, consecutive
-/// operands may share a word.
+/// For each span of the first operand, greedily picks the earliest following spans of the other operands. As in
+/// RediSearch, consecutive operands may share a word.
 fn holds_in_order(first: &Spans, rest: &[Spans], slop: usize) -> bool {
     let mut rest: Vec<&[Range<usize>]> = rest.iter().map(Vec::as_slice).collect();
     first.iter().any(|start| {
@@ -45,7 +45,7 @@ fn holds_in_order(first: &Spans, rest: &[Spans], slop: usize) -> bool {
     })
 }
 
-/// Slides a window that has one span of each operand, by advancing the operand that begins it.
+/// Slides a window that contains one span of each operand, by always advancing the operand whose span is first.
 fn holds_in_any_order(operands: &[Spans], slop: usize) -> bool {
     let firsts = || operands.iter().map(|spans| &spans[0]);
     let mut window: BinaryHeap<_> =

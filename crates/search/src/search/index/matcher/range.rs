@@ -42,7 +42,7 @@ enum Access {
 
 impl RangeScan {
     pub fn between(field: FieldId, min: Bound<f64>, max: Bound<f64>) -> RangeScan {
-        // Nothing lies beyond an infinity, and NaN makes the range empty.
+        // An exclusive bound at the opposite infinity admits no value. It becomes NaN, which makes the range empty.
         let inclusive = |bound, unbounded: f64, inward: fn(f64) -> f64| match bound {
             Bound::Unbounded => unbounded,
             Bound::Included(limit) => limit,
@@ -65,7 +65,8 @@ impl RangeScan {
         }
     }
 
-    /// None if the budget is spent first. Each block of collected documents counts as an expansion, which bounds their memory.
+    /// Collects the documents of a narrow range. None if the budget is spent first. Each block of collected documents
+    /// counts toward the query's expansion limit, which bounds their memory.
     pub fn prepare(
         &mut self,
         index: &Index,
@@ -122,7 +123,8 @@ impl RangeScan {
         if let Access::Collected(docs) = &self.access { docs.next(from) } else { Some(from) }
     }
 
-    /// Removes candidates that do not match. Distances that were not collected are left to `matches`.
+    /// Removes candidates that do not match. Geo distances that were not collected in advance are checked later by
+    /// `matches`.
     pub fn retain(&self, index: &Index, window: &Range<DocId>, bitmap: &mut Bitmap, budget: &mut Budget) {
         match (&self.access, &self.condition, index.numbers(self.field)) {
             (Access::Collected(docs), ..) => bitmap.combine(docs.block(window.start), |all, found| all & found),
@@ -175,7 +177,8 @@ fn retain_between(
         if *word == 0 {
             continue;
         }
-        // A few candidates are checked singly, and so are documents with several values or in a sparse page.
+        // Check candidates individually if there are few of them, or if they have several values or lie in a sparse
+        // page.
         let mut singly = *word;
         if word.count_ones() > 8
             && let Some(run) = numbers.first().run(first)

@@ -5,7 +5,7 @@ use super::operator::Operator;
 use crate::search::index::{DocId, Index};
 use crate::search::query::Scorer;
 
-// RediSearch holds these in single precision, which shows in its scores.
+// The BM25 parameters. RediSearch stores them in single precision, which affects its scores.
 const K1: f64 = 1.2f32 as f64;
 const K1_PLUS_ONE: f64 = 2.2f32 as f64;
 /// The weight of the document's length in BM25STD, and of the average length in the legacy BM25.
@@ -52,7 +52,7 @@ impl Scoring {
         self.legacy_term(1.0, 1.0)
     }
 
-    /// The score of two alternatives that both match.
+    /// The combined score of two alternatives that both match.
     #[inline]
     pub fn either(&self, left: f64, right: f64) -> f64 {
         if self.scorer == Scorer::DisMax { left.max(right) } else { left + right }
@@ -104,7 +104,7 @@ fn slop(root: &mut Operator, visit: &mut Visit<'_>) -> f64 {
     if squares > 0.0 { f64::sqrt(squares).floor() } else { count.max(2) as f64 - 1.0 }
 }
 
-/// Both slices are ascending.
+/// The smallest distance between a position in `left` and one in `right`. Both slices must be ascending.
 fn least_distance(left: &[usize], right: &[usize]) -> Option<usize> {
     let distances = left.iter().flat_map(|&position| {
         let after = right.partition_point(|&other| other < position);

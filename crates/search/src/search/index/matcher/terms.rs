@@ -19,18 +19,18 @@ use crate::search::index::{DocId, Index, varint};
 use crate::search::query::Pattern;
 use crate::search::schema::FieldId;
 
-/// Checking one document's record takes about as long as testing this many terms of the dictionary.
+/// Checking one document's record takes about as long as testing this many dictionary terms against a pattern.
 const TERMS_PER_RECORD: usize = 32;
 /// Looking up one document takes about as long as reading this many postings.
 const POSTINGS_PER_LOOKUP: usize = 32;
 const LOOKUP_NS: usize = 80;
-/// The time to build a concordance, and the additional time for each byte of the record.
+/// The estimated time to build a `Concordance`, and the additional time per byte of the document's record.
 const CONCORDANCE_NS: usize = 20_000;
 const CONCORDANCE_NS_PER_BYTE: usize = 50;
 /// The time to collect and sort one span.
 const SPAN_NS: usize = 40;
 
-/// The dictionary of a term.
+/// The dictionary in which a term is looked up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Words,
@@ -39,7 +39,7 @@ pub enum Source {
 }
 
 pub enum Selector {
-    /// Distinct terms.
+    /// A list of distinct exact terms.
     Exact(Vec<Vec<u8>>),
     Pattern(TermPattern),
 }
@@ -57,7 +57,8 @@ pub struct TermScan {
     state: State,
     terms: Vec<Term>,
     posting_count: usize,
-    /// For each position in `terms` that has further postings, a lower bound of its next document.
+    /// A min-heap with one item for each term that has further postings: a lower bound on its next document, and its
+    /// index in `terms`.
     queue: BinaryHeap<Reverse<(DocId, u32)>>,
     /// The postings of the current window, by document, if scores are needed.
     hits: Vec<Hit>,
@@ -73,13 +74,14 @@ enum State {
     /// The term at which the selection continues, and the number of terms tested so far.
     SelectingFrom(Vec<u8>, usize),
     Selected,
-    /// The pattern has too many terms, or the query too few candidates: each candidate's record is checked instead.
+    /// Term expansion was abandoned, because the pattern matches too many terms or the query has few candidates. Each
+    /// candidate's record is checked instead.
     Abandoned,
 }
 
 struct Term {
     id: TermId,
-    /// Computed on first use.
+    /// The term's inverse document frequency, computed on first use.
     idf: Option<f64>,
 }
 
@@ -89,7 +91,8 @@ struct Hit {
     idf: f64,
 }
 
-/// The occurrences of each word and stem in one document, so that many terms need not each read its whole record.
+/// An index of the occurrences of each word and stem in one document. It saves a query with many terms from reading the
+/// document's whole record for each term.
 #[derive(Default)]
 pub struct Concordance {
     words: BTreeMap<TermId, Vec<(FieldId, usize)>>,
@@ -197,7 +200,7 @@ impl TermScan {
         budget: &mut Budget,
     ) -> State {
         let names = dictionary.terms();
-        // Returns false if the query has too many expansions.
+        // The closure returns false if the query has exceeded its limit on expanded terms.
         let mut test = |terms: &mut Vec<Term>, pattern: &TermPattern, id: TermId, budget: &mut Budget| {
             budget.spend(pattern.cost_ns(names.bytes(id)));
             if pattern.matches(names.bytes(id)) {
@@ -323,7 +326,8 @@ impl TermScan {
         (frequency < u8::MAX).then(|| Some(scoring.map_or(0.0, score)))
     }
 
-    /// None if a frequency has saturated. Documents come in ascending order.
+    /// Scores the document from the postings of the current window. None if a frequency has saturated. Documents must
+    /// be visited in ascending order.
     #[inline]
     fn score_hits(&mut self, visit: &mut Visit<'_>, scoring: &Scoring) -> Option<f64> {
         let mut score = 0.0;
@@ -444,7 +448,7 @@ impl TermScan {
 }
 
 impl Concordance {
-    /// Builds the concordance once the visit has spent as much time as building it takes.
+    /// Builds the document's concordance once evaluating the document has taken as long as building it would.
     #[inline(never)]
     fn build_if_worthwhile(visit: &mut Visit<'_>) {
         let text = &visit.index.text;
@@ -474,7 +478,8 @@ struct Occurrence {
     is_in_fields: bool,
 }
 
-/// Passes on the postings of the candidates. Returns a lower bound of the term's first document after the window.
+/// Reads a term's postings in the window, and passes on those of candidate documents. Returns a lower bound on the
+/// term's first document after the window.
 #[inline]
 fn read_window(
     postings: &Postings,

@@ -101,7 +101,7 @@ fn a_hash_with_an_invalid_value_is_removed_and_counted() {
 #[test]
 fn json_values_are_indexed_by_their_types() {
     let vector = "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
-    // The outcome is a query that matches, or the start of an error.
+    // Each expected outcome is either a query that must match the document, or the start of the indexing error.
     for (path, kind, value, outcome) in [
         ("$.f", "TEXT", "null", Ok("-ismissing(@f)")),
         ("$.f", "TEXT", "[]", Ok("-ismissing(@f)")),
@@ -317,7 +317,7 @@ fn no_word_makes_a_stemmer_panic() {
     }
 }
 
-/// RediSearch has a dictionary, so it finds only whole words.
+/// Unlike Russet, RediSearch splits Chinese with a dictionary, so it finds only whole words.
 #[test]
 fn chinese_is_found_without_a_dictionary() {
     let mut index = index_of("LANGUAGE chinese SCHEMA t TEXT u TEXT");

@@ -32,7 +32,7 @@ struct Model {
 
 #[derive(Clone, Default)]
 struct Document {
-    /// By position in `NAMES`. A hash has at most one value per field.
+    /// The values of each field, by position in `NAMES`. A hash has at most one value per field.
     fields: [Vec<Value>; 8],
     expired_field: Option<FieldId>,
     expire_at: Option<i64>,
@@ -46,7 +46,7 @@ enum Value {
     Vector([f32; 2]),
 }
 
-/// The id in the schema of a position in `NAMES`, and back.
+/// Converts between a position in `NAMES` and the field's ID in the schema.
 fn id_of(position: FieldId) -> FieldId {
     if position < 2 { position } else { position + GAP }
 }
@@ -228,7 +228,7 @@ impl Model {
         self.index.check_invariants();
     }
 
-    /// Returns the share of the nearest documents that were found.
+    /// Runs KNN queries, and returns their recall: the fraction of the true nearest documents that were found.
     fn check_knn(&mut self, count: usize) -> f64 {
         let (mut correct, mut total) = (0, 0);
         for _ in 0..count {
