@@ -46,7 +46,7 @@ pub(super) fn natives(lua: &Lua, versions: Versions, random: Random) -> Result<T
     let inserting = |lua: &Lua, (function, readonly, refusal)| lua_tables::inserting(lua, function, readonly, refusal);
     native.raw_set("inserting", lua.create_function(inserting)?)?;
     native.raw_set("removing", lua.create_function(lua_tables::removing)?)?;
-    // The number of the environment that suits the script: see the prelude.
+    // Returns the index of the global environment that suits the script, as the Lua prelude numbers them.
     let use_of = |_: &Lua, dump: mlua::LuaString| Ok(global_use::use_of(&dump.as_bytes()) as u8 + 1);
     native.raw_set("use_of", lua.create_function(use_of)?)?;
     native.raw_set("bit", bit::library(lua)?)?;
@@ -89,10 +89,10 @@ fn bad_argument(lua: &Lua, args: MultiValue) -> Result<()> {
     Err(mlua::Error::external(Raised::Text(text.into_bytes())))
 }
 
-/// `math.random`.
+/// Implements `math.random`.
 fn random_number(lua: &Lua, args: &MultiValue, random: &Random) -> Result<f64> {
     let max = f64::from(i32::MAX);
-    // A number is drawn even if the arguments are invalid.
+    // Draw the number first, so that the generator advances even if the arguments are invalid.
     let part = (random.next() % (i32::MAX as u64)) as f64 / max;
     let (low, high) = match args.len() {
         0 => (None, 0.0),
@@ -278,7 +278,7 @@ pub(super) fn caught(lua: &Lua, error: mlua::Error) -> Result<Value> {
     }
 }
 
-/// `redis.register_function(name, callback)` or with a table of named arguments.
+/// Implements `redis.register_function`, which takes either a name and a callback, or a table of named arguments.
 fn register_function(lua: &Lua, args: &MultiValue, words: Words) -> Result<()> {
     let table = words.table();
     if !mode_of(lua).borrow().is_loading {

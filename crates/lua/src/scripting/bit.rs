@@ -1,4 +1,4 @@
-//! `bit`: operations on numbers taken as 32 bits.
+//! The `bit` library: bitwise operations on numbers converted to 32-bit integers.
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
@@ -7,10 +7,10 @@ use super::raise::{expected, number_arg, optional_integer};
 type Unary = fn(u32) -> u32;
 type Binary = fn(u32, u32) -> u32;
 
-/// The table `bit`.
+/// Creates the `bit` table.
 ///
 /// # Errors
-/// If there is no memory for it.
+/// If memory is exhausted.
 pub fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     let one: [(&str, Unary); 3] = [("tobit", |x| x), ("bnot", |x| !x), ("bswap", u32::swap_bytes)];
@@ -64,7 +64,7 @@ fn bits_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<u32> {
     Ok(to_bits(number_arg(lua, args, index)?))
 }
 
-/// Adding 1.5 * 2^52 leaves the number, rounded, in the low bits.
+/// Adding 1.5 * 2^52 rounds the number to an integer, and leaves that integer in the low bits of the mantissa.
 fn to_bits(number: f64) -> u32 {
     (number + 6_755_399_441_055_744.0).to_bits() as u32
 }

@@ -12,7 +12,8 @@ use super::raise::{Raised, fail_from};
 /// The maximum size of a result in bytes, and the size from which the limit is checked.
 const BUILT_MAX: usize = 1 << 30;
 const LOOKED_AT: usize = 1 << 20;
-/// Native functions count their work in steps: the steps between two checks of the time, and the steps per value built.
+/// Native functions count their work in steps. These are the number of steps between two checks of the time limit, and
+/// the number of steps charged per value built.
 const TICK_STEPS: u32 = 100_000;
 const VALUE_STEPS: u32 = 16;
 /// The cost of one step, in bytes of work.
@@ -21,7 +22,7 @@ const STEP_WORK: usize = machine::WORK_MAX / TICK_STEPS as usize;
 /// How much memory a Lua state may use.
 struct MemoryMax(usize);
 
-/// Notes how much memory a Lua state may use.
+/// Records the memory limit of a Lua state.
 pub(super) fn set_memory_max(lua: &Lua, bytes: usize) {
     lua.set_app_data(MemoryMax(bytes));
 }
@@ -31,7 +32,8 @@ pub(super) fn built_max(lua: &Lua) -> usize {
     lua.app_data_ref::<MemoryMax>().map_or(BUILT_MAX, |max| max.0.min(BUILT_MAX))
 }
 
-/// Accounts for a new string of this size. A script can create one with every instruction.
+/// Accounts for a new string of this size. This is needed because a script can create a large string with every
+/// instruction.
 pub(super) fn made(lua: &Lua, bytes: usize) -> Result<()> {
     if bytes > engine::CALM_BYTES / 2 {
         engine::look_at_memory(lua)?;

@@ -49,9 +49,9 @@ pub struct CachedScript {
     pub shebang: Shebang,
     /// The script's slot in the Lua state.
     pub slot: Slot,
-    /// Its digest, as errors name it.
+    /// The script's digest, as it appears in error messages.
     pub id: Arc<[u8]>,
-    /// When it was last used, if it may be evicted.
+    /// When the script was last used. None if it may not be evicted.
     used: Option<u64>,
 }
 
@@ -122,7 +122,7 @@ impl ScriptCache {
         self.scripts.is_empty()
     }
 
-    /// Bytes of memory that their texts and the index take.
+    /// The memory of the scripts' sources and of the cache's index, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes + self.scripts.len() * (size_of::<Sha>() + size_of::<CachedScript>() + 64)
     }

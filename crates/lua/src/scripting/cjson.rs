@@ -1,4 +1,5 @@
-//! `cjson`: values as JSON. <https://www.rfc-editor.org/rfc/rfc8259>, with the options and the leniency that scripts know.
+//! The `cjson` library: encodes and decodes JSON (<https://www.rfc-editor.org/rfc/rfc8259>), with the options and
+//! leniency that Redis scripts expect.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -50,10 +51,10 @@ const DEFAULT: Options = Options {
 type Shared = Rc<Cell<Options>>;
 type Setter = fn(&Lua, &MultiValue, &mut Options) -> Result<MultiValue>;
 
-/// A table `cjson`, with options of its own.
+/// Creates a `cjson` table with its own options.
 ///
 /// # Errors
-/// If there is no memory for it.
+/// If memory is exhausted.
 pub fn library(lua: &Lua) -> Result<Table> {
     let options: Shared = Rc::new(Cell::new(DEFAULT));
     let table = lua.create_table()?;
@@ -458,7 +459,7 @@ impl Decoder<'_> {
             self.at += 1;
         }
         let at = self.at;
-        // A zero byte ends the text too.
+        // A NUL byte also terminates the text.
         let Some(&byte) = self.text.get(at).filter(|byte| **byte != 0) else { return Token { kind: Kind::End, at } };
         let single = match byte {
             b'{' => Some(Kind::ObjectBegin),
@@ -551,7 +552,7 @@ fn hex4(text: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0, |sum, digit| Some(sum * 16 + char::from(*digit).to_digit(16)?))
 }
 
-/// The character that an escape stands for, and the length of the escape: a pair of surrogates is one.
+/// Decodes a `\u` escape, and returns the character and the escape's length. A surrogate pair counts as one escape.
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     let high = hex4(text)?;
     if !(0xd800..0xdc00).contains(&high) {

@@ -1,4 +1,5 @@
-//! `cmsgpack`: values as MessagePack. <https://github.com/msgpack/msgpack/blob/master/spec.md>, without binary and extended types.
+//! The `cmsgpack` library: encodes and decodes MessagePack (<https://github.com/msgpack/msgpack/blob/master/spec.md>),
+//! without the binary and extension types.
 
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
@@ -13,13 +14,13 @@ use super::raise::{
 const NESTING_MAX: usize = 16;
 /// The maximum nesting depth when unpacking.
 const DEPTH_MAX: usize = 3900;
-/// Values that are unpacked at once, at most.
+/// The maximum number of values that one call unpacks.
 const RESULTS_MAX: usize = 7900;
 
-/// The table `cmsgpack`.
+/// Creates the `cmsgpack` table.
 ///
 /// # Errors
-/// If there is no memory for it.
+/// If memory is exhausted.
 pub fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("_NAME", "cmsgpack")?;

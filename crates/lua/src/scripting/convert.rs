@@ -1,4 +1,4 @@
-//! Replies as Lua values, and Lua values as replies.
+//! Converts command replies to Lua values, and Lua values to replies.
 
 use mlua::{Error, Lua, Result, Table, Value};
 
@@ -13,7 +13,7 @@ use super::raise::{Raised, error_table};
 
 /// The maximum nesting depth of tables in a reply.
 const DEPTH_MAX: usize = 7900;
-/// Whole numbers up to here are written with all their digits.
+/// Integers up to this value are formatted with all their digits.
 const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 /// The size limit for a list that is written without yielding.
 const LIST_BYTES_MAX: usize = 64 << 10;
@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
         Ok(Value::String(self.lua.create_string(bytes)?))
     }
 
-    /// `{name = value}`.
+    /// Builds the table `{name = value}`.
     fn named(&self, name: &str, value: Value) -> Result<Value> {
         let table = self.lua.create_table_with_capacity(0, 1)?;
         table.raw_set(name, value)?;
@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
         self.rest = &self.rest[1..];
         let line = self.line();
         let count = parse_i64(line).and_then(|count| usize::try_from(count).ok());
-        // An element takes a byte at least.
+        // Each element takes at least one byte, which bounds the count.
         let count_max = self.rest.len();
         match (kind, count) {
             (b'+', _) => self.named("ok", self.string(line)?),
@@ -142,7 +142,7 @@ pub(super) fn whole(number: f64) -> i64 {
     if (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&number) { number as i64 } else { i64::MIN }
 }
 
-/// A number as the argument of a command.
+/// Formats a number as a command argument.
 pub(super) fn number_text(number: f64) -> Vec<u8> {
     if number.abs() <= INTEGER_MAX && whole(number) as f64 == number {
         return whole(number).to_string().into_bytes();
@@ -171,7 +171,8 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, proto: Proto, is_resp3: bool) -
         return End::Failed { line: error_line(&err.as_bytes()), is_counted };
     }
     let mut out = Output::default();
-    // Joining the chunks of a huge reply would need its memory twice. Capacity that stays unused is never resident.
+    // With a large heap, reserve the reply's buffer up front, because joining the chunks of a huge reply would need
+    // twice its memory. Unused capacity never becomes resident.
     const LARGE_HEAP_BYTES: usize = 8 << 20;
     if let heap_bytes @ LARGE_HEAP_BYTES.. = lua.used_memory() {
         out.lend(Vec::with_capacity(heap_bytes));
@@ -192,7 +193,7 @@ pub(super) fn simple_reply(value: &Returned<'_>, proto: Proto, is_resp3: bool) -
     out.into_vec()
 }
 
-/// A plain and short list that a script returned. None if it is another table.
+/// Converts a short, plain list that a script returned to a reply. None for any other table.
 pub(super) fn list_reply(list: &List<'_>, proto: Proto, is_resp3: bool) -> Option<Vec<u8>> {
     let mut out = Output::default();
     let mut reply = Reply::new(&mut out, proto);
@@ -232,7 +233,7 @@ fn error_line(text: &[u8]) -> Vec<u8> {
     one_line(&text[..end])
 }
 
-/// Writes a value as a reply, within bounds: a table may hold itself, or another one many times.
+/// Writes a Lua value as a reply, with bounded work: a table may contain itself, or contain another table many times.
 struct Writer<'a> {
     reply: Reply<'a>,
     is_resp3: bool,
@@ -311,7 +312,7 @@ impl Writer<'_> {
                 return Ok(());
             }
         }
-        // The elements up to the first nil.
+        // Write the array's elements up to the first nil.
         let mark = self.reply.mark();
         let mut count = 0;
         for index in 1.. {

@@ -24,12 +24,12 @@ use super::random::Random;
 use super::words::Words;
 use super::{api, bounds, convert};
 
-/// What the Lua state is for.
+/// The purpose of a Lua state: EVAL scripts or functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// EVAL.
+    /// Scripts run by EVAL.
     Eval,
-    /// FCALL.
+    /// Functions run by FCALL.
     Functions,
 }
 
@@ -41,7 +41,7 @@ pub struct Versions {
     pub server_name: &'static str,
 }
 
-/// Where a Lua state keeps a script or function.
+/// The index at which a Lua state stores a compiled script or function.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slot(u32);
 
@@ -52,15 +52,15 @@ pub struct Run {
     pub slot: Slot,
     /// The name in error messages: the script's digest, or the function's name.
     pub id: Arc<[u8]>,
-    /// KEYS.
+    /// The script's KEYS.
     pub keys: Texts,
-    /// ARGV.
+    /// The script's ARGV.
     pub args: Texts,
     /// The protocol version of its result.
     pub proto: Proto,
 }
 
-/// Where the changes of a script's commands are propagated, as `set_repl` says.
+/// Where a script's writes are propagated (AOF, replicas), as selected by `redis.set_repl`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Repeated {
     #[default]
@@ -99,7 +99,7 @@ pub enum End {
     Reply(Vec<u8>),
     /// The script failed with an error, which may already be counted in the error statistics.
     Failed {
-        /// The line, without the leading `-`.
+        /// The error line, without the leading `-`.
         line: Vec<u8>,
         /// Whether the error was already counted when the command failed.
         is_counted: bool,
@@ -108,7 +108,7 @@ pub enum End {
     Loaded(Vec<Registration>),
     /// Compilation has finished, with an error message if it failed.
     Compiled(Option<Vec<u8>>),
-    /// An order without a result has completed.
+    /// A request to the Lua state that has no result has completed.
     Done,
 }
 
@@ -145,21 +145,23 @@ enum Pause {
     Tick,
 }
 
-/// The tables by which scripts call commands.
+/// The API tables through which scripts call commands: `redis` and `server`.
 const TABLES: [Words; 2] = [Words::Redis, Words::Valkey];
-/// The reply to a call whose script was ended meanwhile.
+/// The reply to a command call whose script was terminated in the meantime.
 const ENDED: &[u8] = b"-ERR The script was ended\r\n";
-/// Instructions between two hook checks, and checks between two ticks.
+/// The number of VM instructions between two hook checks, and the number of checks between two ticks. A tick suspends
+/// the script.
 const LOOK_INSTRUCTIONS: u32 = 1000;
 const TICK_LOOKS: u32 = 10;
 /// The memory use above which a script is checked more often. One instruction can take time proportional to memory,
-/// such as a string comparison or a table move. Above this size every check is a tick, and the interval shrinks as
-/// memory grows.
+/// such as a string comparison or a table move. Above this size every hook check suspends the script, and the interval
+/// shrinks as memory grows.
 pub(super) const CALM_BYTES: usize = 8 << 20;
 const LOOK_INSTRUCTIONS_MIN: usize = 10;
 /// The amount of garbage that triggers a full collection, if the memory limit is much higher.
 const GARBAGE_MAX: usize = 64 << 20;
-/// The same bound for a small state. Garbage takes its share of the working memory from clients and snapshots.
+/// The garbage threshold for a small Lua state. It is lower because garbage takes working memory away from clients and
+/// snapshots.
 const GARBAGE_SMALL_MAX: usize = 8 << 20;
 /// The amount of garbage that may accumulate across small scripts.
 const GARBAGE_MIN: usize = 128 << 10;
@@ -167,7 +169,8 @@ const GARBAGE_MIN: usize = 128 << 10;
 /// step).
 const COLLECT_EVERY: u32 = 50;
 const COLLECT_STEPS: usize = 64;
-/// Address space for the stack; it is backed by memory as far as it was used. Debug builds have larger frames.
+/// The address space reserved for the coroutine's stack. Only the part that is used becomes resident. Debug builds have
+/// larger frames.
 const STACK_BYTES: usize = if cfg!(any(fuzzing, debug_assertions)) { 64 << 20 } else { 16 << 20 };
 
 /// A Lua state. Nothing outside its `Machine` points into it, so another thread may free it.
@@ -177,7 +180,7 @@ pub struct Engine {
     /// See `allocated_bytes`.
     allocated: i64,
     is_running: bool,
-    /// Slots that were used, and those of them that are free again.
+    /// The number of slots ever used, and the slots that are free for reuse.
     slots: u32,
     free: Vec<Slot>,
 }
@@ -217,10 +220,10 @@ impl Engine {
     /// Compiles a script and keeps it.
     ///
     /// # Errors
-    /// Why it cannot be compiled.
+    /// The compiler's error message.
     pub fn compile(&mut self, code: &[u8]) -> Result<Slot, Vec<u8>> {
         let slot = self.free_slot();
-        // The state frees this copy of the code.
+        // Count this copy of the code as the Lua state's memory, because the state frees it.
         self.allocated += alloc::good_size(code.len()) as i64;
         match self.execute(Order::Compile { slot, code: code.to_vec() }) {
             End::Compiled(Some(why)) => {
@@ -231,7 +234,7 @@ impl Engine {
         }
     }
 
-    /// Forgets a script or function.
+    /// Removes a script or function from the Lua state.
     pub fn forget(&mut self, slot: Slot) {
         self.execute(Order::Forget(slot));
         self.free.push(slot);
@@ -262,7 +265,7 @@ impl Engine {
         slots
     }
 
-    /// Resumes the script with the reply to a call, which is in the call's own exchange.
+    /// Resumes the script with the reply to its command call. `exchange` must be the one that the call passed out.
     pub fn answer(&mut self, exchange: Box<Exchange>) -> Step {
         self.resume(Order::Answer(exchange))
     }
@@ -327,7 +330,7 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        // The stack holds C frames, so the script must finish before the stack is freed.
+        // The coroutine's stack holds C frames, so kill the script and let it unwind before the stack is freed.
         while self.is_running {
             self.resume(Order::Kill("ERR The script was ended with its Lua state"));
         }
@@ -343,10 +346,10 @@ pub(super) struct Mode {
     pub(super) proto: Proto,
     pub(super) repeated: Repeated,
     pub(super) is_loading: bool,
-    /// Does a script run that may be killed?
+    /// Whether a script is running and can be killed.
     is_running: bool,
     pub(super) registered: Vec<Registration>,
-    /// Set once the script is to end with this error.
+    /// The error with which the script must terminate, once it has been killed.
     killed: Option<&'static str>,
     /// The script's source position when it was killed.
     killed_at: Option<(String, usize)>,
@@ -459,7 +462,7 @@ fn live(
         for name in ["register", "call", "index"] {
             lua.set_named_registry_value(&format!("russet.{name}"), parts.raw_get::<Function>(name)?)?;
         }
-        // Exclude the garbage from initialization from the state's memory.
+        // Collect the garbage from initialization, so that it does not count as the state's memory.
         lua.gc_collect()?;
         parts.raw_get::<Function>("watch_garbage")?.call::<()>(lua.named_registry_value::<Function>("russet.tick")?)?;
         lua.set_memory_limit(memory_max)?;
@@ -591,7 +594,7 @@ fn stand_still(lua: &Lua, yielder: &Yielder<Order, Pause>) -> bool {
     is_killed
 }
 
-/// How often the hook checks a script.
+/// How often the instruction hook checks a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pace {
     look_instructions: u32,
@@ -616,7 +619,7 @@ impl Pace {
 struct Watch {
     /// Hook checks since the last tick.
     looks: Cell<u32>,
-    /// Memory that was in use when the script began, and after all garbage was collected the last time.
+    /// The memory in use when the script began, and after the last full garbage collection.
     before: Cell<usize>,
     collected: Cell<usize>,
 }
@@ -637,7 +640,8 @@ fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
             tick.call::<()>(())?;
         }
         let Some(why) = killed(lua) else {
-            // The tick has already raised the check rate for a script that uses much memory.
+            // Restore the normal check rate if memory use is low again. For high memory use, the tick has already
+            // raised the rate.
             if used <= CALM_BYTES && pace != Pace::CALM {
                 watch(lua, watcher.clone(), Pace::CALM)?;
             }
@@ -663,7 +667,8 @@ fn change_pace(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
     watch(lua, watcher, pace)
 }
 
-/// Collects some garbage, if there may be much. Lua itself waits until all memory has doubled.
+/// Runs some incremental garbage collection if much garbage may have accumulated. Lua's own collector waits until
+/// memory use has doubled.
 fn collect_some(lua: &Lua, watcher: &Watch) {
     if lua.used_memory().saturating_sub(watcher.collected.get()) < GARBAGE_MIN {
         return;
@@ -683,7 +688,7 @@ fn collect_all(lua: &Lua) -> mlua::Result<()> {
         let mut steps = 0;
         while !lua.gc_step()? {
             steps += 1;
-            // Skip the tick if it runs out of memory.
+            // Run the tick periodically, but skip it if memory is exhausted.
             if steps % COLLECT_STEPS == 0
                 && let Ok(tick) = lua.named_registry_value::<Function>("russet.tick")
                 && tick.call::<()>(()).is_err()
@@ -695,7 +700,7 @@ fn collect_all(lua: &Lua) -> mlua::Result<()> {
     Ok(())
 }
 
-/// A script begins.
+/// Prepares the state for a script that is about to start.
 fn begin(lua: &Lua, mode: &SharedMode, watcher: &Watch) {
     watcher.before.set(lua.used_memory());
     mode.borrow_mut().is_running = true;
@@ -703,13 +708,13 @@ fn begin(lua: &Lua, mode: &SharedMode, watcher: &Watch) {
 
 /// Resets the state for the next script.
 fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, memory_max: usize) {
-    // Nothing can be killed from here on: a kill in reply to a tick below must not affect the next script.
+    // Clear the running state first, so that a kill in reply to a tick below cannot affect the next script.
     let was_watched_closely = mode.take().is_watched_closely;
     if was_watched_closely && let Err(error) = watch(lua, watcher.clone(), Pace::CALM) {
         crate::base::log::warning(&format!("Cannot install the Lua hook that interrupts scripts: {error}"));
     }
-    // One script's garbage must not starve the next of memory, and Lua collects only at its own pace. Garbage never
-    // gets more than half of the memory that live data leave free.
+    // Lua collects only at its own pace, so force a collection before one script's garbage starves the next script of
+    // memory. Garbage may use at most half of the memory that live data leave free.
     let kept = watcher.collected.get();
     let garbage_max =
         kept.clamp(GARBAGE_SMALL_MAX, GARBAGE_MAX).min(memory_max.saturating_sub(kept) / 2).min(memory_max / 4);

@@ -1,4 +1,4 @@
-//! Libraries of functions: what FUNCTION LOAD keeps, by library and by function.
+//! The function libraries that FUNCTION LOAD has stored, indexed by library name and by function name.
 
 use std::collections::BTreeMap;
 
@@ -37,10 +37,10 @@ pub struct Library {
     pub functions: Vec<Function>,
 }
 
-/// Takes the first line off a library's code. Returns its name and what follows the line.
+/// Parses the `#!` line of a library's code. Returns the library's name and the code after that line.
 ///
 /// # Errors
-/// What FUNCTION LOAD answers.
+/// The error reply of FUNCTION LOAD.
 pub fn parse_metadata(code: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
     if !code.starts_with(b"#!") {
         return Err("Missing library metadata".to_owned());
@@ -79,12 +79,12 @@ pub struct Libraries {
 }
 
 impl Libraries {
-    /// A library.
+    /// Looks up a library by name.
     pub fn get(&self, name: &[u8]) -> Option<&Library> {
         self.libraries.get(name)
     }
 
-    /// A function.
+    /// Looks up a function by name.
     pub fn function(&self, name: &[u8]) -> Option<&Function> {
         let library = self.libraries.get(self.owners.get(&name.to_ascii_lowercase())?)?;
         library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))
@@ -141,7 +141,7 @@ impl Libraries {
         self.owners.len()
     }
 
-    /// Bytes of memory that they take outside of Lua.
+    /// The memory that the libraries use outside of Lua, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes + self.libraries.len() * size_of::<Library>() + self.owners.len() * (size_of::<Function>() + 64)
     }

@@ -3,7 +3,7 @@
 //! them, and gets the real tables. If it also only reads single elements of KEYS and ARGV, it cannot retain those
 //! tables, so they are reused for the next script.
 
-/// The tables of functions.
+/// The names of the global tables that hold library functions.
 const LIBRARIES: [&[u8]; 11] =
     [b"string", b"math", b"table", b"coroutine", b"os", b"bit", b"struct", b"cmsgpack", b"cjson", b"redis", b"server"];
 /// Globals through which a script can reach other globals, or compile unanalysed code.
@@ -51,7 +51,7 @@ impl<'a> Reader<'a> {
         usize::try_from(count).ok()
     }
 
-    /// A string, with the zero byte at its end.
+    /// Reads a string, including its terminating NUL.
     fn text(&mut self) -> Option<&'a [u8]> {
         let len = u64::from_le_bytes(self.take(8)?.try_into().ok()?);
         self.take(usize::try_from(len).ok()?)
@@ -64,7 +64,7 @@ fn function(reader: &mut Reader<'_>, depth: usize) -> Option<Use> {
         return None;
     }
     reader.text()?;
-    // The first and last line, and four one-byte fields.
+    // Skip the first and last line numbers, and four one-byte fields.
     reader.take(4 + 4 + 4)?;
     let count = reader.count()?;
     let code = reader.take(count.checked_mul(4)?)?;

@@ -1,6 +1,7 @@
-//! The functions of `string` that search by patterns, `rep`, and those that change each byte. Lua's own are unbounded:
-//! a pattern of a few bytes may keep them at work for years, a long one may overflow their stack. These suspend the
-//! script periodically, so that it can be killed, and refuse what is nested too deeply.
+//! Interruptible versions of the `string` functions that match patterns, of `rep`, and of the per-byte conversions.
+//! Lua's own are unbounded: a pattern of a few bytes can run for years, and a long pattern can overflow the stack.
+//! These versions suspend the script periodically, so that it can be killed, and reject patterns that recurse too
+//! deeply.
 
 use mlua::{Function, Lua, LuaString, MultiValue, Result, Table, Value};
 
@@ -274,7 +275,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Where the item of the pattern that begins here ends.
+    /// The end offset of the pattern item that starts at this offset.
     fn class_end(&self, mut pattern: usize) -> Result<usize> {
         let byte = self.pattern.get(pattern);
         pattern += 1;
@@ -305,7 +306,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Does a byte fit the item of the pattern between these positions?
+    /// Whether a byte matches the pattern item between these offsets.
     fn single(&self, byte: u8, pattern: usize, end: usize) -> bool {
         match self.pattern[pattern] {
             b'.' => true,
@@ -341,7 +342,7 @@ impl<'a> Matcher<'a> {
         is_inverted
     }
 
-    /// Capture `index` of a match, or all of it if there are none.
+    /// Capture `index` of a match, or the whole match if the pattern has no captures.
     fn capture(&self, index: usize, start: usize, end: usize) -> Result<Value> {
         if index >= self.count {
             if index > 0 {
@@ -358,7 +359,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The captures of a match; all of it if there are none and `or_whole`.
+    /// The captures of a match. If the pattern has none and `or_whole` is set, the whole match.
     fn all_captures(&self, start: usize, end: usize, or_whole: bool) -> Result<Vec<Value>> {
         let count = if self.count == 0 && or_whole { 1 } else { self.count };
         (0..count).map(|index| self.capture(index, start, end)).collect()

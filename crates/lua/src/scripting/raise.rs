@@ -1,5 +1,5 @@
-//! Errors that Rust functions raise in Lua. A script that catches one sees a string or a table, as from Redis's own functions:
-//! the prelude asks for it by `value_of`.
+//! Errors that Rust functions raise in Lua. A script that catches one sees a string or a table, as it would in Redis;
+//! the Lua prelude obtains that value through `value_of`.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 pub(super) enum Raised {
     /// A message, with the source position if known.
     Text(Vec<u8>),
-    /// A table with `err`; was it counted among the error replies already?
+    /// An error table with the field `err`. `is_counted` is whether the error statistics already include it.
     Table { err: Vec<u8>, is_counted: bool },
 }
 
@@ -114,7 +114,7 @@ fn text_of(error: &Error) -> String {
     text.split_once("\nstack traceback:").map_or(text.as_str(), |(text, _)| text).to_owned()
 }
 
-/// `{err = ...}`.
+/// Builds the table `{err = ...}`.
 pub(super) fn error_table(lua: &Lua, err: &[u8], is_counted: bool) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("err", lua.create_string(err)?)?;
@@ -138,7 +138,7 @@ pub(super) fn place_of_script(lua: &Lua, from: usize) -> Option<(String, usize)>
     None
 }
 
-/// An argument as the bytes of a string: numbers are strings too.
+/// Reads an argument as a string. Numbers are converted.
 pub(super) fn string_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<mlua::LuaString> {
     match args.get(index) {
         Some(Value::String(text)) => Ok(text.clone()),
@@ -150,7 +150,7 @@ pub(super) fn string_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<m
     }
 }
 
-/// An argument as a number: strings that read as one are numbers too.
+/// Reads an argument as a number. Numeric strings are converted.
 pub(super) fn number_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<f64> {
     match args.get(index) {
         Some(Value::Integer(number)) => Ok(*number as f64),

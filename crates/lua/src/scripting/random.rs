@@ -1,4 +1,5 @@
-//! The numbers of `math.random`: those of drand48, so that scripts that seed it get the same everywhere.
+//! The generator of `math.random`. It uses the drand48 algorithm, so that a script that seeds it gets the same sequence
+//! on every server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

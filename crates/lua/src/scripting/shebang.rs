@@ -25,9 +25,9 @@ impl ScriptFlags {
 /// The options of a script's `#!` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shebang {
-    /// None for a legacy script, which has no `#!` line.
+    /// The declared flags. None for a legacy script, which has no `#!` line.
     pub flags: Option<ScriptFlags>,
-    /// Where the code begins: at the end of that line.
+    /// The offset at which the code begins: the end of the `#!` line.
     pub code_at: usize,
 }
 
@@ -35,7 +35,7 @@ impl Shebang {
     /// Reads the first line of a script.
     ///
     /// # Errors
-    /// What EVAL answers.
+    /// The error reply of EVAL.
     pub fn of_script(script: &[u8]) -> Result<Shebang, String> {
         if !script.starts_with(b"#!") {
             return Ok(Shebang { flags: None, code_at: 0 });

@@ -1,21 +1,21 @@
-//! `struct`: numbers and strings as bytes of a fixed layout, as in C.
+//! The `struct` library: packs numbers and strings into bytes with a fixed, C-like layout, and unpacks them.
 
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::bounds::Bounds;
 use super::raise::{bad_argument, expected, fail, integer_arg, number_arg, string_arg};
 
-/// Bytes of an integer, at most.
+/// The maximum size of an integer field, in bytes.
 const INTEGER_MAX: usize = 32;
 /// The default alignment of `!`.
 const ALIGN: usize = 8;
-/// Values that `unpack` returns at most.
+/// The maximum number of values that `unpack` returns.
 const RESULTS_MAX: usize = 7900;
 
-/// The table `struct`.
+/// Creates the `struct` table.
 ///
 /// # Errors
-/// If there is no memory for it.
+/// If memory is exhausted.
 pub fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("pack", lua.create_function(pack)?)?;
@@ -38,7 +38,7 @@ impl<'a> Format<'a> {
         Format { lua, text, at: 0, is_big_endian: false, align: 1 }
     }
 
-    /// The next option, with the size of what it stands for.
+    /// Parses the next format option, and returns it with the size of its field.
     fn next(&mut self) -> Result<Option<(u8, usize)>> {
         let Some(&option) = self.text.get(self.at) else { return Ok(None) };
         self.at += 1;
@@ -231,7 +231,7 @@ fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
     Ok(results.into_iter().collect())
 }
 
-/// These bytes, the least significant first.
+/// Returns these bytes in little-endian order.
 fn ordered<const N: usize>(part: &[u8], is_big_endian: bool) -> [u8; N] {
     let mut bytes = [0; N];
     bytes.iter_mut().zip(part).for_each(|(to, from)| *to = *from);

@@ -1,4 +1,5 @@
-//! `table.concat`: Lua's own cannot be interrupted, and makes strings of any length out of one that a table holds many times.
+//! An interruptible `table.concat`. Lua's own cannot be interrupted, and can build an arbitrarily long string from a
+//! table that contains one string many times.
 
 use mlua::{Lua, LuaString, MultiValue, Result, Value};
 
@@ -11,7 +12,7 @@ pub(super) fn concat(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     let separator = if is_given(1) { Some(string_arg(lua, &args, 1)?) } else { None };
     let separator = separator.as_ref().map(|text| text.as_bytes());
     let separator = separator.as_deref().unwrap_or_default();
-    // Positions are cut off to 32 bits, as in C.
+    // Truncate the positions to 32 bits, as C does.
     let first = optional_integer(lua, &args, 2, 1)? as i32;
     let last = if is_given(3) { integer_arg(lua, &args, 3)? as i32 } else { table.raw_len() as i32 };
     let (mut out, mut bounds) = (Vec::new(), Bounds::at(lua, BEHIND));

@@ -6,10 +6,10 @@ use super::engine::Kind;
 /// The API table that a script called, which selects the wording of errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Words {
-    /// `redis`.
+    /// The `redis` table.
     #[default]
     Redis,
-    /// `server`.
+    /// The `server` table.
     Valkey,
 }
 
@@ -22,7 +22,7 @@ impl Words {
         }
     }
 
-    /// There is no command of this name.
+    /// The error message for an unknown command.
     pub fn unknown_command(self) -> &'static str {
         match self {
             Words::Redis => "Unknown Redis command called from script",
@@ -30,7 +30,7 @@ impl Words {
         }
     }
 
-    /// The command takes more arguments, or fewer.
+    /// The error message for a wrong number of arguments.
     pub fn wrong_arity(self) -> &'static str {
         match self {
             Words::Redis => "Wrong number of args calling Redis command from script",
@@ -38,7 +38,7 @@ impl Words {
         }
     }
 
-    /// The command is not for scripts.
+    /// The error message for a command that scripts may not call.
     pub fn not_allowed(self) -> &'static str {
         match self {
             Words::Redis => "This Redis command is not allowed from script",
@@ -46,7 +46,7 @@ impl Words {
         }
     }
 
-    /// A call without a command.
+    /// The error message for a call without a command name.
     pub(super) fn no_argument(self) -> &'static str {
         match self {
             Words::Redis => "ERR Please specify at least one argument for this redis lib call",
@@ -54,7 +54,7 @@ impl Words {
         }
     }
 
-    /// A call with an argument that is neither a string nor a number.
+    /// The error message for an argument that is neither a string nor a number.
     pub(super) fn bad_argument(self) -> &'static str {
         match self {
             Words::Redis => "ERR Lua redis lib command arguments must be strings or integers",

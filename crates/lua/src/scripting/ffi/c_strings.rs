@@ -8,9 +8,10 @@ use std::ffi::{c_char, c_double, c_int};
 
 use super::machine::note_work;
 
-/// Whole numbers below this are written by `%.14g` with all their digits.
+/// Integers below this value are formatted by `%.14g` with all their digits.
 const WHOLE_MAX: c_double = 1e14;
-/// The bytes compared without yielding. For shorter comparisons, the instruction count is a sufficient bound.
+/// The number of bytes compared between two yields. For shorter comparisons, the instruction count is a sufficient
+/// bound.
 const PART_BYTES: usize = 4 << 10;
 /// Texts below this length are read as numbers without yielding.
 const NUMBER_BYTES: usize = 4 << 10;
@@ -21,7 +22,7 @@ const DIGIT_WORK: usize = 8;
 /// Compares two strings. The result is arbitrary if the script has been killed.
 ///
 /// # Safety
-/// Both end with a zero byte.
+/// Both strings must be NUL-terminated.
 #[unsafe(export_name = "russet_lua_strcoll")]
 unsafe extern "C" fn strcoll(left: *const c_char, right: *const c_char) -> c_int {
     let mut at = 0;
@@ -44,12 +45,12 @@ unsafe extern "C" fn strcoll(left: *const c_char, right: *const c_char) -> c_int
     }
 }
 
-/// Writes a number as `%.14g` does, if it is whole. Returns the length, or 0 if nothing was written.
+/// Formats a number as `%.14g` does, if it is an integer. Returns the length, or 0 if nothing was written.
 ///
 /// Lua tries this before `sprintf`, which takes 150 ns for a whole number.
 ///
 /// # Safety
-/// There is room for 16 bytes.
+/// `out` must be valid for writing 16 bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn russet_write_whole(out: *mut c_char, number: c_double) -> c_int {
     let is_usual = number.abs() < WHOLE_MAX
@@ -60,7 +61,7 @@ unsafe extern "C" fn russet_write_whole(out: *mut c_char, number: c_double) -> c
     }
     let mut digits = itoa::Buffer::new();
     let text = digits.format(number as i64);
-    // SAFETY: by the contract; such a number has 14 digits at most, and a sign.
+    // SAFETY: the caller provides 16 bytes, and such a number has at most 14 digits and a sign.
     unsafe {
         out.copy_from_nonoverlapping(text.as_ptr().cast(), text.len());
         *out.add(text.len()) = 0;
@@ -68,11 +69,11 @@ unsafe extern "C" fn russet_write_whole(out: *mut c_char, number: c_double) -> c
     text.len() as c_int
 }
 
-/// Reads the number that a text begins with; `end` is where it ends. If the script has been killed, it may parse
+/// Parses the number at the start of a text, and stores its end in `end`. If the script has been killed, it may parse
 /// nothing.
 ///
 /// # Safety
-/// The text ends with a zero byte, and `end` is null or can be written to.
+/// `text` must be NUL-terminated, and `end` must be null or writable.
 #[unsafe(export_name = "russet_lua_strtod")]
 unsafe extern "C" fn strtod(text: *const c_char, end: *mut *mut c_char) -> c_double {
     // SAFETY: by the contract of this function.
@@ -95,8 +96,8 @@ unsafe extern "C" fn strtod(text: *const c_char, end: *mut *mut c_char) -> c_dou
     }
 }
 
-/// The value of up to 15 digits with perhaps a point among them. A double holds the digits and the power of ten exactly, so their
-/// quotient is the nearest one.
+/// Parses up to 15 digits with an optional decimal point. Both the digits and the power of ten are exact as doubles, so
+/// their quotient is correctly rounded.
 fn short_decimal(text: &[u8]) -> Option<c_double> {
     if text.len() > 15 || !text.first()?.is_ascii_digit() {
         return None;
@@ -124,7 +125,7 @@ mod tests {
 
     fn order_of(left: &str, right: &str) -> i32 {
         let (left, right) = (CString::new(left).expect("no zero"), CString::new(right).expect("no zero"));
-        // SAFETY: both end with a zero byte.
+        // SAFETY: both strings are NUL-terminated.
         unsafe { strcoll(left.as_ptr(), right.as_ptr()) }.signum()
     }
 
@@ -178,7 +179,7 @@ mod tests {
         ] {
             let text = CString::new(text).expect("no zero");
             let mut end = std::ptr::null_mut();
-            // SAFETY: the text ends with a zero byte, and `end` is ours.
+            // SAFETY: the text is NUL-terminated, and `end` is a local variable.
             let (read, left) = unsafe {
                 let read = strtod(text.as_ptr(), &raw mut end);
                 (read, std::ffi::CStr::from_ptr(end).to_bytes())
@@ -209,7 +210,7 @@ mod tests {
         let (left, right, digits) = (text(b'x'), text(b'x'), text(b'1'));
         let mut machine = Machine::new(1 << 16, move |yielder, _: bool| {
             machine::interruptible(&Rests(yielder), || {
-                // SAFETY: each ends with a zero byte.
+                // SAFETY: both strings are NUL-terminated.
                 let order = unsafe { strcoll(left.as_ptr(), right.as_ptr()) };
                 yielder.suspend(order);
                 // SAFETY: as above.

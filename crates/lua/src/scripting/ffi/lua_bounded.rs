@@ -1,6 +1,6 @@
 //! Wrappers for `string` and `table` functions whose work is unbounded. Small inputs go to Lua's implementation in the
-//! same frame, which keeps its error messages. Large inputs go to an interruptible function of `scripting`, whose
-//! errors take their position from one level further up.
+//! same frame, which keeps its error messages. Large inputs go to an interruptible function of `scripting`, which
+//! reports errors at the source position one stack level higher.
 
 use std::ffi::c_int;
 
@@ -15,7 +15,7 @@ pub enum Kind {
     Rep,
     /// `string.find` and `match`.
     Search,
-    /// `string.gmatch`.
+    /// The function `string.gmatch`.
     Iterate,
     /// `string.gsub`.
     Replace,
@@ -37,7 +37,8 @@ const ELEMENT_WORK: usize = 64;
 /// The maximum number of table elements examined before a concatenation.
 const ELEMENTS_MAX: usize = 1024;
 
-/// `own` is Lua's own function, `at_length` the one that can be interrupted.
+/// Creates a wrapper that calls `own`, Lua's implementation, for small inputs, and the interruptible `at_length` for
+/// large ones.
 ///
 /// # Errors
 /// If memory is exhausted.
@@ -59,10 +60,11 @@ pub fn bounded(lua: &Lua, kind: Kind, own: Function, at_length: Function) -> Res
 /// # Safety
 /// A closure made by `bounded` must be running. No frame up to it may hold anything to be dropped.
 unsafe fn delegate(state: *mut ffi::lua_State, work: Option<usize>) -> c_int {
-    // A killed script terminates at its next instruction.
+    // The result of `note_work` can be ignored, because a killed script terminates at its next instruction.
     let is_little = work.is_some();
     machine::note_work(work.unwrap_or(0));
-    // SAFETY: by the contract. Lua's own function has no upvalues of its own, and finds its arguments where it looks for them.
+    // SAFETY: the caller upholds this function's safety contract. Lua's own function has no upvalues, and its arguments
+    // are at the stack positions that it expects.
     unsafe {
         if is_little {
             return ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)).map_or(0, |own| own(state));
@@ -77,7 +79,7 @@ unsafe fn delegate(state: *mut ffi::lua_State, work: Option<usize>) -> c_int {
 /// An argument as a string; numbers are converted. None for other types, for which Lua's own function raises the error.
 ///
 /// # Safety
-/// The string must stay on the stack as long as what is returned.
+/// The string must stay on the stack for as long as the result is used.
 unsafe fn text<'a>(state: *mut ffi::lua_State, index: c_int) -> Option<&'a [u8]> {
     // SAFETY: by the contract. A number on the stack becomes a string, as it would in Lua's own function.
     unsafe {
@@ -91,7 +93,7 @@ unsafe fn text<'a>(state: *mut ffi::lua_State, index: c_int) -> Option<&'a [u8]>
 }
 
 unsafe extern "C-unwind" fn rep(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments, which stay where they are.
+    // SAFETY: Lua calls this with its arguments, which stay on the stack during the call.
     unsafe {
         let (Some(text), true) = (text(state, 1), ffi::lua_isnumber(state, 2) != 0) else {
             return delegate(state, Some(0));
@@ -132,7 +134,7 @@ unsafe extern "C-unwind" fn replace(state: *mut ffi::lua_State) -> c_int {
 /// The meaning of a caret at the beginning of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Caret {
-    /// The match begins where the search does.
+    /// The caret anchors the match at the start of the search.
     Anchors,
     /// A literal character, as in `gmatch`.
     IsText,
@@ -149,13 +151,13 @@ unsafe fn search_work(state: *mut ffi::lua_State, caret: Caret) -> Option<usize>
     Some((count as usize).saturating_mul(COMPARISON_WORK))
 }
 
-/// How many comparisons a search takes at worst. None if that is not known.
+/// The worst-case number of comparisons in a search. None if it cannot be estimated.
 fn comparisons(text_len: usize, pattern: &[u8], caret: Caret) -> Option<u64> {
     if text_len > BYTES_MAX || pattern.len() > PATTERN_MAX {
         return None;
     }
     let len = text_len as u64 + 1;
-    // The match may begin anywhere.
+    // An unanchored match may begin at any position.
     let is_anchored = caret == Caret::Anchors && pattern.first() == Some(&b'^');
     let mut count = if is_anchored { 1 } else { len };
     let mut parts = 1;
@@ -196,7 +198,7 @@ fn comparisons(text_len: usize, pattern: &[u8], caret: Caret) -> Option<u64> {
 }
 
 unsafe extern "C-unwind" fn concat(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: as in `rep`. There is room for one more value on the stack.
+    // SAFETY: as in `rep`. The stack has a free slot.
     unsafe {
         let is_given = |index| !matches!(ffi::lua_type(state, index), ffi::LUA_TNONE | ffi::LUA_TNIL);
         let is_wrong = |index| is_given(index) && ffi::lua_isnumber(state, index) == 0;

@@ -17,20 +17,20 @@ use crate::base::texts::Texts;
 const USUAL_BYTES: usize = 64 << 10;
 /// The largest reply whose buffer is reused for the next call.
 const KEPT_MAX: usize = 64 << 10;
-/// A larger reply is reported as memory growth.
+/// A reply larger than this is reported to the engine as memory growth.
 const LARGE_BYTES: usize = 1 << 20;
-/// Whole numbers up to here are written with all their digits.
+/// Integers up to this value are formatted with all their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 /// KEYS and ARGV tables with at most this many strings are reused.
 const LENT_MAX: usize = 64;
 /// The maximum nesting depth of arrays in a command's reply.
 const DEPTH_MAX: usize = 1000;
 
-/// The buffers of the last call, for the next one to use again. The Lua state owns them.
+/// The buffers of the last command call, kept for reuse. The Lua state owns them.
 type Kept = Option<Box<Exchange>>;
 
 impl Exchange {
-    /// Takes the arguments that are on the stack. False if they need the slow path.
+    /// Copies the command's arguments from the Lua stack. Returns false if they need the slow path.
     ///
     /// # Safety
     /// `state` must be the state that Lua has passed to the running C function.
@@ -38,7 +38,8 @@ impl Exchange {
         let argv = &mut self.argv;
         argv.clear();
         let mut digits = itoa::Buffer::new();
-        // SAFETY: none of these functions raises an error, or makes a value; a string stays where it is while it is on the stack.
+        // SAFETY: none of these functions raises an error or allocates a value, and a string does not move while it is
+        // on the stack.
         unsafe {
             for index in 1..=ffi::lua_gettop(state) {
                 match ffi::lua_type(state, index) {
@@ -68,13 +69,13 @@ impl Exchange {
     }
 }
 
-/// The function of a table (see `machine::Outside`) that calls commands. `at_length` is the slow path for uncommon
-/// cases; `raises`: an error reply is raised, not returned.
+/// Creates the Lua function through which scripts call commands, for the API table `table` (see `machine::Outside`).
+/// `at_length` is the slow path for uncommon cases. If `raises` is set, an error reply is raised instead of returned.
 ///
 /// # Errors
 /// If memory is exhausted.
 pub fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Result<Function> {
-    // SAFETY: four values are on the stack in the end, and become the upvalues of the closure that replaces them.
+    // SAFETY: four values are on the stack when the closure is created, and become its upvalues.
     unsafe {
         lua.exec_raw((at_length, raises, table as f64), |state| {
             push_owned::<Kept>(state);
@@ -86,8 +87,8 @@ pub fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Res
 /// Pushes a userdata that Lua owns and drops. Only C functions may access it.
 ///
 /// # Safety
-/// There must be room for three values on the stack, and no frame up to the enclosing protected call may hold anything
-/// that needs dropping.
+/// The stack must have three free slots, and no frame up to the enclosing protected call may hold anything that needs
+/// dropping.
 pub(super) unsafe fn push_owned<T: Default>(state: *mut ffi::lua_State) {
     const { assert!(align_of::<T>() <= 8) };
     unsafe extern "C-unwind" fn drop_owned<T>(state: *mut ffi::lua_State) -> c_int {
@@ -95,7 +96,8 @@ pub(super) unsafe fn push_owned<T: Default>(state: *mut ffi::lua_State) {
         unsafe { ffi::lua_touserdata(state, 1).cast::<T>().drop_in_place() };
         0
     }
-    // SAFETY: by the contract. The memory is as large as the value, and as aligned as anything that Lua gives.
+    // SAFETY: the caller upholds this function's safety contract. The userdata has the size of `T`, and Lua's standard
+    // alignment.
     unsafe {
         ffi::lua_newuserdata(state, size_of::<T>()).cast::<T>().write(T::default());
         ffi::lua_createtable(state, 0, 1);
@@ -113,7 +115,7 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
         let Some(reply) = serve(state, kept) else { return call_at_length(state, 1) };
         ffi::lua_settop(state, 0);
         let raises = ffi::lua_toboolean(state, ffi::lua_upvalueindex(2)) != 0;
-        // Nothing but a call changes the reply.
+        // The reply's buffer stays valid here, because only the next command call changes it.
         let reply = &*reply;
         push_reply(state, reply, 0);
         let (is_error, len) = (raises && reply.first() == Some(&b'-'), reply.len());
@@ -130,7 +132,7 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Hands all arguments to the function in this upvalue, which is the slow path for uncommon cases.
+/// Passes all arguments to the function in this upvalue, which is the slow path for uncommon cases.
 ///
 /// # Safety
 /// A closure with such an upvalue must be running, and no frame up to the enclosing protected call may hold anything
@@ -169,9 +171,9 @@ unsafe fn serve(state: *mut ffi::lua_State, kept: *mut Kept) -> Option<*const [u
 /// Pushes a RESP2 reply as a Lua value. Returns the remaining bytes.
 ///
 /// # Safety
-/// There must be room for four more values on the stack.
+/// The stack must have four free slots.
 unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> &[u8] {
-    // Most lines have two or three bytes.
+    // A linear search is enough, because most reply lines have only two or three bytes.
     let end = reply.iter().position(|byte| *byte == b'\r').unwrap_or(reply.len());
     let (line, rest) = (reply.get(1..end).unwrap_or_default(), reply.get(end + 2..).unwrap_or_default());
     let push_text = |text: &[u8]| {
@@ -214,7 +216,7 @@ unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> 
                     ffi::lua_pushboolean(state, 0);
                     return rest;
                 };
-                // An element takes a byte at least.
+                // Each element takes at least one byte, which bounds the count.
                 let count = count.min(rest.len());
                 ffi::lua_createtable(state, c_int::try_from(count).unwrap_or(0), 0);
                 let mut rest = rest;
@@ -234,11 +236,11 @@ unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> 
 
 /// A script to run, with its keys and arguments.
 pub struct Run<'a> {
-    /// Its key in the table of functions.
+    /// The script's key in the table of compiled functions.
     pub slot: u32,
-    /// KEYS.
+    /// The script's KEYS.
     pub keys: &'a Texts,
-    /// ARGV.
+    /// The script's ARGV.
     pub args: &'a Texts,
 }
 
@@ -271,9 +273,9 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// A runner for the scripts in `functions`, with `report` as the error handler. They find their keys and arguments
-    /// in `globals`, or in `quick` or `lending` where that is their environment; the tables in `lending` are reused. If
-    /// there are no `globals`, they get them as arguments.
+    /// Creates a runner for the scripts in `functions`, with `report` as the error handler. A script finds KEYS and
+    /// ARGV in its environment, which is `globals`, `quick` or `lending`; the tables in `lending` are reused between
+    /// scripts. If `globals` is None, keys and arguments are passed as function arguments instead.
     ///
     /// # Errors
     /// If memory is exhausted.
@@ -362,7 +364,8 @@ impl Runner {
 }
 
 unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: only `Runner::run` calls this, with a `Run` that outlives the call. There is room for twenty values on the stack.
+    // SAFETY: only `Runner::run` calls this, with a `Run` that outlives the call. Lua guarantees twenty free stack
+    // slots.
     unsafe {
         let run = ffi::lua_touserdata(state, 1).cast::<Run<'_>>();
         ffi::lua_settop(state, 0);
@@ -406,7 +409,7 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
 /// Refills the named table of the environment at stack index 3 with these strings. False if a new table is needed.
 ///
 /// # Safety
-/// There must be room for four more values on the stack.
+/// The stack must have four free slots.
 unsafe fn fill_again(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> bool {
     // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
     unsafe {
@@ -432,7 +435,7 @@ unsafe fn fill_again(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> 
 /// Pushes a list of strings.
 ///
 /// # Safety
-/// There must be room for four more values on the stack.
+/// The stack must have four free slots.
 unsafe fn push_texts(state: *mut ffi::lua_State, texts: &Texts) {
     // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
     unsafe {

@@ -20,13 +20,15 @@ const BYTE_WORK: usize = 16;
 const TABLE_WORK: usize = 64 << 10;
 /// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 100;
-/// Integers up to this value are written without losing digits.
+/// Integers up to this value are formatted without losing digits.
 const WHOLE_MAX: f64 = 99_999_999_999_999.0;
 const DIGITS: usize = 14;
-/// An array's highest index may be this number, or twice its element count.
+/// An array is not considered too sparse if its highest index is at most this number, or at most twice its element
+/// count.
 const SPARSE_SAFE: i64 = 10;
 
-/// `at_length` is the slow path for uncommon cases, and everything once `options[1]` is true.
+/// Creates `cjson.encode`. `at_length` is the slow path for uncommon cases, and for all calls once `options[1]` is
+/// true.
 ///
 /// # Errors
 /// If memory is exhausted.
@@ -43,7 +45,7 @@ pub fn decoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Functi
 }
 
 fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_CFunction) -> Result<Function> {
-    // SAFETY: three values are on the stack in the end, and become the upvalues of the closure that replaces them.
+    // SAFETY: three values are on the stack when the closure is created, and become its upvalues.
     unsafe {
         lua.exec_raw((options, at_length), |state| {
             push_owned::<Vec<u8>>(state);
@@ -55,7 +57,7 @@ fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_C
 /// Is there one argument, and are the options still the defaults?
 ///
 /// # Safety
-/// A closure of this file must be running.
+/// A closure created by this module must be running.
 unsafe fn is_usual(state: *mut ffi::lua_State) -> bool {
     // SAFETY: the caller upholds this function's safety contract.
     unsafe {
@@ -87,12 +89,14 @@ unsafe extern "C-unwind" fn encode(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Writes the value on top of the stack. False if it needs the slow path: then more may be on the stack than before.
+/// Writes the value on top of the stack. Returns false if it needs the slow path, in which case extra values may be
+/// left on the stack.
 ///
 /// # Safety
 /// `out` must be a buffer that nobody else uses.
 unsafe fn write_value(state: *mut ffi::lua_State, out: *mut Vec<u8>, depth: usize) -> bool {
-    // SAFETY: by the contract. Nothing here raises an error but for lack of memory.
+    // SAFETY: the caller upholds this function's safety contract. Nothing here raises an error unless memory is
+    // exhausted.
     unsafe {
         match ffi::lua_type(state, -1) {
             ffi::LUA_TSTRING => {
@@ -159,13 +163,13 @@ fn write_text(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
 }
 
-/// The number of positions of the table on top of the stack, if it is an array. None if it needs the slow path.
+/// The array length of the table on top of the stack, or 0 if it is not an array. None if it needs the slow path.
 ///
 /// # Safety
-/// There must be room for two more values on the stack.
+/// The stack must have two free slots.
 unsafe fn array_len(state: *mut ffi::lua_State) -> Option<i64> {
     let (mut count, mut last) = (0, 0);
-    // SAFETY: by the contract. The keys are those of the table.
+    // SAFETY: the caller upholds this function's safety contract. `lua_next` receives only keys of the table.
     unsafe {
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, -2) != 0 {
@@ -190,7 +194,7 @@ unsafe fn write_table(state: *mut ffi::lua_State, out: *mut Vec<u8>, depth: usiz
     if machine::note_work(TABLE_WORK) {
         return false;
     }
-    // SAFETY: by the contract. There is room for eight more values on the stack.
+    // SAFETY: the caller upholds this function's safety contract. The stack has eight free slots.
     unsafe {
         let Some(len) = array_len(state) else { return false };
         if len > 0 {
@@ -275,11 +279,11 @@ fn blanks(text: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Pushes the value that begins here, and returns where it ends. None if it needs the slow path: then more may be on
-/// the stack than before.
+/// Parses and pushes the JSON value at `at`, and returns its end offset. None if it needs the slow path, in which case
+/// extra values may be left on the stack.
 ///
 /// # Safety
-/// `scratch` must be a buffer that nobody else uses, and there must be room for a value on the stack.
+/// `scratch` must be a buffer that nobody else uses, and the stack must have a free slot.
 unsafe fn read_value(
     state: *mut ffi::lua_State,
     scratch: *mut Vec<u8>,
@@ -316,7 +320,7 @@ unsafe fn read_value(
     }
 }
 
-/// A number as JSON writes it, and where it ends.
+/// Parses a JSON number, and returns it with its end offset.
 fn number(text: &[u8], begin: usize) -> Option<(f64, usize)> {
     let digits = |at: usize| text[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     let first = begin + usize::from(text[begin] == b'-');
@@ -388,7 +392,7 @@ unsafe fn read_text(state: *mut ffi::lua_State, scratch: *mut Vec<u8>, text: &[u
 /// Pushes the object whose first key begins here.
 ///
 /// # Safety
-/// See `read_value`. There must be room for three values.
+/// See `read_value`. The stack must have three free slots.
 unsafe fn read_object(
     state: *mut ffi::lua_State,
     scratch: *mut Vec<u8>,

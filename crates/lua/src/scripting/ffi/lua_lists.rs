@@ -10,22 +10,22 @@ use super::lua_calls::Returned;
 
 /// The maximum nesting depth of lists.
 const DEPTH_MAX: c_int = 10;
-/// Values on the stack at once for each list: itself, a key, and a value.
+/// The number of stack slots needed per nested list: the list, a key and a value.
 const SLOTS: c_int = 3;
 /// The free Lua stack slots needed to read a list.
 pub(super) const ROOM: c_int = DEPTH_MAX * SLOTS;
 
-/// A table on top of a stack with `ROOM` to spare.
+/// A table on top of a Lua stack that has `ROOM` free slots.
 pub struct List<'a> {
     state: *mut ffi::lua_State,
     _stack: PhantomData<&'a ()>,
 }
 
-/// A step of a walk through a list and the lists within it.
+/// An item in the traversal of a list and its nested lists.
 pub enum Item<'a> {
     /// A list of this many values, which follow.
     List(usize),
-    /// A value that is no table.
+    /// A value that is not a table.
     Value(Returned<'a>),
 }
 
@@ -51,7 +51,7 @@ impl List<'_> {
     }
 }
 
-/// Visits the table on top of the stack. More may be on the stack afterwards.
+/// Visits the table on top of the stack. Extra values may be left on the stack.
 ///
 /// # Safety
 /// See `List::on`.

@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 100;
 /// The maximum number of top-level values.
 const VALUES_MAX: usize = 100;
 
-/// `at_length` is the slow path for uncommon cases.
+/// Creates `cmsgpack.unpack`. `at_length` is the slow path for uncommon cases.
 ///
 /// # Errors
 /// If memory is exhausted.
@@ -44,7 +44,8 @@ unsafe extern "C-unwind" fn unpack(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Pushes all values of a text. False if one is unusual: then some may be on the stack.
+/// Unpacks and pushes all values of the input. Returns false if one needs the slow path, in which case some may be left
+/// on the stack.
 ///
 /// # Safety
 /// See `read`.
@@ -53,7 +54,7 @@ unsafe fn read_all(state: *mut ffi::lua_State, mut rest: &[u8]) -> bool {
         if rest.is_empty() {
             return true;
         }
-        // SAFETY: by the contract, and there is room for a few values more.
+        // SAFETY: the caller upholds this function's safety contract, and `lua_checkstack` reserves the stack slots.
         let next = unsafe { if ffi::lua_checkstack(state, 8) == 0 { None } else { read(state, rest, 0) } };
         let Some(next) = next else { return false };
         rest = next;
@@ -61,17 +62,17 @@ unsafe fn read_all(state: *mut ffi::lua_State, mut rest: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// The unsigned number in this many bytes, and what follows it.
+/// Parses an unsigned integer of this many bytes, and returns it with the remaining input.
 fn number(rest: &[u8], bytes: usize) -> Option<(u64, &[u8])> {
     let (taken, rest) = rest.split_at_checked(bytes)?;
     Some((taken.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)), rest))
 }
 
-/// Pushes the value that a text begins with, and returns what follows it. None if it needs the slow path: then more may
-/// be on the stack than before.
+/// Unpacks and pushes the first value of the input, and returns the remaining input. None if it needs the slow path, in
+/// which case extra values may be left on the stack.
 ///
 /// # Safety
-/// There must be room for a value on the stack.
+/// The stack must have a free slot.
 unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<&[u8]> {
     let (&kind, rest) = text.split_first()?;
     let push = |number: f64| {
@@ -141,13 +142,15 @@ unsafe fn read_table(
     is_map: bool,
     depth: usize,
 ) -> Option<&[u8]> {
-    // SAFETY: by the contract, and there is room for a few values more. A Lua error skips no destructor.
+    // SAFETY: the caller upholds this function's safety contract, and `lua_checkstack` reserves the stack slots. A Lua
+    // error skips no destructor.
     unsafe {
-        // A value takes a byte at least.
+        // Each value takes at least one byte, which bounds the count.
         if depth > DEPTH_MAX || count > rest.len() || ffi::lua_checkstack(state, 8) == 0 {
             return None;
         }
-        // A table grows as it does in Redis, so that scripts see the same key order and length.
+        // Do not preallocate: the table must grow as it does in Redis, so that scripts see the same key order and
+        // length.
         ffi::lua_createtable(state, 0, 0);
         for index in 1..=count {
             if is_map {

@@ -20,8 +20,8 @@ const SORT_WORK: usize = 1024;
 /// The cost of moving one element, in bytes copied.
 const MOVE_WORK: usize = 64;
 
-/// `quickly` is Lua's own function, `slowly` one that can be interrupted. `counted` wraps a comparison function so that
-/// its instructions are counted.
+/// Creates `table.sort`. `quickly` is Lua's own function, and `slowly` is an interruptible replacement. `counted` wraps
+/// a comparison function so that its instructions are counted.
 ///
 /// # Errors
 /// If memory is exhausted.
@@ -30,7 +30,8 @@ pub fn sort(lua: &Lua, quickly: Function, slowly: Function, counted: Function) -
     unsafe { lua.exec_raw((quickly, slowly, counted), |state| ffi::lua_pushcclosure(state, sort_either, 3)) }
 }
 
-/// `quickly` is Lua's own string function. `slowly` is a replacement that accounts for its output.
+/// Wraps a string function. Short strings use `quickly`, Lua's own function; long ones use `slowly`, a replacement that
+/// accounts for its output.
 ///
 /// # Errors
 /// If memory is exhausted.
@@ -58,11 +59,11 @@ pub fn removing(lua: &Lua, function: Function) -> Result<Function> {
     unsafe { lua.exec_raw(function, |state| ffi::lua_pushcclosure(state, remove, 1)) }
 }
 
-/// Nothing here needs dropping, so that errors may pass as Lua raises them.
+/// The wrapper of `table.insert`. No local has a destructor, so a Lua error may unwind through this frame.
 unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments. The second upvalue is a table.
     unsafe {
-        // A table that cannot be written to has a metatable.
+        // Every read-only table has a metatable, so other tables need no check.
         if ffi::lua_getmetatable(state, 1) != 0 {
             ffi::lua_settop(state, -2);
             ffi::lua_pushvalue(state, 1);
@@ -72,7 +73,7 @@ unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
             }
             ffi::lua_settop(state, -2);
         } else if ffi::lua_gettop(state) == 2 && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
-            // The usual case: at the end of a plain table.
+            // The common case: appending to a plain table.
             ffi::lua_rawseti(state, 1, (ffi::lua_objlen(state, 1) + 1) as _);
             return 0;
         }
@@ -80,7 +81,7 @@ unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Nothing here needs dropping, so that errors may pass as Lua raises them.
+/// The wrapper of `table.remove`. No local has a destructor, so a Lua error may unwind through this frame.
 unsafe extern "C-unwind" fn remove(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments.
     unsafe { count_moves_and_delegate(state, 2) }
@@ -89,9 +90,10 @@ unsafe extern "C-unwind" fn remove(state: *mut ffi::lua_State) -> c_int {
 /// Charges the cost of shifting elements if there are at least `given` arguments, then calls Lua's own function.
 ///
 /// # Safety
-/// A closure must be running whose first upvalue is Lua's function. That has no upvalues of its own and may run in this frame.
+/// A closure must be running whose first upvalue is Lua's function. That function must have no upvalues, so that it can
+/// run in this frame.
 pub(super) unsafe fn count_moves_and_delegate(state: *mut ffi::lua_State, given: c_int) -> c_int {
-    // SAFETY: by the contract. Suspending touches nothing of Lua.
+    // SAFETY: the caller upholds this function's safety contract. Suspending does not touch the Lua state.
     unsafe {
         if ffi::lua_gettop(state) >= given && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
             machine::note_work(ffi::lua_objlen(state, 1).saturating_mul(MOVE_WORK));
@@ -101,7 +103,7 @@ pub(super) unsafe fn count_moves_and_delegate(state: *mut ffi::lua_State, given:
 }
 
 unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments and room for twenty values on the stack. The first upvalue is Lua's function for
+    // SAFETY: Lua calls this with its arguments and twenty free stack slots. The first upvalue is Lua's function for
     // sorting, which has no upvalues of its own and may run in this frame.
     unsafe {
         let is_proper = ffi::lua_type(state, 1) == ffi::LUA_TTABLE
@@ -136,7 +138,7 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
 /// each comparison.
 ///
 /// # Safety
-/// There must be room for one more value on the stack.
+/// The stack must have a free slot.
 unsafe fn sort_numbers(state: *mut ffi::lua_State, len: usize) -> bool {
     let mut numbers: SmallVec<[f64; 64]> = SmallVec::with_capacity(len);
     // SAFETY: by the contract. None of these functions raises an error: every key that is written to has a value already.
@@ -160,10 +162,11 @@ unsafe fn sort_numbers(state: *mut ffi::lua_State, len: usize) -> bool {
     true
 }
 
-/// Nothing here needs dropping, so that errors may pass as Lua raises them.
+/// Chooses a string function's implementation by the length of its argument. No local has a destructor, so a Lua error
+/// may unwind through this frame.
 unsafe extern "C-unwind" fn by_length(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments and room for twenty values on the stack. The first upvalue is Lua's own function, which has
-    // no upvalues of its own and may run in this frame.
+    // SAFETY: Lua calls this with its arguments and twenty free stack slots. The first upvalue is Lua's own function,
+    // which has no upvalues of its own and may run in this frame.
     unsafe {
         if ffi::lua_type(state, 1) == ffi::LUA_TSTRING && ffi::lua_objlen(state, 1) > SHORT_BYTES {
             ffi::lua_settop(state, 1);

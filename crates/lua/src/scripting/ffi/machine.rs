@@ -9,7 +9,8 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use crate::base::texts::Texts;
 
-/// See the module documentation. Inputs and outputs may cross threads; all other values stay on the coroutine's stack.
+/// A stackful coroutine (see the module documentation). Inputs and outputs may cross threads; all other values stay on
+/// the coroutine's stack.
 pub struct Machine<In: Send, Out: Send> {
     coroutine: Coroutine<In, Out, ()>,
     /// The machine's `REST` pointer, saved while it is suspended.
@@ -33,7 +34,7 @@ pub trait Outside {
     /// Calls a command that a script invoked through this API table (`redis` or `server`).
     ///
     /// # Errors
-    /// The given exchange, if its command cannot be called this way. Nothing was done then.
+    /// Returns the exchange unchanged if its command cannot be called through this fast path.
     fn call(&self, table: usize, exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>>;
 
     /// Reports a large allocation.
@@ -48,10 +49,10 @@ thread_local! {
     static WORK: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The work between two suspensions, in bytes compared or copied.
+/// The amount of work between two suspensions, in bytes compared or copied.
 pub const WORK_MAX: usize = 16 << 20;
 
-/// Runs `body`, a part of a machine, in which `stand_still` and `call` ask `outside`.
+/// Runs `body` inside a machine. While it runs, `stand_still` and `call` are forwarded to `outside`.
 pub fn interruptible<R>(outside: &dyn Outside, body: impl FnOnce() -> R) -> R {
     struct Until(Option<Rest>);
     impl Drop for Until {
@@ -88,7 +89,7 @@ pub fn note_growth() {
     }
 }
 
-/// Calls a command for the script that runs: see `Outside::call`.
+/// Calls a command for the running script: see `Outside::call`.
 #[inline(never)]
 ///
 /// # Errors
@@ -110,7 +111,7 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
     /// thread-local, while it is suspended.
     ///
     /// # Errors
-    /// If the system has no room for the stack.
+    /// If the stack cannot be allocated.
     pub fn new(
         stack_bytes: usize,
         body: impl FnOnce(&Yielder<In, Out>, In) + Send + 'static,
