@@ -337,7 +337,7 @@ impl ShutdownFlags {
     pub const NOW: ShutdownFlags = ShutdownFlags(4);
     /// Shut down even if saving fails.
     pub const FORCE: ShutdownFlags = ShutdownFlags(8);
-    /// Refuse to shut down if that would lose data.
+    /// Refuse to shut down a cluster master that still owns slots.
     pub const SAFE: ShutdownFlags = ShutdownFlags(16);
     /// Fail over to a replica first.
     pub const FAILOVER: ShutdownFlags = ShutdownFlags(32);

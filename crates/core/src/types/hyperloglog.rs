@@ -61,7 +61,7 @@ pub fn layout(bytes: &[u8]) -> Result<Layout, Invalid> {
     }
 }
 
-/// The index of an element's register, and the value to which the element raises that register.
+/// The index of an element's register, and the minimum value of that register once the element is added.
 pub fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
     let index = hash as usize & (REGISTERS - 1);

@@ -42,7 +42,7 @@ pub struct RunFiles {
 pub enum RunState {
     Running,
     /// Running as a replica of the master with this node ID, so the local RDB file may be much older than the master's
-    /// data. After a promotion, this state is kept until the next save.
+    /// data. After a promotion by an early failover, this state is kept until the next save.
     Replica(String),
     Stopped,
 }

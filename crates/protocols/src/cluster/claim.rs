@@ -8,8 +8,8 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
 impl Cluster {
-    /// Whether a majority of the masters has answered a ping recently. If so, this master cannot have been replaced,
-    /// because that takes at least the node timeout after the answer.
+    /// Whether a majority of the masters has answered a ping recently. An automatic failover replaces this master no
+    /// sooner than the node timeout after those answers.
     ///
     /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
     /// already serves.

@@ -37,8 +37,8 @@ impl NodeId {
         NodeId(bytes)
     }
 
-    /// Whether the ID consists of digits and lower-case letters. Generated IDs are hexadecimal, but Redis accepts any
-    /// letters.
+    /// Whether the ID consists of digits and lower-case letters. Generated IDs are hexadecimal, but Redis accepts all
+    /// lower-case letters.
     pub fn is_valid(&self) -> bool {
         self.0.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'))
     }

@@ -24,8 +24,8 @@ pub(super) struct Process {
     pub(super) status: Status,
     /// Whether any heartbeat from the node has arrived since this node started.
     pub(super) is_heard: bool,
-    /// The flags from the node's latest heartbeat on its outbound link, on which heartbeats arrive in order. Heartbeats
-    /// of a process that is still loading do not update them.
+    /// The flags from the node's latest heartbeat on the inbound link from that node, on which heartbeats arrive in
+    /// order. Heartbeats of a process that is still loading do not update them.
     pub(super) pushed: StatusFlags,
     /// The node's latest process that sent a heartbeat after it had finished loading. This node has not confirmed any
     /// later process.

@@ -55,7 +55,7 @@ pub(super) struct Member {
     pub(super) is_master: bool,
     /// Does the node respond, and has it identified itself on an open bus link?
     pub(super) is_linked: bool,
-    /// Whether the node holds keys, and is therefore included in a scan of all keys.
+    /// Whether a scan of all keys includes the node. In a cluster, it includes only masters with slots.
     pub(super) owns_keys: bool,
 }
 

@@ -39,8 +39,8 @@ pub(super) fn awaited_keys(server: &Server, index: ClientIndex, id: CommandId, a
     if needs_all { Some(MovingKeys::All) } else { needs_one.then_some(MovingKeys::Named) }
 }
 
-/// Whether the request must wait because it may write to a slot whose ownership is being transferred. Scripts and
-/// writes without key arguments, such as FLUSHALL, may write to any slot.
+/// Whether the request must wait because it may write to a slot whose ownership is being transferred. A script or write
+/// without key arguments, such as FLUSHALL, may write to any slot.
 #[cold]
 pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();

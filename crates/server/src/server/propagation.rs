@@ -253,7 +253,7 @@ impl Propagation {
         write_command(&mut self.bytes, &[b"SELECT", db.0.to_string().as_bytes()]);
     }
 
-    /// Notes the listeners of the bytes that follow.
+    /// Records which listeners receive the bytes that follow.
     #[inline]
     fn mark(&mut self, listeners: Listeners) {
         let last = self.marks.last().map_or(Listeners::All, |&(_, last)| last);
@@ -267,7 +267,7 @@ impl Propagation {
         self.selected
     }
 
-    /// Records which listeners receive the bytes that follow.
+    /// The propagation offset of the last SELECT of this database.
     pub(crate) fn selected_at(&self, db: DbIndex) -> Option<PropagationOffset> {
         self.selected_at.get(&db).copied()
     }

@@ -145,7 +145,7 @@ pub struct Aof {
     pub gathering: (usize, MonoTime),
     /// Until this time, fsyncs are considered slow, and the event loop does not wait for the fsync of its own writes.
     pub slow_until: MonoTime,
-    /// The interval by which the next slow fsync extends `slow_until`, in microseconds.
+    /// How far into the future the next slow fsync sets `slow_until`, in microseconds.
     pub sync_wait_pause_us: u64,
     /// Was anything written since the last fsync request?
     pub unsynced: bool,

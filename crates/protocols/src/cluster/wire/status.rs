@@ -48,7 +48,7 @@ impl StatusFlags {
     pub(crate) const ELECTING: StatusFlags = StatusFlags(1 << 4);
     /// The sender is a candidate because its master has exited or is yielding.
     pub(crate) const EARLY_CANDIDATE: StatusFlags = StatusFlags(1 << 5);
-    /// Sent in the reply to a ping: the slots that the ping claimed still belong to its sender.
+    /// Sent in the reply to a ping: the slots that the ping claimed still belong to the node that sent the ping.
     pub(crate) const CONFIRMED: StatusFlags = StatusFlags(1 << 8);
     /// Sent to a replica of the sender: its replication link is connected and keeps up.
     pub(crate) const IN_SYNC: StatusFlags = StatusFlags(1 << 9);

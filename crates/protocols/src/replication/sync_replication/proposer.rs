@@ -38,12 +38,12 @@ pub struct Answer {
     pub sentinel: Option<SentinelView>,
 }
 
-/// An in-sync member from which a master has copied the complete dataset.
+/// An in-sync member whose data a master has in full, whether or not the master had to copy it from that member.
 #[derive(Clone, Copy, Debug)]
 pub struct Sponsor {
     pub copy: CopyId,
-    /// The sponsor's promised term. The copy was made after this promise, so it contains every write that was committed
-    /// in a lower term.
+    /// The sponsor's promised term. The master has all data that the sponsor held after this promise, and so every
+    /// write that was committed in a lower term.
     pub promised: Term,
 }
 

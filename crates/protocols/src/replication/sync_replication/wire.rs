@@ -81,7 +81,7 @@ pub struct Introduction {
     pub promised: Term,
     /// May the replica be promoted without an operator?
     pub is_eligible: bool,
-    /// A checksum of the slots that the master must own. If it is set, a master that has copied this replica's data may
+    /// A checksum of the slots that the master must own. If it is set, a master that has all of this replica's data may
     /// rely on `copy` and `promised`. Older releases omit the field.
     pub sponsored_slots: Option<u64>,
 }

@@ -39,8 +39,8 @@ impl Circle {
         let north = (point.latitude - self.centre.latitude).to_radians();
         let east = (point.longitude - self.centre.longitude).to_radians();
         let (y, x) = (north * north / 4.0, east * east / 4.0);
-        // Approximate the cosine of the point's latitude by its tangent line at the centre. The error is at most `2 *
-        // y`.
+        // Approximate the cosine of the point's latitude by its tangent line at the centre. The error of that
+        // approximation is at most `2 * y`.
         let cosine = self.cosine - self.sine * north;
         if y + self.cosine * (cosine + 2.0 * y) * x < self.inner {
             return true;

@@ -60,7 +60,7 @@ pub enum TimeoutReply {
 
 impl TimeoutReply {
     /// Whether the command had already executed when its client blocked. If so, the call is already counted in the
-    /// command statistics.
+    /// command statistics, and neither CLIENT UNBLOCK nor a role change unblocks the client.
     pub fn is_afterwards(self) -> bool {
         matches!(self, TimeoutReply::Freed | TimeoutReply::CarriedOut | TimeoutReply::NodesSaved)
             || matches!(self, TimeoutReply::Found { .. } | TimeoutReply::Searched { .. })

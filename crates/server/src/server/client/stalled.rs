@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::{Client, ClientFlags, ClientId, Clients};
 
-/// The minimum number of cron runs without progress before a client counts as stalled; otherwise one second's worth of
-/// runs is required. Stalls are measured in cron runs rather than time, because a client cannot read while a slow
-/// command blocks the server.
+/// A client counts as stalled after one second's worth of cron runs without progress, and at least this many runs.
+/// Stalls are measured in cron runs rather than time, because a client cannot read while a slow command blocks the
+/// server.
 const RUNS_MIN: u32 = 3;
 
 /// For each client with unsent output: the bytes sent to it so far, and the cron runs left until it counts as stalled.

@@ -21,8 +21,8 @@ pub enum Request {
     Query(Query),
     /// Asks for the catalog, unless it is no newer than this one.
     Pull(Stamp),
-    /// Offers a catalog. A master with slots installs it only if it is newer than its own catalog; a master without
-    /// slots always does.
+    /// Offers a catalog, which a master installs only if it is newer than its own. Under `Rule::Stamp`, a master
+    /// without slots always installs it.
     Install {
         catalog: Encoded,
         rule: Rule,
