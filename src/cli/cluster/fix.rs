@@ -40,7 +40,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let mut owners: Vec<&Node> = survey.owners().collect();
     owners.sort_by_key(|node| node.member.slots.len());
     let Some(&smallest) = owners.first() else { bail!("{seed} has not joined a cluster") };
-    // Consecutive uncovered slots are assigned to one master until it has its share.
+    // Consecutive uncovered slots without keys are assigned to one master until it has its share.
     let share = SLOTS.div_ceil(owners.len());
     let mut recipients =
         owners.iter().flat_map(|node| std::iter::repeat_n(*node, share.saturating_sub(node.member.slots.len())));

@@ -376,7 +376,7 @@ impl<'a> EntryRef<'a> {
         self.flags() & LONG_VALUE == 0 && !self.encoding().is_object()
     }
 
-    /// The 24 bits that hold the LRU clock or the LFU data.
+    /// The 24 access bits, whose meaning depends on the eviction policy.
     #[inline]
     pub fn lru(self) -> u32 {
         u32::from_le_bytes([self.byte(1), self.byte(2), self.byte(3), 0])
@@ -483,7 +483,7 @@ impl<'a> EntryMut<'a> {
         self.read().value()
     }
 
-    /// Sets the 24 bits that hold the LRU clock or the LFU data.
+    /// Sets the 24 access bits, whose meaning depends on the eviction policy.
     #[inline]
     pub fn set_lru(&mut self, lru: u32) {
         let bytes = lru.to_le_bytes();

@@ -207,7 +207,7 @@ fn latitude_distance(a: f64, b: f64) -> f64 {
     EARTH_RADIUS_M * (b.to_radians() - a.to_radians()).abs()
 }
 
-/// The `step` of the finest grid whose cells are at least `reach` metres wide.
+/// Estimates the `step` of a grid whose cells are at least `reach` metres wide at this latitude, with a safety margin.
 fn estimate_step(reach: f64, latitude: f64) -> u32 {
     if reach == 0.0 {
         return STEP_MAX;

@@ -19,7 +19,7 @@ const USES: u32 = 3;
 const MAIN: u32 = 4;
 const TICK_SHIFT: u32 = 3;
 const TICKS: u32 = (1 << 21) - 1;
-/// A queue's clock ticks once per 1/`TICKS_A_TURN` of the total number of keys that enter the queue.
+/// A queue's clock ticks each time 1/`TICKS_A_TURN` of all keys in the keyspace has entered that queue.
 const TICKS_A_TURN: usize = 1024;
 /// The small queue's share of all keys, in 65,536ths.
 const SMALL_SHARE: u32 = 65_536 / 10;

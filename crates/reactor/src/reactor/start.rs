@@ -232,7 +232,7 @@ fn start(
     let main_loop = MainLoop::new(poll, node, clock, changes, ping_responder, signals, shutting_down);
     let mut main_loop = main_loop.map_err(|error| reason(&error))?;
     log::notice("Server initialized");
-    // Bind the main thread only now, after the other threads have started with their own CPU lists.
+    // Bind the main thread only now, after the background threads have started with their own CPU lists.
     affinity::bind_thread("server-cpulist", &main_loop.config().server_cpulist.display());
     main_loop.start_io_threads(&waker).map_err(|error| format!("Cannot start the I/O threads: {}", reason(&error)))?;
     main_loop.load();

@@ -176,7 +176,8 @@ impl Holding {
         masters.iter().map(holding).collect()
     }
 
-    /// Fails if the source has lost keys in a restart or a failover, because the target may have their only copy.
+    /// Fails if a source master has lost most of its keys in a restart or a failover, because the target may have their
+    /// only copy.
     pub(super) fn require_kept(before: &[Holding], masters: &[Node]) -> Result<()> {
         for Node { address, info, member, .. } in masters {
             let mut replaced =
