@@ -4,7 +4,7 @@ mod full_cache;
 mod io_threads;
 mod large_node;
 mod overload;
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(russet_portable)))]
 mod reply_spill;
 mod zero_copy;
 

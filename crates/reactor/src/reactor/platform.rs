@@ -123,11 +123,11 @@ mod linux {
     /// Is this directory on tmpfs or ramfs? True if that cannot be determined.
     pub fn is_in_memory(dir: &std::path::Path) -> bool {
         const MAGIC_NUMBERS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
-        let Ok(dir) = fs::File::open(dir) else { return true };
+        let Ok(path) = std::ffi::CString::new(dir.as_os_str().as_encoded_bytes()) else { return true };
         // SAFETY: statfs is plain data for which zeros are valid.
         let mut stats: libc::statfs = unsafe { std::mem::zeroed() };
-        // SAFETY: the descriptor is open, and the pointer is to a live statfs.
-        let has_failed = unsafe { libc::fstatfs(dir.as_raw_fd(), &mut stats) } != 0;
+        // SAFETY: the path is NUL-terminated, and the pointer is to a live statfs.
+        let has_failed = unsafe { libc::statfs(path.as_ptr(), &mut stats) } != 0;
         has_failed || MAGIC_NUMBERS.contains(&(stats.f_type as u32))
     }
 
@@ -355,7 +355,7 @@ mod portable {
     pub(crate) fn start_sync(_file: &fs::File) {}
 
     pub(crate) fn is_in_memory(_dir: &std::path::Path) -> bool {
-        false
+        true
     }
 
     pub(crate) fn resize_pipe(_pipe: BorrowedFd<'_>, _bytes: usize) -> io::Result<()> {

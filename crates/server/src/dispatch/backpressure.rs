@@ -18,13 +18,14 @@ use super::{gates, script};
 /// socket is still read, because many libraries write a whole pipeline before they read. Returns whether it is paused.
 #[cold]
 pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
-    server.clients.at(index).into_iter().for_each(|client| spill_excess(&mut client.out));
     server.clients.recount_output(index);
     let must_pause = must_pause(server, index);
     if must_pause {
         server.clients.pause_output(index);
-    } else if server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::WRITE_WAITS)) {
+    } else if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::WRITE_WAITS)) {
         server.memory.has_unbounded_replies = true;
+        spill_excess(&mut client.out);
+        server.clients.recount_output(index);
     }
     must_pause
 }
@@ -58,10 +59,17 @@ fn may_hold_writes(server: &Server, client: &Client) -> bool {
     client.usage.input < server.working_allowance() / 8 && is_at_limit(server)
 }
 
-/// Does the process have less than an eighth of `working-memory` left, and no file to spill replies to?
+/// Does the process have less than an eighth of `working-memory` left, with replies that cannot be spilled?
 pub(super) fn is_at_limit(server: &Server) -> bool {
     server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + server.working_allowance() / 8)
-        && !server.memory.spill.is_available()
+        && !can_spill(server)
+}
+
+/// Would spilling free most of the replies' memory? It cannot free the deleted values that replies share.
+fn can_spill(server: &Server) -> bool {
+    let owned_bytes = server.clients.usage().replies;
+    let retained_bytes = server.memory_usage().of(Account::ClientOutput) - owned_bytes;
+    retained_bytes <= owned_bytes.max(server.working_allowance() / 8) && server.memory.spill.is_available()
 }
 
 /// Must this request wait, because it would add to a backlog that is at its budget? If so, marks the client as delayed.

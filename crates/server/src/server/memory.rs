@@ -57,8 +57,10 @@ pub struct Memory {
     pub(crate) stalled: StalledClients,
     /// Has a waiting write ended a client's output pause, so that unread replies can grow without bound?
     pub(crate) has_unbounded_replies: bool,
-    /// The file for unsent replies that would take the process to its limit.
+    /// The files for unsent replies that would take the process to its limit.
     pub(crate) spill: Arc<Spill>,
+    /// `Disk::full_errors`, as cron last read it.
+    pub(crate) disk_full_errors: u64,
     /// The socket buffers that count toward the process's limit, and when to read them again.
     pub(crate) socket_bytes: usize,
     pub(crate) socket_read_due: MonoTime,

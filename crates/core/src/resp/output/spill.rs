@@ -1,7 +1,7 @@
-//! Moves unsent replies to an unnamed temporary file when the process is near its memory limit. Neither pausing nor
+//! Moves unsent replies to unnamed temporary files when the process is near its memory limit. Neither pausing nor
 //! eviction can bound the reply of one command or transaction, or the replies that precede a pipelined write.
 //!
-//! The event loop writes and reads the file itself, because it cannot yield within a command. Deliberately absent: the
+//! The event loop writes and reads the files itself, because it cannot yield within a command. Deliberately absent: the
 //! process's limit and the choice of clients (`service::memory`).
 
 use std::fmt;
@@ -21,8 +21,10 @@ use crate::storage::alloc;
 pub const SPILLED_OUTPUT_MIN: usize = 256 * 1024;
 /// The most bytes that are read back at a time.
 const READ_BYTES_MAX: u64 = 128 * 1024;
+/// A file's space is freed only as a whole. With several files, one stalled client does not pin all of the space.
+const FILES_MAX: usize = 4;
 
-/// The spill file that the clients of one server share. It is created on demand, and only appended to.
+/// The spill files that the clients of one server share. They are created on demand, and only appended to.
 #[derive(Default)]
 pub struct Spill {
     /// The allocator's total above which a growing output is spilled.
@@ -30,13 +32,14 @@ pub struct Spill {
     state: Mutex<State>,
 }
 
-/// The location and the bounds of the file.
+/// The location and the bounds of the files.
 pub struct SpillSettings {
     pub disk: Arc<dyn Disk>,
-    /// The name under which the file is created, in the working directory.
+    /// The name under which each file is created in the working directory, and immediately unlinked.
     pub name: PathBuf,
-    pub file_bytes_max: u64,
-    /// The disk space to leave for a save.
+    /// The limit for all files together.
+    pub bytes_max: u64,
+    /// The disk space to leave for saves and the AOF.
     pub reserved_bytes: u64,
 }
 
@@ -44,11 +47,13 @@ pub struct SpillSettings {
 struct State {
     /// None until the process's limit is known.
     settings: Option<SpillSettings>,
-    file: Option<Arc<SpillFile>>,
-    file_bytes: u64,
+    /// The oldest file first.
+    files: Vec<Arc<SpillFile>>,
+    /// The length of the last file. None if that file takes no more bytes, for example after a failed append.
+    append_offset: Option<u64>,
     total_bytes: u64,
-    /// Set by a failure, and cleared once the file is released. A failed append leaves the file's length unknown.
-    is_suspended: bool,
+    /// The result of the last append since `release_unused`.
+    is_available: Option<bool>,
     has_logged_failure: bool,
 }
 
@@ -57,14 +62,14 @@ struct SpillFile {
     is_unreadable: AtomicBool,
 }
 
-/// Consecutive bytes of one output in the spill file.
+/// Consecutive bytes of one output in a spill file.
 pub(super) struct Extent {
     file: Arc<SpillFile>,
     range: Range<u64>,
 }
 
 impl Spill {
-    /// Lets this output use the file.
+    /// Lets this output use the files.
     pub fn attach(self: &Arc<Spill>, out: &mut Output) {
         out.spill = Some(self.clone());
     }
@@ -75,9 +80,10 @@ impl Spill {
         self.state().settings = settings;
     }
 
-    /// Can replies be spilled now? Creates the file to find out.
+    /// Can replies be spilled now? If no append has been tried recently, creates a file to find out.
     pub fn is_available(&self) -> bool {
-        self.state().append(&[]).is_some()
+        let mut state = self.state();
+        state.is_available.unwrap_or_else(|| state.append(&[]).is_some())
     }
 
     /// The bytes that have been spilled since the server started.
@@ -85,19 +91,20 @@ impl Spill {
         self.state().total_bytes
     }
 
-    /// Has a read failed? Then no output with spilled bytes can be completed.
+    /// Has a read from a file that is still in use failed?
     pub fn is_unreadable(&self) -> bool {
-        self.state().file.as_ref().is_some_and(|file| file.is_unreadable.load(Relaxed))
+        self.state().files.iter().any(|file| file.is_unreadable.load(Relaxed))
     }
 
-    /// Returns the file once no output refers to it. Dropping it frees its pages, which may take long.
-    pub fn release_unused(&self) -> Option<impl Send + use<>> {
+    /// Returns the files that no output refers to; dropping them may take long. Also permits a retry after a failure.
+    pub fn release_unused(&self) -> Vec<impl Send + use<>> {
         let mut state = self.state();
-        let unused = state.file.take_if(|file| Arc::strong_count(file) == 1);
-        if state.file.is_none() {
-            (state.file_bytes, state.is_suspended) = (0, false);
+        let is_unused = |file: &Arc<SpillFile>| Arc::strong_count(file) == 1;
+        if state.files.last().is_some_and(is_unused) {
+            state.append_offset = None;
         }
-        unused
+        state.is_available = None;
+        state.files.extract_if(.., |file| is_unused(file)).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -129,8 +136,8 @@ pub fn spill_excess_reply(reply: &mut Reply<'_>, index: usize) {
 /// Spills the oldest buffers of an output until `wanted_bytes` of memory are freed. Returns the freed bytes.
 pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
     let Some(spill) = &out.spill else { return 0 };
-    // The first piece may be partly sent.
-    let mut index = out.unspilled_from.saturating_sub(out.first_piece).max(1) as usize;
+    // A piece that is partly sent stays in memory.
+    let mut index = out.unspilled_from.saturating_sub(out.first_piece).max(u64::from(out.sent > 0)) as usize;
     let mut freed = 0;
     while freed < wanted_bytes
         && let Some(piece) = out.pieces.get_mut(index)
@@ -149,7 +156,7 @@ pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
     freed
 }
 
-/// The unsent bytes of an output that are in the spill file.
+/// The unsent bytes of an output that are in spill files.
 pub fn spilled_bytes(out: &Output) -> usize {
     out.spilled
 }
@@ -191,7 +198,7 @@ impl Extent {
                 Some(bytes)
             }
             Err(error) => {
-                log::warning(&format!("Cannot read spilled replies; closing their clients: {}", disk::reason(&error)));
+                log::warning(&format!("Cannot read spilled replies: {}", disk::reason(&error)));
                 self.file.is_unreadable.store(true, Relaxed);
                 None
             }
@@ -201,52 +208,48 @@ impl Extent {
 
 impl State {
     fn append(&mut self, bytes: &[u8]) -> Option<Extent> {
-        let settings = self.settings.as_ref().filter(|_| !self.is_suspended)?;
-        let range = self.file_bytes..self.file_bytes + bytes.len() as u64;
-        match settings.append(&mut self.file, bytes, range.end) {
-            Ok(file) => {
-                if self.total_bytes == 0 && !bytes.is_empty() {
-                    log::notice("The process is near its memory limit; spilling unsent replies to a file in dir");
-                }
-                self.file_bytes = range.end;
-                self.total_bytes += bytes.len() as u64;
-                Some(Extent { file, range })
-            }
-            Err(error) => {
-                self.is_suspended = true;
-                if !std::mem::replace(&mut self.has_logged_failure, true) {
-                    log::warning(&format!(
-                        "The process is near its memory limit, and cannot spill unsent replies to dir: {}",
-                        disk::reason(&error)
-                    ));
-                }
-                None
-            }
+        if self.is_available == Some(false) {
+            return None;
         }
+        let settings = self.settings.take()?;
+        let result = self.try_append(&settings, bytes);
+        (self.settings, self.is_available) = (Some(settings), Some(result.is_ok()));
+        match &result {
+            Ok(_) if self.total_bytes == 0 && !bytes.is_empty() => {
+                log::notice("The process is near its memory limit; spilling unsent replies to a file in dir");
+            }
+            Err(error) if !std::mem::replace(&mut self.has_logged_failure, true) => log::warning(&format!(
+                "The process is near its memory limit, and cannot spill unsent replies to dir: {}",
+                disk::reason(error)
+            )),
+            _ => {}
+        }
+        result.ok().inspect(|extent| self.total_bytes += extent.len() as u64)
     }
-}
 
-impl SpillSettings {
-    /// Appends bytes that take the file to the length `end`. Creates the file if there is none.
-    fn append(&self, file: &mut Option<Arc<SpillFile>>, bytes: &[u8], end: u64) -> io::Result<Arc<SpillFile>> {
-        let dir = Path::new(".");
-        if end > self.file_bytes_max {
-            return Err(io::Error::other("the file has reached the size of the memory limit"));
-        }
-        if self.disk.free_bytes(dir).is_some_and(|free| free < end.max(self.reserved_bytes) + bytes.len() as u64) {
+    fn try_append(&mut self, settings: &SpillSettings, bytes: &[u8]) -> io::Result<Extent> {
+        let (dir, len) = (Path::new("."), bytes.len() as u64);
+        let file_bytes_max = settings.bytes_max / FILES_MAX as u64;
+        if settings.disk.free_bytes(dir).is_some_and(|free| free < settings.reserved_bytes + len) {
             return Err(io::Error::other("too little free disk space"));
         }
-        let file = match file {
-            Some(file) => file,
-            None if self.disk.is_in_memory(dir) => return Err(io::Error::other("its file system is in memory")),
-            None => {
-                let created = self.disk.create(&self.name)?;
-                self.disk.remove(&self.name)?;
-                file.insert(Arc::new(SpillFile { file: created, is_unreadable: AtomicBool::new(false) }))
+        let (file, start) = match self.files.last().zip(self.append_offset.take()) {
+            Some((file, offset)) if offset < file_bytes_max && !file.is_unreadable.load(Relaxed) => {
+                (file.clone(), offset)
+            }
+            _ if self.files.len() == FILES_MAX => return Err(io::Error::other("all spill files are full")),
+            _ if settings.disk.is_in_memory(dir) => return Err(io::Error::other("its file system is in memory")),
+            _ => {
+                let file = settings.disk.create(&settings.name)?;
+                settings.disk.remove(&settings.name)?;
+                let file = Arc::new(SpillFile { file, is_unreadable: AtomicBool::new(false) });
+                self.files.push(file.clone());
+                (file, 0)
             }
         };
         disk::append_all(&*file.file, bytes)?;
-        Ok(file.clone())
+        self.append_offset = Some(start + len);
+        Ok(Extent { file, range: start..start + len })
     }
 }
 
@@ -276,8 +279,9 @@ mod tests {
         let (spill, mut out) = (Arc::<Spill>::default(), Output::default());
         let (disk, name) = (Arc::new(disk.clone()), PathBuf::from("replies"));
         let file = SpillFile { file: disk.create(&name).unwrap(), is_unreadable: AtomicBool::new(false) };
-        spill.configure(0, Some(SpillSettings { disk, name, file_bytes_max: 64 << 20, reserved_bytes: 1 << 20 }));
-        spill.state().file = Some(Arc::new(file));
+        spill.configure(0, Some(SpillSettings { disk, name, bytes_max: 256 << 20, reserved_bytes: 1 << 20 }));
+        spill.state().files.push(Arc::new(file));
+        spill.state().append_offset = Some(0);
         spill.attach(&mut out);
         (spill, out)
     }
@@ -327,14 +331,17 @@ mod tests {
                 }
                 assert_eq!((out.position(), out.len()), (expected.len() as u64, expected.len() - sent.len()));
             }
-            assert!(spilled_bytes(&out) > 0);
-            assert!(spill.release_unused().is_none());
+            out.push_buffer(vec![b'!'; 10_000]);
+            out.push_buffer(vec![b'!'; 10_000]);
+            expected.extend([b'!'; 20_000]);
+            assert!(spill_output(&mut out, usize::MAX) > 0);
+            assert!(spill.release_unused().is_empty());
             while !out.is_empty() {
                 sent.extend(send(&mut out, 100_000, seed % 2 == 0));
             }
             assert!(sent == expected, "seed {seed}");
             assert_eq!((out.owned, out.spilled), (0, 0));
-            assert!(spill.release_unused().is_some());
+            assert_eq!(spill.release_unused().len(), 1);
         }
     }
 
@@ -344,7 +351,7 @@ mod tests {
             |disk, _| disk.set_room(1000),
             |disk, _| disk.report_free_bytes(1 << 19),
             // The next file would be created in memory.
-            |_, spill| assert!(spill.release_unused().is_some()),
+            |_, spill| assert_eq!(spill.release_unused().len(), 1),
         ];
         for fault in faults {
             let disk = MemoryDisk::default();
@@ -370,6 +377,6 @@ mod tests {
         let sent: Vec<u8> = (0..100).flat_map(|_| send(&mut out, usize::MAX, false)).collect();
         assert!(spill.is_unreadable());
         assert!(expected.starts_with(&sent));
-        assert!((100_000..300_000).contains(&sent.len()));
+        assert!((100_000..=200_000).contains(&sent.len()));
     }
 }

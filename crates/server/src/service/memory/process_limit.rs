@@ -45,6 +45,8 @@ const SOCKET_READ_US: u64 = 2000;
 const PURGE_US: u64 = 100_000;
 /// Cursors, backlogs and background work that hold less than this are spared.
 const RELEASED_MIN: usize = 2 << 20;
+/// Spilling blocks the event loop, so one probe frees at most this much beyond the excess over `high`.
+const SPILL_STEP_MAX: usize = 8 << 20;
 /// The default maximum of `net.ipv4.tcp_wmem`.
 const SEND_BUFFER_MAX: usize = 4 << 20;
 
@@ -102,7 +104,8 @@ pub(super) fn probe(server: &mut Server) {
         resident = server.host.anonymous_memory() + sockets;
     }
     let copied = if server.propagation.enabled { server.clients.usage().unfinished } else { 0 };
-    if resident + copied > high && reply_spill::spill_largest(&mut server.clients, resident + copied - target) {
+    let spill_target = high - (margin / 2).min(SPILL_STEP_MAX);
+    if resident + copied > high && reply_spill::spill_largest(&mut server.clients, resident + copied - spill_target) {
         alloc::purge();
         resident = server.host.anonymous_memory() + sockets;
     }
@@ -112,8 +115,9 @@ pub(super) fn probe(server: &mut Server) {
     server.memory.probe.above = used + margin.min(allowance) / 8;
     // Sending shared values fills socket buffers without any allocation.
     server.memory.probe_above_sent = sent + (high.saturating_sub(resident).max(margin / 4) / 2) as u64;
-    server.memory.allocatable = Some((used + high).saturating_sub(resident + copied));
-    reply_spill::configure(server, (used + target).saturating_sub(resident + copied));
+    let allocatable = (used + high).saturating_sub(resident + copied);
+    server.memory.allocatable = Some(allocatable);
+    reply_spill::configure(server, allocatable);
     if resident <= high {
         server.memory.probe.relieved_bytes = 0;
         let allowed = capped_bytes(server) + target.saturating_sub(resident);

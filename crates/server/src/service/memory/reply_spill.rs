@@ -1,8 +1,9 @@
-//! Manages the file to which unsent replies are spilled near the process's limit. `resp::output::spill` reads and
-//! writes it.
+//! Manages the files to which unsent replies are spilled near the process's limit. `resp::output::spill` reads and
+//! writes them.
 
 use russet_core::internal::{SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
 
+use crate::base::log;
 use crate::server::{ClientFlags, Clients, Server};
 use crate::storage::alloc;
 
@@ -12,8 +13,8 @@ pub(super) fn configure(server: &Server, threshold: usize) {
         disk: server.host.disk(),
         name: format!("temp-{}.replies", server.identity.process_id).into(),
         // Redis could not hold more replies than this either.
-        file_bytes_max: server.memory.process_limit as u64,
-        reserved_bytes: alloc::used_memory() as u64,
+        bytes_max: server.memory.process_limit as u64,
+        reserved_bytes: 2 * (alloc::used_memory() + server.keyspace.compression.saved_bytes()) as u64,
     };
     server.memory.spill.configure(threshold, Some(settings));
 }
@@ -34,15 +35,20 @@ pub(super) fn spill_largest(clients: &mut Clients, excess: usize) -> bool {
     freed > 0
 }
 
-/// Closes the clients whose replies cannot be read back, and releases the file once it is unused.
+/// Releases unused files. Closes the clients with spilled replies if a file cannot be read, or if the disk has become
+/// full, because persistence needs the space.
 pub(super) fn cron(server: &mut Server) {
-    if server.memory.spill.is_unreadable() {
+    let full_errors = server.host.disk().full_errors();
+    let is_disk_full = std::mem::replace(&mut server.memory.disk_full_errors, full_errors) < full_errors;
+    if is_disk_full || server.memory.spill.is_unreadable() {
         let affected = server.clients.iter().filter(|client| spilled_bytes(&client.out) > 0);
         for id in affected.map(|client| client.id).collect::<Vec<_>>() {
+            log::warning(&format!("Closing client id={} with spilled replies: the disk is full or failing", id.0));
             server.close_client(id, false);
+            server.stats.evicted_clients += 1;
         }
     }
-    if let Some(file) = server.memory.spill.release_unused() {
+    for file in server.memory.spill.release_unused() {
         server.keyspace.garbage.push_other(file, 0);
     }
 }
