@@ -19,16 +19,19 @@ use crate::server::ClientIndex;
 /// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost three times as
 /// much again.
 const OVERLOAD_DIVISOR: u64 = 16;
+/// The smaller fraction while clients time out. They reconnect, so accepting them faster only causes more timeouts.
+const TIMEOUT_DIVISOR: u64 = 96;
 
 impl MainLoop {
     /// Accepts at least one connection from each listener, so that a flood on one address does not block the others.
     pub(super) fn accept(&mut self, turn_start_us: u64) {
         let now_us = self.clock.mono_us();
-        let deadline_us = self.node.is_shedding_load().then(|| now_us + self.overload_share_us(now_us - turn_start_us));
+        let is_shedding = self.node.is_shedding_load();
         // The poll does not report a connection again after accepting it has failed.
         let had_failed = self.accept_failed.take().is_some();
         let changes = self.changes.clone();
         for listener in &changes.borrow().listeners {
+            let deadline_us = is_shedding.then(|| now_us + (now_us - turn_start_us) / self.divisor(listener.kind()));
             let mut is_behind = false;
             let count_max = match listener.kind() {
                 Kind::Tls => self.config().max_new_tls_connections_per_cycle,
@@ -58,11 +61,11 @@ impl MainLoop {
         }
     }
 
-    /// The time for accepting under overload, after a turn of `turn_us`. Clients that time out reconnect, so accepting
-    /// faster only causes more timeouts. The share is still needed unless `priority-subnets` admits the operator.
-    fn overload_share_us(&self, turn_us: u64) -> u64 {
-        let is_reserved = !self.config().priority_subnets.networks.is_empty();
-        if is_reserved && has_client_timeouts(&self.node.server) { 0 } else { turn_us / OVERLOAD_DIVISOR }
+    /// The fraction of a turn that a listener gets under overload. The smaller one applies only where
+    /// `priority-subnets` keeps the listen queue short for operators.
+    fn divisor(&self, kind: Kind) -> u64 {
+        let is_reserved = matches!(kind, Kind::Tcp | Kind::Tls) && !self.config().priority_subnets.networks.is_empty();
+        if is_reserved && has_client_timeouts(&self.node.server) { TIMEOUT_DIVISOR } else { OVERLOAD_DIVISOR }
     }
 
     fn add_connection(&mut self, stream: Stream) {
