@@ -1,4 +1,4 @@
-//! Operations for the other crates that are not part of the `russet` library.
+//! Operations that Russet's other crates need. They are not part of the public API of the `russet` library.
 
 use crate::server::{ClientFlags, ClientIndex, Clients, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
@@ -10,7 +10,7 @@ pub fn resume_output(clients: &mut Clients, index: ClientIndex) {
     clients.resume_output(index);
 }
 
-/// Lets a connection's output use `Memory::spill`.
+/// Allows a connection's output to spill unsent replies to the files of `Memory::spill`.
 pub fn allow_spill(memory: &crate::server::memory::Memory, out: &mut crate::resp::Output) {
     memory.spill.attach(out);
 }
@@ -20,7 +20,7 @@ pub fn has_client_timeouts(server: &Server) -> bool {
     server.overload.users.has_timeouts(server.now.mono)
 }
 
-/// See `Memory::resets`.
+/// Whether the client's connection must be closed with a TCP reset, to free its socket buffers (see `Memory::resets`).
 pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::ClientId) -> bool {
     memory.resets.contains(&id)
 }

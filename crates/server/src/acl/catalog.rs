@@ -8,7 +8,7 @@ use crate::spec::Categories;
 /// One command or subcommand.
 #[derive(Clone, Debug)]
 pub struct CatalogEntry {
-    /// `get`, `config|get`.
+    /// The full name, such as `get` or `config|get`.
     pub name: String,
     /// All ACL categories that the command belongs to.
     pub categories: Categories,

@@ -5,7 +5,7 @@ use super::user::User;
 
 pub use super::selector::KeyAccess as Access;
 
-/// The parts of a request that ACL rules check. Numbers are positions in `argv`.
+/// The parts of a request that ACL rules check. Each `usize` in it is an index into `argv`.
 #[derive(Clone, Debug, Default)]
 pub struct Request<'a> {
     /// The number of the command or subcommand.
@@ -18,7 +18,7 @@ pub struct Request<'a> {
     pub first_arg: usize,
     /// The position of each key, and the kind of access that the request needs to it.
     pub keys: Vec<(usize, KeyAccess)>,
-    /// Channels, and whether each is a pattern.
+    /// The position of each channel in `argv`, and whether that channel is a pattern.
     pub channels: Vec<(usize, bool)>,
     /// The databases that the request uses, each with the position of the argument that names it.
     pub dbs: Vec<(usize, i64)>,
@@ -29,13 +29,14 @@ pub struct Request<'a> {
 /// The reason why an ACL check failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// The database that this argument names is denied (0: the selected database, or all).
+    /// Access to a database is denied. Holds the index in `argv` of the argument that names the database. The index is
+    /// 0 if no argument names it, because the request uses the selected database or all databases.
     Database(usize),
     /// The command is denied.
     Command,
-    /// This key is denied.
+    /// Access to the key at this index in `argv` is denied.
     Key(usize),
-    /// This channel is denied.
+    /// Access to the channel at this index in `argv` is denied.
     Channel(usize),
 }
 

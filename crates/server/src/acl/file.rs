@@ -81,7 +81,7 @@ pub fn config_lines(acl: &Acl) -> Vec<Vec<u8>> {
     acl.users().map(|user| as_arguments(&user.file_text())).collect()
 }
 
-/// Quotes words where necessary, so that a configuration file parses them unchanged.
+/// Quotes the space-separated `words` where necessary, so that the configuration file parser reads them back unchanged.
 fn as_arguments(words: &[u8]) -> Vec<u8> {
     let word = |word: &[u8]| match word.iter().any(|byte| matches!(byte, b'"' | b'\'')) {
         true => quoted(word).into_bytes(),

@@ -61,7 +61,7 @@ pub struct Refusal {
     pub user: Vec<u8>,
 }
 
-/// One entry.
+/// One entry of the log, which stands for one or more similar denials.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// What was denied.
@@ -70,9 +70,9 @@ pub struct Entry {
     pub count: u64,
     /// The entry's ID.
     pub id: u64,
-    /// The times of the first and the last occurrence.
+    /// The time of the first occurrence.
     pub created: UnixMillis,
-    /// See `created`.
+    /// The time of the latest occurrence.
     pub updated: UnixMillis,
     /// The client that was denied last, as CLIENT LIST shows it.
     pub client: String,

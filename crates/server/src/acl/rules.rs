@@ -253,7 +253,7 @@ fn check_pattern(pattern: &[u8]) -> Result<(), Why> {
     if super::is_name(pattern) { Ok(()) } else { Err(Why::Syntax) }
 }
 
-/// The number of a database in a rule.
+/// Parses a database number in a rule.
 fn database(word: &[u8]) -> Result<i64, Why> {
     let digits = word.strip_prefix(b"-").unwrap_or(word);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {

@@ -43,7 +43,7 @@ pub enum NewChannels {
 /// See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// One bit for each command and subcommand.
+    /// One bit for each command and subcommand, indexed by its number in the catalog. A set bit allows the command.
     allowed: Vec<u64>,
     /// Whether all commands are allowed, including future ones.
     all_commands: bool,
@@ -138,7 +138,8 @@ impl Selector {
         self.rules.push(format!("{}{name}", if grant == Grant::Allow { '+' } else { '-' }));
     }
 
-    /// May the command of this number run with these arguments? `first` is the argument after its name.
+    /// Whether the selector allows the command with this catalog `number`. `first` is the argument after the command's
+    /// name, which a first-argument rule may allow.
     pub fn allows_command(&self, number: u16, first: Option<&[u8]>) -> bool {
         if self.all_commands {
             return true;
@@ -190,7 +191,7 @@ impl Selector {
                 .any(|known| is_enough(known.access) && glob::is_match(&known.pattern, key, Case::Sensitive))
     }
 
-    /// Does one pattern give this access to every key that begins with `prefix`?
+    /// Whether a single key pattern grants `access` to every key that begins with `prefix`.
     pub fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
         let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);
         let ends_in_star = |pattern: &[u8]| match pattern {

@@ -70,7 +70,7 @@ impl User {
         }
     }
 
-    /// Is this the right password, and may the user log in at all?
+    /// Whether the user is enabled and accepts `password`.
     pub fn admits(&self, password: &[u8]) -> bool {
         // All passwords are compared, so that timing reveals nothing.
         let hash = sha::sha256_hex(password);

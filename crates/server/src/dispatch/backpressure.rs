@@ -14,8 +14,9 @@ use crate::storage::alloc;
 
 use super::{gates, script};
 
-/// Pauses the execution of a client's requests if it has many unread replies and their account is near its budget. Its
-/// socket is still read, because many libraries write a whole pipeline before they read. Returns whether it is paused.
+/// Pauses the execution of a client's requests if it has many unread replies and the memory account for client output
+/// is near its budget. Its socket is still read, because many libraries write a whole pipeline before they read.
+/// Returns whether it is paused.
 #[cold]
 pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
     server.clients.recount_output(index);
@@ -53,13 +54,15 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
     })
 }
 
-/// At the process's limit, further replies would cost the client its connection, and its writes with it. A delay is
-/// cheaper, unless the waiting requests take the memory instead.
+/// Whether a client may stay paused for its unread replies although one of its pending requests is a write. At the
+/// process's memory limit, further replies would get the client disconnected, and its writes would be lost. Delaying
+/// the writes is cheaper, unless the waiting requests themselves take too much memory.
 fn may_hold_writes(server: &Server, client: &Client) -> bool {
     client.usage.input < server.working_allowance() / 8 && is_at_limit(server)
 }
 
-/// Does the process have less than an eighth of `working-memory` left, with replies that cannot be spilled?
+/// Whether the process can allocate less than an eighth of `working-memory` before its memory limit, and spilling
+/// replies to disk would not free most of their memory.
 pub(super) fn is_at_limit(server: &Server) -> bool {
     server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + server.working_allowance() / 8)
         && !can_spill(server)
@@ -110,7 +113,8 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
     {
         return true;
     }
-    // A captured key costs the snapshot nothing, but its growth may evict keys that are not captured yet.
+    // A write to a key that the snapshot has already captured adds nothing to the snapshot's backlog. It may still have
+    // to wait, because the data that it adds may evict keys that are not captured yet.
     let may_evict = || {
         script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM)
             && server.memory_budget().is_exhausted(Account::Snapshots)

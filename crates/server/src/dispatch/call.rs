@@ -175,7 +175,8 @@ struct Call<'a> {
     has_script: bool,
 }
 
-/// Reports a call to monitors and tracking, counts it, and propagates its writes.
+/// Reports a call to monitors and tracking, counts it, and propagates its writes. `refused` is true if an error has
+/// replaced the reply. Returns what the reply reveals to the client.
 #[inline(always)]
 fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut Called, refused: bool) -> Reveals {
     let Call { id, argv, mode, client_id, db, flags, dirty_before, out_before, us, failed, mut wrote, has_script } =
@@ -203,7 +204,8 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         }
     }
     if matches!(called, Called::Block(_) | Called::Again) {
-        // A command that has to wait may have changed data already: XREADGROUP creates its consumer.
+        // Propagate even though the command blocks, because it may already have changed data: XREADGROUP creates its
+        // consumer.
         if server.keyspace.dirty != dirty_before {
             deliver::propagate(&mut server.keyspace, &mut server.propagation, db, request, false);
         }
@@ -260,7 +262,8 @@ fn note_own_keys(replication: &mut Replication, keyspace: &Keyspace, db: DbIndex
     }
 }
 
-/// Attributes a call's cost to its keys. A script costs as much as its commands do.
+/// Attributes a call's cost to its keys, for hot key detection. Commands that a script calls are skipped, because the
+/// script's own call includes their cost.
 #[cold]
 fn note_hotkeys(
     server: &mut Server,

@@ -56,13 +56,14 @@ pub fn run(server: &mut Server) {
     state.main_thread_us += end_us - start_us;
     let must_poll = state.bytes_in_flight() > 0 || !is_loading && state.can_scan();
     state.due_at = if has_more { Some(now) } else { must_poll.then(|| now.plus_us(POLL_US)) };
-    // The memory accounts have changed.
+    // Compression has changed the memory accounts, so reset `safe_below` to make the next eviction check sum them
+    // again.
     server.eviction.safe_below = limit;
 }
 
 /// Throttles the replication stream, an AOF load or a slot import to the rate of compression, so that the data needs no
-/// more memory here than at its source. Called after each command. It does not have to reduce the queue below
-/// `queued_before`, the queue's size before the command.
+/// more memory here than at its source. Called after each command. Compresses inline until the queue holds at most
+/// `BACKLOG_BYTES`, or `queued_before` (its size before the command) if that is more.
 #[inline]
 pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: usize) {
     while keyspace.compression.queued_bytes() > queued_before.max(BACKLOG_BYTES) {

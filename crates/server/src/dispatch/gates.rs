@@ -69,8 +69,8 @@ fn check_slots(cx: &mut RedirectContext<'_>, index: ClientIndex, id: CommandId, 
     redirect::check(cx, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect)
 }
 
-/// A fast check for the usual case, in which no gate can refuse the request. It covers all gates except the slots of a
-/// cluster.
+/// A fast check for the usual case. True means that no gate can refuse the request, except for the cluster's slot check
+/// (`check_slots`), which this function does not cover.
 #[inline]
 fn is_usual(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
     const LOOKED_AT: ClientFlags = ClientFlags::AUTHENTICATED
@@ -180,10 +180,11 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     {
         return verdict;
     }
-    // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
+    // Nothing is evicted while a script is parked, because the script, or the transaction around it, may already have
+    // read the keys that would be evicted.
     if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
         server.eviction.is_exhausted = !memory::is_within_limit(&server.eviction) && {
-            // The client's earlier replies may not be counted yet.
+            // Recount the client's output first, so that the memory of its earlier replies is not mistaken for data.
             server.clients.recount_output(index);
             let may_add_data = || is_of_kind(server, index, id, argv, Flags::DENYOOM.or(Flags::SCRIPT_RUNNER));
             let bytes = memory::request_bytes(server, index, argv, may_add_data);

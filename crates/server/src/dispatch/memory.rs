@@ -23,10 +23,11 @@ fn slice_us(tenacity: i32) -> u64 {
     }
 }
 
-/// The interval between two checks of the fragmentation, and the longer one after a pass that moved almost nothing.
+/// The interval between two checks of the fragmentation. `DEFRAG_REST_US` replaces it after a pass that moved almost
+/// nothing.
 const DEFRAG_LOOK_US: u64 = 1_000_000;
 const DEFRAG_REST_US: u64 = 60_000_000;
-/// The allocator's partly used slabs waste about this much in any process.
+/// The lower bound of `defrag_ignored_bytes`. The allocator's partly used slabs waste about this much in any process.
 const DEFRAG_IGNORE_BYTES_MIN: u64 = 8 << 20;
 /// Defragmentation steps between two readings of the clock.
 const DEFRAG_STEPS: usize = 2;
@@ -38,7 +39,8 @@ const DEFRAG_BUSY_PERCENT: u32 = 10;
 /// Evicting this many keys takes about as long as purging the allocator's unused pages.
 const PURGE_KEYS_MIN: u32 = 16;
 
-/// The lease table displaces keys from at most a quarter of `maxmemory`.
+/// The lease table may cause key evictions only while it takes at most `1 / LEASE_TABLE_DIVISOR` of `maxmemory`. Beyond
+/// that, its own records are evicted.
 const LEASE_TABLE_DIVISOR: usize = 4;
 
 /// The result of an eviction run.
@@ -90,13 +92,15 @@ pub(super) fn request_bytes(
     else {
         return Some(0);
     };
-    // `unfinished` may still include an earlier request of the same pipeline.
+    // Measure this request itself, because `usage.unfinished` may still include an earlier request of the same
+    // pipeline.
     let own_bytes =
         argv.iter().map(|arg| arg.len()).sum::<usize>() + client.multi.as_ref().map_or(0, |multi| multi.allocated);
     (own_bytes <= server.memory.data_limit || is_spared(server)).then_some(client.usage.unfinished)
 }
 
-/// Must a write of this size fit before it executes? Otherwise keys are evicted afterwards for the data that it added.
+/// Whether memory for a write request of `bytes` bytes must be freed before it executes. If not, keys are evicted
+/// afterwards for the data that it added.
 #[inline]
 fn counts_in_advance(server: &Server, bytes: usize) -> bool {
     bytes > 0
@@ -122,7 +126,8 @@ pub(super) fn admits_all(server: &Server) -> bool {
         || is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
-/// Like `make_room`, but also frees memory for a pending request. `request_bytes` is from the function of that name.
+/// Like `make_room`, but also frees memory for a pending request. The argument `request_bytes` is the result of the
+/// function `request_bytes`.
 pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let limit = server.memory.data_limit;
     let mut used = if limit == 0 || is_spared(server) { Counted::default() } else { count(server, request_bytes) };
@@ -135,7 +140,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         return Room::Enough;
     }
     if used.bytes > used.data {
-        // Buffers rarely fit into the gaps of evicted keys, so the process grows although the allocator's total stays.
+        // Buffers rarely fit into the gaps that evicted keys leave, so the resident memory can grow although the
+        // allocator's total does not. Force an early reading of the resident memory.
         server.memory.probe.above = 0;
     }
     let policy = eviction_policy(server);
@@ -167,7 +173,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if server.keyspace.compression.is_enabled() {
             let (now_us, may_scan) = (server.host.mono_us(), before.spent_us <= slice_us / 2);
             if has_compressed && now_us - start > slice_us / 2 {
-                // Compression continues in later turns. If requests outpace it, keys are evicted or writes refused.
+                // Leave the excess to compression in later turns. If requests outpace compression, keys are evicted or
+                // writes are refused.
                 let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
                 if is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some() {
                     break Room::Coming;
@@ -184,7 +191,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         if !evict_one(&mut server.keyspace, policy, limit) {
             // Only the data and the request itself cause OOM errors, and not while another thread is freeing memory.
             break match used.data > limit {
-                // One exception, as in Redis: writes are refused if more unread replies would close their client.
+                // One exception, as in Redis: writes are refused if further unread replies would get their client
+                // disconnected at the process's memory limit.
                 false if server.memory.has_unbounded_replies && super::backpressure::is_at_limit(server) => Room::None,
                 false => Room::Enough,
                 true if server.keyspace.garbage.pending() > 0 => Room::Coming,
@@ -219,7 +227,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
 #[derive(Clone, Copy, Default)]
 struct Counted {
     data: usize,
-    /// The data, and the working memory that displaces them.
+    /// `data` plus the working memory that causes eviction (`Server::displacing_bytes`).
     bytes: usize,
 }
 
@@ -248,10 +256,10 @@ fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usi
     !exceeds_share && policy.is_some_and(|policy| keyspace.evict_one(policy)) || keyspace.evict_from_lease_table()
 }
 
-/// The time slice for rewriting access bits. A turn that changes the eviction policy runs two slices.
+/// The time slice for `renew_access`, in microseconds. A turn that changes the eviction policy runs two slices.
 const RENEW_SLICE_US: u64 = 200;
 
-/// Rewrites access bits whose meaning has changed, for a slice of time.
+/// Converts the keys' access bits (their eviction metadata) after a change of the eviction policy, for one time slice.
 pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
     let start = host.mono_us();
     while keyspace.renew_access() && host.mono_us() - start < RENEW_SLICE_US {}
@@ -281,7 +289,8 @@ pub fn defragment(server: &mut Server) {
     }
     let defrag = &mut server.keyspace.defrag;
     if now >= defrag.look_at_us {
-        // Fragmentation may have grown considerably since this pass began.
+        // Measure the fragmentation again and raise the time share if needed: it may have grown considerably since this
+        // pass began.
         defrag.look_at_us = now + DEFRAG_LOOK_US;
         defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
     }
@@ -313,7 +322,8 @@ pub fn defragment(server: &mut Server) {
         if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
     if defrag.running_percent == 0 {
         defrag.total_us += now - defrag.since_us;
-        // A pass over an empty keyspace does not show whether later keys can be moved.
+        // A pass that moved almost nothing postpones the next check. A pass over an empty keyspace does not, because it
+        // does not show whether later keys can be moved.
         defrag.look_at_us = now + if is_fruitless && keys > 0 { DEFRAG_REST_US } else { DEFRAG_LOOK_US };
     }
 }
@@ -324,7 +334,8 @@ pub fn defragments_at(server: &Server) -> Option<MonoTime> {
     is_running.then_some(MonoTime(server.keyspace.defrag.next_at_us))
 }
 
-/// The fragmentation that is never worth removing. The default suits large servers, so a smaller limit lowers it.
+/// The bytes of fragmentation that are never worth removing. The default of `active-defrag-ignore-bytes` suits large
+/// servers, so a small memory limit lowers the value.
 fn defrag_ignored_bytes(server: &Server) -> u64 {
     let configured = server.config.active_defrag_ignore_bytes;
     let limits = [server.memory.data_limit, server.memory.process_limit].into_iter().filter(|&limit| limit > 0);
@@ -355,7 +366,8 @@ pub fn is_exhausted(server: &Server) -> bool {
     server.memory.data_limit > 0 && server.eviction.is_exhausted
 }
 
-/// Records the memory in use if eviction stopped above `maxmemory`, or else zero, and tracks the time above the limit.
+/// Sets `Eviction::left_over` to `bytes`, which is the memory in use if eviction stopped above `maxmemory`, and zero
+/// otherwise. Also tracks the time spent above the limit.
 fn note_left_over(stats: &mut Stats, eviction: &mut Eviction, now: MonoTime, bytes: usize) {
     eviction.left_over = bytes;
     if bytes > 0 {

@@ -15,7 +15,8 @@ pub(super) enum MovingKeys {
     All,
 }
 
-/// The keys being migrated that this request must wait for, because it may change them.
+/// Which keys in flight (MIGRATE) this request must wait for, because it may change them. None if it need not wait for
+/// any.
 #[cold]
 pub(super) fn awaited_keys(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<MovingKeys> {
     let info = server.commands.entry(id).info();
@@ -83,7 +84,8 @@ pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, 
     }
 }
 
-/// The slot of the key that another master migrates here with this request.
+/// The slot of the request's key, if the request is a RESTORE-ASKING, with which another master migrates a key to this
+/// master.
 pub(super) fn restored_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> Option<Slot> {
     let key = argv.get(1).filter(|_| info.name == "restore-asking" && !server.is_replica())?;
     Some(server.keyspace.slot_in(server.clients.get_at(index)?.db, key))

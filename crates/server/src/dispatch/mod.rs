@@ -62,7 +62,7 @@ pub enum Dispatched {
 /// Executes one request of the client at `index`. Its reply is in the client's output afterwards.
 pub fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
     let dispatched = execute(server, index, argv, bigs);
-    // The keyspace's cached key points into the arguments, whose memory is reused after the request.
+    // Clear the keyspace's cached key: it points into the request's arguments, whose memory is about to be reused.
     server.keyspace.forget_key();
     dispatched
 }

@@ -116,8 +116,9 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     gates::check_state(server, index, id, argv)
 }
 
-/// Whether a large transaction may execute locally if its pinned database is on this node. Forwarding it over a link
-/// would double its memory.
+/// Whether the client's transaction is large and has only commands that are routed by their keys. Such a transaction
+/// may execute locally if its pinned database is on this node, because forwarding it over a link would double its
+/// memory.
 fn is_long_and_plain(commands: &CommandTable, client: &Client) -> bool {
     const LONG_BYTES_MIN: usize = 1 << 20;
     let is_plain = |entry: &CommandEntry| {

@@ -20,7 +20,7 @@ pub(super) fn is_exempt_from_acl(entry: &CommandEntry) -> bool {
     matches!(entry.full_name.as_str(), "multi" | "asking" | "unwatch") || entry.full_name.starts_with("_proxy|")
 }
 
-/// Could the request succeed later, or on another node?
+/// Whether a request that got this verdict could succeed later, or on another node.
 pub(super) fn is_retryable(verdict: &Verdict) -> bool {
     const CODES: [&str; 5] = ["LOADING ", "MASTERDOWN ", "TRYAGAIN ", "CLUSTERDOWN ", "READONLY "];
     match verdict {

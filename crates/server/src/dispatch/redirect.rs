@@ -51,7 +51,7 @@ pub(crate) enum Refusal {
     /// The slot's migration was interrupted. The target may have a copy of the key, which a write here would not
     /// update.
     InDoubt,
-    /// The slot is moving to the node at this address, which may have the key already.
+    /// The slot is migrating to the node at the given address, which may already have the key.
     Ask(Slot, String),
     /// Another node owns the slot.
     Moved(Slot, String),
@@ -155,7 +155,8 @@ fn selects_other_slot(cx: &RedirectContext<'_>, index: ClientIndex, info: &Comma
     target.is_some_and(|db| cx.keyspace.pinned_slot(db) != pinned_slot(cx.keyspace, cx.clients, index))
 }
 
-/// A fast check for the usual cases. True if the request has no keys, or a single key whose slot this node serves.
+/// A fast check for the usual cases. True if the request has no keys, or a single key whose slot this node serves. If
+/// it is false, the caller must run the full `check`.
 #[inline(always)]
 pub(super) fn is_served_at_sight(
     cx: &mut RedirectContext<'_>,

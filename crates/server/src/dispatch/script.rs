@@ -162,7 +162,8 @@ fn drive(
             Step::End(end) => break Some(end),
             Step::Call(mut call) => {
                 call_command(server, index, running, &mut call);
-                // The script's time stays frozen even if a command has moved the clocks.
+                // The command may have advanced `server.now`. Keep that progress in `turn`, and restore the script's
+                // frozen time.
                 turn = turn.plus_us(server.now.mono.since(turn.mono));
                 server.now = running.now;
                 running.engine.answer(call.exchange)
@@ -244,7 +245,7 @@ fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -
     (failed, is_orphan)
 }
 
-/// Does the script of this request declare that it only reads?
+/// Whether the script of this request declares the flag `no-writes`.
 pub(super) fn only_reads(server: &Server, command: &str, argv: &[&[u8]]) -> bool {
     declared_flags(&server.scripting, command, argv).is_some_and(|flags| flags.has(ScriptFlags::NO_WRITES))
 }
@@ -447,7 +448,8 @@ fn may_execute(
         {
             return Err((Some(id), error));
         }
-        // A script without a `#!` line may use several slots of this node.
+        // Only a script with a `#!` line that lacks `allow-cross-slot-keys` is bound to one slot. Any other script may
+        // use several slots of this node.
         let is_bound = running.request.flags.is_some_and(|flags| !flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS));
         let slot = redirect::check_call(
             &mut redirect::RedirectContext::of(server),

@@ -58,8 +58,8 @@ pub fn add_library_of_file(server: &mut Server, code: &[u8], on_existing: OnExis
     add_library(server, code, on_existing == OnExisting::Replace).map(drop)
 }
 
-/// Adds a library to `libraries`. The last argument holds the library's name, its full source, and the Lua part of the
-/// source.
+/// Adds a library to `libraries`. `name` is the library's name, `code` its full source, and `lua` the source after the
+/// `#!` line.
 fn add_to(
     server: &Server,
     engine: &mut Engine,

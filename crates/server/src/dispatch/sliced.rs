@@ -105,7 +105,7 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
     let entry = cx.commands.entry_mut(call.command);
     entry.stats.usec += call.sliced_us;
     cx.stats.eventloop_duration_cmd_sum_us += call.sliced_us;
-    // A script is charged for its commands as a whole.
+    // Skip commands that a script calls, because the script is charged for them as a whole.
     let key = argv.get(1).filter(|_| !entry.info().keys.is_empty() && !cx.keyspace.for_script);
     if let Some(key) = key {
         hotkeys::note_sliced(
@@ -123,7 +123,7 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
         }
     }
     let Some(client) = cx.clients.get(call.client) else { return };
-    // `call` has already logged the command if the handler alone reached a threshold.
+    // Do not log the command twice: `call` has already logged it if the handler alone reached a threshold.
     let config = cx.config;
     let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
     let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);

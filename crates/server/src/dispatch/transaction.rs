@@ -13,7 +13,8 @@ use crate::spec::Flags;
 use super::call::{self, Called};
 use super::{deliver, script, write_error};
 
-/// A client's output is checked against the limits from `CHECKED_OUTPUT_MIN` on, every `CHECKED_OUTPUT_STEP` bytes.
+/// During EXEC, the client's output is first checked against the memory limits once it has grown by
+/// `CHECKED_OUTPUT_MIN` bytes, and then after every `CHECKED_OUTPUT_STEP` bytes.
 const CHECKED_OUTPUT_MIN: usize = 2 << 20;
 const CHECKED_OUTPUT_STEP: usize = 256 << 10;
 const REPLIES_TOO_LARGE: &str = "OOM no memory is left for this reply; the transaction's writes have executed";
@@ -96,8 +97,9 @@ fn run_commands(
     true
 }
 
-/// The number of reads after the last write. A transaction can neither pause nor evict, so these reads fail at the
-/// process's limit, unless their replies can be spilled. An earlier read must not fail: the write may delete its key.
+/// The number of read-only commands at the end of `queue`. A transaction can neither pause nor evict, so these commands
+/// fail at the process's memory limit, unless their replies can be spilled to disk. A read that precedes a write must
+/// not fail, because the write may delete the key that it reads.
 fn final_read_count(server: &Server, queue: &std::collections::VecDeque<QueuedCommand>) -> usize {
     queue.iter().rev().take_while(|queued| server.commands.entry(queued.id).info().flags.has(Flags::READONLY)).count()
 }

@@ -70,7 +70,7 @@ pub(super) fn serve_ready_keys(server: &mut Server) {
         if ready.is_empty() {
             return;
         }
-        // A key may have expired since the transaction that made it ready began.
+        // Advance the clocks, because a key may have expired since the transaction that made it ready began.
         server.catch_up_clocks();
         let mut served = BTreeSet::new();
         for key in ready.iter().filter(|&key| served.insert(key)) {
@@ -125,14 +125,14 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
             || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, command, &argv)
             || sync_replication_gate::touches_frozen_slot(server, index, server.commands.entry(command).info(), &argv))
     {
-        // Another key of the command is being migrated.
+        // Another key of the command is being migrated, so keep the client blocked and retry shortly.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));
         wait_on(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
         return Supply::Remains;
     }
     server.propagation.begin_unit();
     let called = match command {
-        // The user's ACL rules may have changed since the client began to wait.
+        // Check the ACL rules again, because they may have changed since the client began to wait.
         Ok(command) => match gates::still_permitted(server, index, command, &argv) {
             Some(error) => {
                 reject(server, index, Some(command), &error);

@@ -105,7 +105,7 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
     let doomed = doomed_clients(server, |client| server.awaits_commit(client));
     close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
     let mut count = doomed.len();
-    // A running search may have read writes that are now lost.
+    // The clients of running searches are affected too, because a search may have read writes that are now lost.
     let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
     for client in searching.filter(|_| !server.is_all_committed()).collect::<Vec<_>>() {
         count += usize::from(server.clients.get(client).is_some_and(|client| !client.is_gone()));
@@ -129,7 +129,8 @@ fn doomed_clients(server: &Server, is_doomed: impl Fn(&Client) -> bool) -> Vec<C
 fn close_held(clients: &mut Clients, held: &mut Vec<ClientIndex>, actions: &mut Vec<Action>, ids: &[ClientId]) {
     for &id in ids {
         clients.close(actions, id, false);
-        // A running command restores its client's output afterwards, so that output is held permanently.
+        // If one of the client's commands is running, the call puts the output back afterwards. A hold that is never
+        // released keeps that output from being sent.
         clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, CommitEpoch::MAX)));
     }
     let closed: BTreeSet<ClientIndex> = ids.iter().filter_map(|&id| clients.index_of(id)).collect();

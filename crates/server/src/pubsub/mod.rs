@@ -40,8 +40,8 @@ impl Subscriptions {
         }
     }
 
-    /// The subscriptions of this kind. Changing the set directly does not update `memory_bytes`; `insert` and `remove`
-    /// do.
+    /// The subscriptions of this kind. Changing the returned set directly does not update `memory_bytes`; use `insert`
+    /// and `remove` for that.
     pub fn of(&mut self, kind: Kind) -> &mut BTreeSet<Vec<u8>> {
         match kind {
             Kind::Channel => &mut self.channels,

@@ -13,7 +13,7 @@ use super::table::CommandId;
 use super::workers::Prepared;
 use super::{DebugSwitches, Server};
 
-/// The index of an argument that has an allocation of its own, and its bytes.
+/// A long argument that has an allocation of its own: its index in `argv`, and its bytes.
 pub type BigArg = (usize, Shared<Vec<u8>>);
 
 /// The context of a data command.
@@ -172,7 +172,7 @@ impl<'a> Args<'a> {
     }
 }
 
-/// Returns the memory size that the host reported, or 4 GiB if the size is unknown.
+/// Returns `bytes`, the memory size that the host reported, or 4 GiB if that is zero (unknown).
 pub fn known_memory(bytes: usize) -> usize {
     if bytes == 0 { 4 << 30 } else { bytes }
 }

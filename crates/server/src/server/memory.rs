@@ -21,7 +21,7 @@ use super::{ClientId, Server};
 /// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
 pub static CONSOLE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// The default of `working-memory`: this many bytes, or this fraction of `maxmemory` if that is more.
+/// The default of `working-memory` is `ALLOWANCE_MIN` bytes, or `1 / ALLOWANCE_DIVISOR` of `maxmemory` if that is more.
 const ALLOWANCE_MIN: usize = 64 << 20;
 const ALLOWANCE_DIVISOR: usize = 10;
 /// The budget never falls below this, however close the process is to its limit.
@@ -48,7 +48,7 @@ pub struct Memory {
     pub(crate) resident_data: usize,
     /// The allocator's total at which the process would come near its limit. None if unknown.
     pub(crate) allocatable: Option<usize>,
-    /// The backlogs of `BACKLOGGED`.
+    /// The state of each account in `BACKLOGGED`, in the same order.
     pub(crate) backlogs: [Backlog; 3],
     /// Clients whose writes wait for a backlog to shrink.
     pub delayed: Vec<ClientId>,
@@ -61,12 +61,13 @@ pub struct Memory {
     pub(crate) spill: Arc<Spill>,
     /// `Disk::full_errors`, as cron last read it.
     pub(crate) disk_full_errors: u64,
-    /// The socket buffers that count toward the process's limit, and when to read them again.
+    /// The bytes of socket buffers that count toward the process's limit. They are measured again at `socket_read_due`.
     pub(crate) socket_bytes: usize,
     pub(crate) socket_read_due: MonoTime,
     /// The `total_net_output_bytes` above which socket buffers are measured without waiting for cron.
     pub(crate) probe_above_sent: u64,
-    /// Clients that are closed to free their socket buffers. That takes a reset: a plain close keeps unsent bytes.
+    /// Clients that are being closed to free their socket buffers. They need a TCP reset, because after a plain close
+    /// the kernel keeps the unsent bytes.
     pub(crate) resets: std::collections::BTreeSet<ClientId>,
     /// The memory of the cluster bus, as cron last measured it.
     pub(crate) bus_bytes: usize,
@@ -83,7 +84,8 @@ pub const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account:
 pub struct Backlog {
     /// When the current delay of writers began.
     pub(crate) delayed_since: Option<MonoTime>,
-    /// The free memory that the account may use beyond its budget, because its consumer is slow.
+    /// The bytes of free process memory that the account may use beyond its budget, because its consumer (a disk or a
+    /// link) is slow.
     pub overdraft: usize,
     /// The consumer's progress at `delayed_since`.
     pub progress: u64,
@@ -96,7 +98,8 @@ pub struct Probe {
     pub above: usize,
     pub limit_read_at: MonoTime,
     pub purged_at: MonoTime,
-    /// The resident size at which memory was last released. Zero below the high-water mark.
+    /// The resident size at which memory was last released to stay below the process's limit. Zero while the resident
+    /// size is below the high-water mark.
     pub relieved_bytes: usize,
 }
 
@@ -114,7 +117,7 @@ pub struct Usage {
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     pub usage: Usage,
-    /// For all accounts together, without the replication backlog.
+    /// The budget of all accounts together, excluding the replication backlog.
     pub bytes: usize,
     /// The replication backlog is configured explicitly, so it does not reduce the budget of other working memory.
     pub backlog_bytes: usize,
@@ -122,7 +125,7 @@ pub struct Budget {
     cache_stats_bytes: usize,
     /// The working memory that the process could hold, whatever `maxmemory` is.
     process_bytes: usize,
-    /// `bytes` without the unused part of `maxmemory`, which the data may claim at any time.
+    /// The budget `bytes` without the unused part of `maxmemory`, which the data may claim at any time.
     firm_bytes: usize,
     /// The part of the budget that is reserved for allocations that cannot be delayed.
     slack_bytes: usize,
@@ -145,10 +148,12 @@ impl Memory {
         (self.budget_bytes / 8).clamp(SCAN_WINDOW_MIN, SCAN_WINDOW_MAX)
     }
 
-    /// Is the kernel about to kill the process? For work that allocates without reaching the end of a turn.
+    /// Whether the process is so close to its memory limit that the kernel is about to kill it. Meant for work that
+    /// keeps allocating without reaching the regular check at the end of a turn.
     pub(crate) fn is_process_full(&self, host: &mut dyn Host) -> bool {
         let reserve = (self.process_limit / 128).max(1 << 20);
-        // A limit that the process has already exceeded is evidently not fatal.
+        // If the process has already survived exceeding its limit, the limit is evidently not fatal, and the result is
+        // false.
         self.probe.relieved_bytes <= self.process_limit
             && self.allocatable.is_some_and(|bytes| alloc::used_memory() > bytes)
             && host.anonymous_memory() + self.socket_bytes + reserve > self.process_limit
@@ -169,7 +174,8 @@ impl Usage {
 }
 
 impl Budget {
-    /// The size at which an account's owner waits or spills: the budget that the others leave, at least its reserve.
+    /// The size at which the owner of `account` must wait or spill to disk. It is the part of the budget that the other
+    /// accounts leave, but at least the account's reserve.
     pub fn limit_of(&self, account: Account) -> usize {
         let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
         self.share_of(account, self.bytes - self.slack_bytes).max(self.reserve_of(account) + backlog)
@@ -185,14 +191,15 @@ impl Budget {
         self.usage.of(account) >= self.limit_of(account)
     }
 
-    /// Must the account's owner refuse work? An account is safe from that up to a quarter of the budget, whatever the
-    /// others hold.
+    /// Whether the owner of `account` must refuse work. It never has to while the account holds at most a quarter of
+    /// the budget, whatever the other accounts hold.
     pub(crate) fn is_exhausted(&self, account: Account) -> bool {
         self.usage.of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
     }
 
-    /// Must a client with `own_bytes` of unread replies pause, given the length of all unread replies? Pausing is
-    /// harmless, so it begins at half of the budget. Each client has a share that no other client's backlog can take.
+    /// Whether a client with `own_bytes` of unread replies must pause. `unread_bytes` is the length of all clients'
+    /// unread replies. Pausing is harmless, so it begins at half of the budget. Each client has a share that no other
+    /// client's backlog can take.
     pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
         unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit && own_bytes >= limit / 4 / client_count
@@ -204,9 +211,9 @@ impl Budget {
     }
 
     fn reserve_of(&self, account: Account) -> usize {
-        /// The buffers of a snapshot's writer, and the smallest window of its scan.
+        /// The minimum reserve for snapshots, which covers the writer's buffers and the smallest window of the scan.
         const SNAPSHOT_RESERVE_MIN: usize = 3 << 20;
-        // The scan alone keeps up to an eighth of the budget in flight.
+        // Snapshots get a larger reserve, because their scan alone keeps up to an eighth of the budget in flight.
         if account == Account::Snapshots { SNAPSHOT_RESERVE_MIN.max(self.bytes / 4) } else { self.bytes / 16 }
     }
 }
@@ -279,7 +286,7 @@ impl Server {
             return 0;
         }
         let (all, paused) = (self.clients.usage(), self.clients.paused_usage());
-        // The strings that replies share take memory only once their keys are gone.
+        // Strings that replies share with the keyspace take additional memory only after their keys are deleted.
         let replies = (all.replies - paused.replies)
             .max(all.unread - paused.unread)
             .min(usage.of(Account::ClientOutput) - paused.replies);

@@ -77,7 +77,8 @@ pub struct Way {
     pub active_at: MonoTime,
 }
 
-/// Keys that were sent and are not confirmed, each with its transfer. They must not be modified.
+/// Keys that were sent to a target and are not confirmed yet, each with the number of its transfer. These keys must not
+/// be modified.
 #[derive(Debug, Default)]
 pub struct InFlight(BTreeMap<(Vec<u8>, DbIndex), u64>);
 

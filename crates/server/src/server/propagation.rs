@@ -45,7 +45,8 @@ pub struct Propagation {
     pub enabled: bool,
     /// The listeners of the commands that follow.
     pub listeners: Listeners,
-    /// The commands to propagate instead of the request, and for each its database and the end of its bytes.
+    /// The encoded commands to propagate instead of the request. `instead_ends` holds the database and the end offset
+    /// of each.
     instead: Vec<u8>,
     instead_ends: Vec<(DbIndex, usize)>,
     /// All commands to propagate since the end of the last turn, in order.
@@ -102,7 +103,7 @@ const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 /// Passes a buffer's contents to `take`, and empties the buffer. A large buffer is freed chunk by chunk as it is
 /// passed. That is slower than a plain copy, but its bytes are never resident twice.
 pub(crate) fn drain_in_chunks(buffer: &mut Vec<u8>, mut take: impl FnMut(&[u8])) {
-    // An allocation can shrink in place only from its end.
+    // Split chunks off the end of the buffer, because an allocation can shrink in place only from its end.
     let mut chunks = Vec::new();
     while buffer.len() > BYTES_KEPT {
         chunks.push(buffer.split_off(buffer.len() - BYTES_KEPT.max(buffer.len() / 16)));
@@ -159,7 +160,8 @@ impl Propagation {
         self.bytes.capacity() + self.instead.capacity()
     }
 
-    /// Allocates the buffer for a huge transaction at once. Doubling would leave its earlier allocations resident.
+    /// Reserves the whole buffer for a huge transaction of `bytes` bytes in advance. Growing it by doubling would leave
+    /// the earlier allocations resident.
     pub(crate) fn expect(&mut self, bytes: usize) {
         if self.enabled && bytes > BYTES_KEPT {
             self.bytes.reserve(bytes + bytes / 16);

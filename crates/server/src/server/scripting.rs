@@ -134,7 +134,8 @@ pub struct Scripting {
     pub evicted_scripts: u64,
 }
 
-/// Bytes of memory: of the Lua states, and of what the server itself keeps for scripts.
+/// The memory of scripting, in bytes: that of the Lua states, and that of the server's own copies of scripts and
+/// libraries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptMemory {
     pub eval_vm: usize,
@@ -201,7 +202,8 @@ impl Freeing {
         }
     }
 
-    /// How many lazily freed keys a Lua state with this many scripts or functions counts as.
+    /// The number of lazily freed objects that a flushed Lua state counts as, given the number of its scripts or
+    /// functions.
     pub fn count(self, scripts: usize) -> u64 {
         if self == Freeing::Async && scripts > LAZYFREE_EFFORT_MIN { scripts as u64 + 1 } else { 0 }
     }

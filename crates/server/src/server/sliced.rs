@@ -31,7 +31,8 @@ pub enum Step {
     Streaming { done: usize, total: usize },
     /// Like `Streaming`, but the elements come from copies that occupy `memory_bytes`, not from a snapshot.
     Draining { done: usize, total: usize, memory_bytes: usize },
-    /// The header depends on the rest, so nothing can be sent yet. The producer holds `memory_bytes`.
+    /// The header depends on the elements that are still to be serialized, so nothing can be sent yet. The producer
+    /// holds `memory_bytes` of memory.
     Counting { memory_bytes: usize },
     /// That was the last slice.
     Done(Header),
@@ -92,7 +93,7 @@ pub struct Call {
     pub command: CommandId,
     pub db: DbIndex,
     pub argv: Texts,
-    /// Microseconds in the handler and in slices.
+    /// The microseconds spent in the handler. `sliced_us` is the time spent in slices.
     pub handler_us: u64,
     pub sliced_us: u64,
 }
@@ -104,7 +105,7 @@ struct Placeholder {
 }
 
 impl Step {
-    /// The state of a reply whose header is written.
+    /// The state of a reply whose header and `done` of `total` elements are written.
     pub fn after(done: usize, total: usize) -> Step {
         if done < total { Step::Streaming { done, total } } else { Step::Done(Header::Written) }
     }

@@ -105,7 +105,7 @@ pub struct SlotMigration {
     pub pause_us: u64,
     /// How often the task was restarted, if this server received the CLUSTER MIGRATION IMPORT.
     pub retries: Option<u32>,
-    /// `ended` by the monotonic clock.
+    /// The time in `ended`, but by the monotonic clock.
     pub ended_at: MonoTime,
 }
 
@@ -242,7 +242,7 @@ pub struct Fetch {
     /// Carries the keys.
     pub keys: Option<FetchLink>,
     pub has_all_keys: bool,
-    /// Bytes of `writes` received after the last reply.
+    /// The bytes received on the `writes` link after its last reply.
     pub received: u64,
     /// When these bytes were last acknowledged to the source.
     pub told_at: Option<MonoTime>,
@@ -286,7 +286,7 @@ pub struct Pull {
 /// Statistics on the deletion of keys in slots that other nodes own.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trim {
-    /// The number of keys when the deletion began, and the number deleted since.
+    /// The number of keys when the deletion began. `trimmed` is the number deleted since.
     pub keys: u64,
     pub trimmed: u64,
     pub started: u64,
@@ -303,7 +303,7 @@ pub struct SlotMigrations {
     pub exports: BTreeMap<u64, Export>,
     pub imports: BTreeMap<u64, Import>,
     pub pulls: BTreeMap<u64, Pull>,
-    /// The name of the next migration that this client starts.
+    /// A client, and the name for the next migration that it starts.
     pub next_name: Option<(ClientId, NodeId)>,
     /// Connections from Redis 8 nodes, with their node IDs.
     pub pullers: BTreeMap<ClientId, NodeId>,
@@ -339,7 +339,8 @@ impl SlotMigrations {
         self.exports.values().any(|export| export.paused_at.is_some())
     }
 
-    /// May this server claim slots with a new epoch at any time?
+    /// Whether an import has progressed so far that this server may claim its slots, with a new config epoch, at any
+    /// moment.
     pub fn is_taking_over(&self) -> bool {
         let claims = |state| matches!(state, MoveState::AskingForSlots | MoveState::Granted);
         self.imports.values().any(|import| import.client.is_some() && claims(import.about.state))

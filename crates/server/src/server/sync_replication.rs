@@ -63,7 +63,7 @@ pub struct SyncReplication {
     pub(crate) transfers: Transfers,
     /// The connections on which sentinels have voted.
     pub voter_clients: BTreeSet<ClientId>,
-    /// Shards that have no known node, each with the time since when.
+    /// Shards that have no known node, each with the time since which that has been the case.
     pub orphans: BTreeMap<String, MonoTime>,
     pub(crate) timers: Timers,
     pub(crate) stats: Stats,
@@ -197,7 +197,7 @@ pub struct Timers {
 #[derive(Default)]
 pub struct Stats {
     pub(crate) commits: u64,
-    /// Commit latencies of the current and the previous period, and when the current one began.
+    /// The commit latencies of the current and the previous period. The current one began at `period_began_at`.
     latencies: [Histogram; 2],
     period_began_at: MonoTime,
     pub(crate) commit_us: u64,
@@ -300,7 +300,7 @@ impl Server {
         self.sync_replication.as_deref().is_some_and(SyncReplication::is_fenced)
     }
 
-    /// Do the in-sync replicas have the writes of this epoch? The epoch must contain writes.
+    /// Whether the in-sync replicas have the writes of `epoch`, which must be an epoch that contains writes.
     pub(crate) fn is_committed_past(&self, epoch: CommitEpoch) -> bool {
         self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch).is_none_or(|committed| committed >= epoch)
     }
@@ -321,7 +321,8 @@ impl Server {
         let Some(committed) = self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch) else {
             return false;
         };
-        // A script's reply is held when the script ends.
+        // A running script has no hold yet, because its reply is held only when it ends. Treat it as waiting for the
+        // latest epoch.
         let script = client.flags.has(ClientFlags::SCRIPT).then_some(CommitEpoch::MAX);
         let mut epochs = client.holds.iter().map(|&(_, epoch)| epoch).chain(script);
         epochs.any(|epoch| epoch > committed && client.is_sync_in(epoch))

@@ -29,7 +29,8 @@ pub fn write_turn(server: &mut Server) {
     let released = server.persistence.aof.released;
     aof::flush(server, Postpone::Allowed);
     if server.persistence.aof.released != released {
-        // `no-appendfsync-on-rewrite` has skipped the fsync.
+        // The flush has released an epoch without an fsync, as `no-appendfsync-on-rewrite` allows, so its replies can
+        // be sent.
         release(server);
     }
     if !server.replication.replicas.is_empty() || !server.replication.places.is_empty() {

@@ -67,7 +67,8 @@ pub fn begin(
     total_bytes: u64,
     on_existing: OnExisting,
 ) -> Result<(), LoadError> {
-    // Keys in a file are in random order, so compression dictionaries trained on the first keys suit all of them.
+    // Retire the compression dictionaries, so that new ones are trained. Keys in a file are in random order, so
+    // dictionaries trained on the first keys suit all of them.
     server.keyspace.compression.retire_dictionaries();
     let source = match server.keyspace.compression.codec() {
         Some(codec) => Box::new(CompressingSource { source, codec, cpu_us: server.host.cpu_clock() }),

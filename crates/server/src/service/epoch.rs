@@ -103,8 +103,9 @@ fn request_acks(replication: &mut Replication, propagation: &mut Propagation) {
     }
 }
 
-/// The replication position to record in the AOF. On a master, the stream's database is `selected`, the one that
-/// propagation last selected; None means that the next command is a SELECT.
+/// The replication position to record in the AOF: the replication ID, the offset, and the database that the stream has
+/// selected. On a master, that database is `selected`, the one that propagation last selected; None means that the next
+/// command is a SELECT.
 pub(super) fn position(replication: &Replication, selected: Option<DbIndex>) -> Option<(&str, u64, u16)> {
     let (replid, offset, db) = replication.position()?;
     Some((replid, offset.0, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))

@@ -12,7 +12,7 @@ pub fn activate(server: &mut Server) {
     if server.replication.is_active {
         return;
     }
-    // Earlier writes do not belong in the new log.
+    // Flush the pending writes first, because they do not belong in the new log.
     aof::write_now(server);
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "the log starts between epochs");
     let start = server.repl_offset().max(server.replication.offset());
@@ -35,7 +35,8 @@ pub(crate) fn align(replication: &mut Replication, propagation: &Propagation) {
     replication.base = replication.log.end().0 as i64 - propagation.ended_at().0 as i64;
 }
 
-/// Frees the backlog after `repl-backlog-ttl` without replicas. Later writes are not counted, so the replication id changes.
+/// Frees the replication backlog after `repl-backlog-ttl` without replicas. Later writes no longer advance the
+/// replication offset, so the replication ID changes to rule out a partial resync.
 pub(super) fn expire(server: &mut Server) {
     aof::write_now(server);
     let replication = &mut server.replication;

@@ -40,7 +40,8 @@ pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
 const SLICE_US: u64 = 500;
 /// Number of AOF commands replayed between two clock reads.
 const STEP_COMMANDS: usize = 32;
-/// Number of attempts to claim files that another server still writes, and the microseconds between attempts.
+/// The number of attempts to claim files that another server still writes. `CLAIM_PAUSE_US` is the delay between two
+/// attempts.
 const CLAIM_TRIES: u32 = 20;
 const CLAIM_PAUSE_US: u64 = 25_000;
 
@@ -447,7 +448,8 @@ pub fn work(server: &mut Server) {
                 }
             }
             finish_start(server, from);
-            // After a failed command the data differ from those at the recorded offset.
+            // If a replayed command has failed, the data differ from those at the recorded offset, so the replication
+            // history is not restored.
             if from == LoadedFrom::Aof && !server.is_over && server.stats.unexpected_error_replies == 0 {
                 replica::restore_history(server, &report);
             }

@@ -37,7 +37,7 @@ pub(super) fn report(server: &mut Server, origin: Origin, name: &str, error: &Co
     }
     let behavior = server.config.propagation_error_behavior;
     let is_fatal = match origin {
-        // The clients of a writable replica may have caused the error.
+        // A writable replica does not exit, because writes by its own clients may have caused the error.
         Origin::Master => behavior != PropagationErrorBehavior::Ignore && server.config.replica_read_only,
         Origin::Aof => behavior == PropagationErrorBehavior::Panic,
     };

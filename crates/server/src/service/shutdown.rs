@@ -68,7 +68,8 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     }
 }
 
-/// Starts a failover, if one is wanted and possible. In a cluster, only a Russet replica can be asked to take over.
+/// Starts a failover, if one is wanted and possible, and returns whether it did. In a cluster, only a Russet replica
+/// can be asked to take over.
 fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
     let now = server.now;
     let has_successor = match server.has_in_sync_set() {
@@ -159,7 +160,8 @@ pub fn resume(server: &mut Server) {
     }
 }
 
-/// Checks whether a replica has taken over. False if there is nothing left to wait for.
+/// Checks whether a replica has taken over. Returns true if the shutdown must keep waiting: for the failover to
+/// complete, for clients to be redirected to the new master, or, if the failover has failed, for lagging replicas.
 fn is_leaving(server: &mut Server) -> bool {
     if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
         || sync_replication::voting::awaits_failover(&SyncContext::of(server))
@@ -231,7 +233,7 @@ fn stay(server: &mut Server) {
     }
 }
 
-/// Shuts down now, unless that would lose data that must be persisted.
+/// Shuts down now, unless that would lose data that must be persisted. Returns false if the server keeps running.
 fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
     tell_of_replicas(server);
     if prepare(server, request) {
@@ -300,7 +302,8 @@ pub fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     if is_ready {
         server.stop_serving();
         full_sync::remove_file(&mut server.replication, &mut *server.host);
-        // A replacement server can claim the files at once, however long this process takes to exit.
+        // Release the claims on the data files now, so that a replacement server can claim them however long this
+        // process takes to exit.
         server.persistence.claims = Claims::default();
     }
     is_ready
@@ -314,7 +317,8 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     if snapshot::cancel_for_good(&mut server.persistence, &mut server.keyspace, &*server.host) {
         log::warning("Aborting the background save in progress.");
     }
-    // While a script is parked a rewrite makes no progress, so waiting would not help.
+    // Force the shutdown while a script is parked, because a rewrite makes no progress then and waiting for it would
+    // not help.
     let is_forced = request.force || server.scripting.parked.is_some();
     let had_rewrite = server.persistence.aof.rewrite.is_some();
     if !abort_rewrite(&mut PersistenceContext::of(server), is_forced) {

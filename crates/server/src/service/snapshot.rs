@@ -102,7 +102,8 @@ pub(super) fn claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result
     cx.persistence.claims.claim(written, claimant).inspect_err(|why| log::warning(why))
 }
 
-/// Releases the claims on files that this server writes only on request, once they are written.
+/// Releases the claim on the RDB file or the AOF if the configuration does not call for that file and no write to it is
+/// in progress.
 pub fn give_back_claims(persistence: &mut Persistence, config: &Config) {
     if config.save.0.is_empty() && !persistence.is_saving() {
         persistence.claims.give_back(Written::Rdb);
@@ -363,7 +364,7 @@ pub fn is_held_back(server: &Server) -> bool {
 /// Called after a turn of `turn_us` microseconds: advances the snapshot for as long as its pace allows.
 pub fn slice(cx: &mut PersistenceContext<'_>, turn_us: u64) {
     if cx.persistence.running.is_some() && cx.keyspace.snapshot_bytes_held() >= cx.memory.scan_window() / 2 {
-        // The writer has fallen behind, perhaps because it shares this CPU.
+        // Yield the CPU: the writer has fallen behind, perhaps because it runs on the same CPU.
         cx.host.give_way();
     }
     if !cx.keyspace.is_snapshotting() {

@@ -176,13 +176,14 @@ impl Sweep {
         }
     }
 
-    /// Drops lease records of this kind for one step. Returns the hash at which the pass continues.
+    /// Drops lease records of this kind for one step. Returns the key hash at which the pass continues, or None if the
+    /// pass is complete.
     fn drop_records(&self, keyspace: &mut Keyspace, kind: RecordKind) -> Option<u64> {
         let from = self.skip_other_slots()?;
         keyspace.db(self.db).drop_records(&self.prefix.bytes, kind, from, STEP_RECORDS)
     }
 
-    /// Deletes keys for one step. Returns the hash at which the pass continues.
+    /// Deletes keys for one step. Returns the key hash at which the pass continues, or None if the pass is complete.
     fn delete_keys(
         &mut self,
         keyspace: &mut Keyspace,
@@ -229,7 +230,7 @@ impl Sweep {
         (!is_moving).then_some((keys, next))
     }
 
-    /// The first hash from `next` on that belongs to one of the slots.
+    /// The first key hash, from `self.next` on, that belongs to one of the sweep's slots. None if no such slot is left.
     fn skip_other_slots(&self) -> Option<u64> {
         let Some(slots) = &self.slots else { return Some(self.next) };
         let current = KeyHasher::slot_of(self.next).index() as u64;

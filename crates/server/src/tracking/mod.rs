@@ -14,7 +14,7 @@ pub type Reader = u64;
 /// Keys with their hashes, and the sorted readers of each.
 pub type Keys = BTreeMap<(u64, Vec<u8>), Vec<Reader>>;
 
-/// Bytes of a set with one reader.
+/// The memory of a `BTreeSet` that holds one reader, in bytes.
 const READERS_BYTES: usize = 112;
 
 /// The changes under one prefix since the last broadcast.
@@ -75,7 +75,7 @@ impl Tracking {
         self.clients > 0 || !self.keys.is_empty()
     }
 
-    /// Numbers of keys that were read, of pairs of key and reader, and of prefixes.
+    /// Returns the number of tracked keys, the number of pairs of key and reader, and the number of prefixes.
     pub fn counts(&self) -> (usize, usize, usize) {
         (self.keys.len(), self.items, self.prefixes.len())
     }

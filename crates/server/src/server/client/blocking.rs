@@ -23,7 +23,7 @@ pub enum TimeoutReply {
     CacheMiss,
     /// OK, once all values discarded so far are freed.
     Freed,
-    /// The reply that another thread computes.
+    /// The reply that a worker thread computes for the work with this number.
     Found {
         number: u64,
     },
@@ -45,7 +45,7 @@ pub enum TimeoutReply {
     SlotNotTransferred,
     /// An error: the server did not shut down (SHUTDOWN).
     ShuttingDown,
-    /// This integer (WAIT).
+    /// The given integer (WAIT).
     Int(i64),
     /// Two integers (WAITAOF): whether this server has fsynced its AOF up to this propagation offset, and how many
     /// replicas have done so.
@@ -180,8 +180,8 @@ pub(crate) struct WaitClass {
     group: Option<Box<[u8]>>,
 }
 
-/// The clients of one class that wait for a key, in arrival order (by serial number). A key's queues are sorted by
-/// class.
+/// The clients of one class that wait for a key, each with its serial number, in arrival order. A key's queues are
+/// sorted by class.
 #[derive(Debug)]
 struct Queue {
     class: WaitClass,
@@ -192,7 +192,7 @@ struct Queue {
 #[derive(Debug, Default)]
 pub struct Blocking {
     by_key: BTreeMap<(DbIndex, Vec<u8>), Vec<Queue>>,
-    /// The position of each client in the order of all waits.
+    /// The serial number of each blocked client, which gives its position in the arrival order of all waits.
     serials: BTreeMap<ClientId, u64>,
     last_serial: u64,
     deadlines: BTreeSet<(MonoTime, ClientId)>,
@@ -275,13 +275,14 @@ impl Blocking {
         waiters.into_iter().map(|&(_, client)| client).collect()
     }
 
-    /// The first client of each class that waits for a key, in arrival order.
+    /// The longest-waiting client of each class that waits for `key`, keyed by its serial number and ID.
     pub(crate) fn firsts(&self, key: &(DbIndex, Vec<u8>)) -> BTreeMap<(u64, ClientId), WaitClass> {
         let queues = self.by_key.get(key).into_iter().flatten();
         queues.filter_map(|queue| Some((*queue.clients.front()?, queue.class.clone()))).collect()
     }
 
-    /// The client of this class that follows `serial`.
+    /// The next client of `class` that waits for `key` after the one with the serial number `serial`. Returns its
+    /// serial number and ID.
     pub(crate) fn next(&self, key: &(DbIndex, Vec<u8>), class: &WaitClass, serial: u64) -> Option<(u64, ClientId)> {
         let queues = self.by_key.get(key)?;
         let waiting = &queues[find_queue(queues, class).ok()?].clients;

@@ -18,7 +18,8 @@ pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
 /// The memory account for push messages is checked each time this many bytes have been queued for clients with a
 /// backlog.
 const PUSH_CHECK_BYTES: usize = 256 * 1024;
-/// The memory overhead of sharing a message: per recipient, and per message.
+/// The memory overhead of sharing a message between recipients: `REFERENCE_BYTES` per recipient, and `SHARED_BYTES` per
+/// message.
 const REFERENCE_BYTES: usize = 32;
 const SHARED_BYTES: usize = 128;
 
@@ -87,7 +88,8 @@ fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, 
     if listeners.is_empty() {
         return 0;
     }
-    // The header depends on the protocol, so there is one encoding for each that a recipient uses.
+    // A message's header depends on the RESP version, so the message is encoded once for each version that a recipient
+    // uses.
     let mut encodings: [Option<Shared<Vec<u8>>>; 2] = [None, None];
     let are_few = server.clients.usage().pushes < server.working_allowance() / 8;
     let mut write = |reply: &mut Reply<'_>| {
@@ -155,7 +157,7 @@ fn send_now_at(
         server.hold_output(index, position, epoch);
     }
     let Some(client) = server.clients.at(index) else { return false };
-    // CLIENT REPLY mutes replies, not messages.
+    // Write the message regardless of CLIENT REPLY, which mutes only replies.
     let before = client.out.len();
     write(&mut Reply::new(&mut client.out, client.proto));
     let bytes = client.out.len() - before;

@@ -197,8 +197,8 @@ pub struct Client {
     pub commands_processed: u64,
     /// Messages that arrived while the client's transaction ran. They are sent after the whole reply of EXEC.
     pub deferred: Option<Box<Output>>,
-    /// Bytes of the running request, and of its arguments alone. Set only while CLIENT LIST or CLIENT INFO writes its
-    /// reply.
+    /// The length in bytes of the running request, and the total length of its arguments alone. Set only while CLIENT
+    /// LIST or CLIENT INFO writes its reply.
     pub request_bytes: (usize, usize),
     /// When the client's output first exceeded the soft limit.
     pub soft_limit_since: Option<MonoTime>,

@@ -48,8 +48,9 @@ pub(super) fn check_limit(cx: &mut OutputContext<'_>, index: ClientIndex, deferr
     let now = cx.now.mono;
     let Some(client) = cx.clients.at(index) else { return };
     if client.flags.has(ClientFlags::PEER.or(ClientFlags::PROXY_LINK)) {
-        // Replicas have their own limit, which applies to the part of the replication stream retained for them. A proxy
-        // link carries replies for many clients, and the proxy's node applies the limit to each of those clients.
+        // This limit applies neither to other servers nor to proxy links. Replicas have their own limit, which applies
+        // to the part of the replication stream retained for them. A proxy link carries replies for many clients, and
+        // the proxy's node applies the limit to each of those clients.
         return;
     }
     // A long reply counts with its full length even if parts of it are serialized later, because Redis would buffer all

@@ -90,7 +90,7 @@ impl Server {
         self.pause.end(self.now.mono, cause);
     }
 
-    /// Recomputes the pause state if a pause has ended. Returns false if no pause has ended.
+    /// Recomputes the pause state once `Pause::until` has been reached. Returns whether it did.
     pub fn follow_pause(&mut self) -> bool {
         if self.pause.until.is_none_or(|until| self.now.mono < until) {
             return false;

@@ -66,7 +66,8 @@ impl Client {
         Some(read.bytes)
     }
 
-    /// A copy of all input that has not been executed. None if it is long or has long arguments.
+    /// A copy of all input that has not been executed. None if the input is too long to examine (`EXAMINED_BYTES_MAX`),
+    /// or has long arguments.
     pub fn unexecuted_input(&self) -> Option<Vec<u8>> {
         let mut input = Vec::new();
         if let Some(partial) = &self.partial {

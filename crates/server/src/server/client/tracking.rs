@@ -108,7 +108,7 @@ pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv
     if !in_multi && !is_client_command {
         options.caching = None;
     }
-    // A script's reads are tracked by the commands that it calls.
+    // Script commands such as EVAL_RO are skipped, because the commands that the script calls track its reads.
     let reads = info.flags.has(Flags::READONLY) && !info.flags.has(Flags::SCRIPT_RUNNER)
         || info.categories.has(Categories::READ);
     if options.broadcast || !is_meant || !reads {
@@ -192,7 +192,7 @@ fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
     let Some(options) = &client.tracking else { return };
     let redirect = options.redirect;
     let target = redirect.unwrap_or(id);
-    // With I/O threads, a client can have read the reply to its QUIT before it is removed.
+    // A closing client counts as gone: with I/O threads, it may have read the reply to its QUIT before it is removed.
     let Some(receiver) = server.clients.get_mut(target).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else {
         return tell_of_broken_redirect(server, id, target);
     };

@@ -27,7 +27,8 @@ pub fn write_timeout(
     let Some(client) = clients.at(index) else { return };
     let mut writer = Reply::new(&mut client.out, client.proto);
     match reply {
-        // The reply itself is written by `wake_found`, or by the search task.
+        // For `Found` and `Searched`, null is only the fallback: `wake_found` or the search task writes the actual
+        // result.
         TimeoutReply::Null | TimeoutReply::Found { .. } | TimeoutReply::Searched { .. } => writer.null(),
         TimeoutReply::NullArray => writer.null_array(),
         TimeoutReply::CacheMiss => {
@@ -133,8 +134,8 @@ pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
     }
 }
 
-/// Makes a client wait without keys or timeout until `answer` is called with this reply. None if CLIENT REPLY mutes the
-/// client.
+/// Blocks a client, without keys or timeout, until `answer` is called with `reply`. Returns the client's ID. If CLIENT
+/// REPLY mutes the client, it is not blocked and the result is None.
 fn wait_for(clients: &mut Clients, index: ClientIndex, reply: TimeoutReply) -> Option<ClientId> {
     let client = clients.at(index)?;
     if client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {
@@ -154,7 +155,7 @@ fn answer(server: &mut Server, id: ClientId, reply: TimeoutReply, error: Option<
     }
 }
 
-/// Is the client blocked until this reply?
+/// Whether the client is blocked with `reply` as its `TimeoutReply`.
 pub(crate) fn waits_for(server: &Server, id: ClientId, reply: TimeoutReply) -> bool {
     let waits = |client: &Client| client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == reply);
     server.clients.get(id).is_some_and(waits)

@@ -90,7 +90,7 @@ impl Series {
 
     fn record(&mut self, server: &Server, totals: &Totals) {
         let previous = std::mem::replace(&mut self.previous, totals.clone());
-        // CONFIG RESETSTAT restarts the counters.
+        // A counter that has decreased was reset by CONFIG RESETSTAT, so its whole value counts.
         let [requests, hits, misses, evicted, expired, errors] = std::array::from_fn(|index| {
             totals.counters[index].checked_sub(previous.counters[index]).unwrap_or(totals.counters[index])
         });

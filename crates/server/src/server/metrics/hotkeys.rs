@@ -238,7 +238,7 @@ pub fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
     let is_in_session = hotkeys.session.as_ref().is_some_and(|session| session.end(now).is_none());
     hotkeys.left = match (is_in_session, is_tracking) {
         (true, _) => 1,
-        // A fixed interval would always sample the same part of a periodic load.
+        // Randomize the interval, because a fixed one would always sample the same part of a periodic load.
         (false, true) => 1 + hotkeys.rng.below(2 * SAMPLE_RATIO - 1),
         (false, false) => u64::MAX,
     };

@@ -342,7 +342,8 @@ impl MemoryUse {
     }
 }
 
-/// Measuring many clients would stall the event loop; the sum that cron refreshes every second is used instead.
+/// The memory of all clients except replicas. Measuring many clients would stall the event loop, so above
+/// `MEASURED_CLIENTS_MAX` this uses the sum that cron refreshes every second.
 fn mem_clients_normal(server: &Server) -> usize {
     const MEASURED_CLIENTS_MAX: usize = 1000;
     let is_replica = |client: &&Client| client.flags.has(ClientFlags::REPLICA);

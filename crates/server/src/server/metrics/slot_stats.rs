@@ -116,7 +116,7 @@ pub fn note_command(
     }
 }
 
-/// The length of a request as clients send it.
+/// The length in bytes of a request that is encoded as a RESP array.
 pub fn request_bytes<T: AsRef<[u8]>>(argv: &[T]) -> usize {
     let line = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 4;
     line(argv.len()) + argv.iter().map(|arg| line(arg.as_ref().len()) + arg.as_ref().len() + 2).sum::<usize>()

@@ -11,7 +11,7 @@ pub(super) fn write(server: &Server, out: &mut String) {
     fields! { out; "sync_replication_state": state.name(); }
     fields! { out; "sync_replication_guaranteed": u8::from(state == State::Active); }
     let Some(sync) = server.sync_replication.as_deref().filter(|_| state != State::Off) else { return };
-    // Clients parse values with commas and equal signs as lists.
+    // Replace commas and equal signs, because client libraries parse INFO values that contain them as lists.
     fields! { out; "sync_replication_reason": sync.status.reason.replace([',', '='], ";"); }
     let Some(record) = sync.record() else { return };
     fields! { out; "sync_replication_shard": sync.stored.shard; }

@@ -16,7 +16,8 @@ const PEAK_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub struct Detector {
     episode: Option<Episode>,
-    /// The start of the current run of samples that contradict the state (overloaded or not).
+    /// Since when all delay samples have contradicted the current state: above the target while the server is not
+    /// overloaded, or below it while it is.
     contradicted_since: Option<MonoTime>,
     peak_us: u64,
     peak_at: MonoTime,

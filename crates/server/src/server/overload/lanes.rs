@@ -11,13 +11,13 @@ const ABANDONED_WEIGHT: u32 = 100;
 const TIMEOUT_SCORE: u32 = 5 * ABANDONED_WEIGHT;
 /// Reads are served newest first for this long after timeouts were detected.
 const NEWEST_FIRST_US: u64 = 1_000_000;
-/// In newest-first mode, every Nth read served is the oldest, provided it was the oldest for the whole period. A read
-/// that has only just become the oldest is about to time out, like its predecessor.
+/// In newest-first mode, one in every `OLDEST_PERIOD` reads served is the oldest read, provided that it was the oldest
+/// for that whole period. A read that has only just become the oldest is about to time out, like its predecessor.
 const OLDEST_PERIOD: u32 = 20;
-/// Ordered requests may take this multiple of the reads' time. They execute even after a timeout, so delaying them
-/// saves nothing.
+/// Requests in `Lane::Ordered` may take this multiple of the time of those in `Lane::Reads`. They execute even after
+/// their client has timed out, so delaying them saves nothing.
 const ORDERED_WEIGHT: i64 = 3;
-/// The most time that one lane can owe the other.
+/// The bound on the absolute value of `balance_us`, which is the execution time that one lane owes the other.
 const BALANCE_US_MAX: i64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,10 +7,11 @@ use crate::base::time::MonoTime;
 use crate::config::{UserLimit, UserLimits};
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex};
 
-/// A user that was idle may consume its allowance for this period at once.
+/// A user that was idle may consume its `user-limit` allowance for this many microseconds in one burst.
 const BURST_US: u64 = 1_000_000;
 
-/// The default stands for no user: other servers, and clients that have not authenticated.
+/// Identifies a user in `Users`. The default value stands for no user, and applies to other servers and to clients that
+/// have not authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UserIndex(u32);
 
@@ -48,13 +49,15 @@ pub struct Users {
 #[derive(Debug, Default)]
 struct User {
     connections: u64,
-    /// The connections that are links of a proxy port. Their clients count toward the limit where they have connected.
+    /// The user's connections that are links from a proxy port. They do not count toward the connection limit, because
+    /// their clients already count on the nodes that they have connected to.
     links: BTreeSet<ClientId>,
     lanes: Lanes,
-    /// The execution time that the user has had.
+    /// The user's virtual time in fair queueing: the execution time that it has received, in microseconds.
     virtual_us: u64,
     limit: UserLimit,
-    /// When the commands and the bytes so far would have been due at exactly the permitted rate, in nanoseconds.
+    /// For commands and for bytes: the time, in nanoseconds, at which the user's consumption so far would be complete
+    /// at exactly the permitted rate.
     due_ns: [u64; 2],
 }
 
@@ -79,7 +82,7 @@ impl Users {
         }
     }
 
-    /// May a client that now counts for `current` become a connection of this user?
+    /// Whether the connection limit of the user `name` admits a client that now counts for the user `current`.
     pub fn admits(&self, name: &[u8], current: UserIndex) -> bool {
         let user = self.by_name.get(name).filter(|&&index| index != current).map(|&index| self.user(index));
         user.is_none_or(|user| {
@@ -103,7 +106,8 @@ impl Users {
         }
         if user.limit.commands_per_second > 0 || user.limit.bytes_per_second > 0 {
             client.flags = client.flags.or(ClientFlags::RATE_LIMITED);
-            // The requests behind an AUTH must not pass those that already wait for this user.
+            // Make the client yield, so that its requests after an AUTH do not overtake those that already wait for the
+            // new user.
             if client.user_index != previous && (user.throttled_until() > now || user.lanes.len() > 0) {
                 client.flags = client.flags.or(ClientFlags::YIELDING);
             }
@@ -222,7 +226,8 @@ impl Users {
         self.throttled.first().map(|&(until, _)| until)
     }
 
-    /// Since when the oldest request has waited for the event loop. A wait for a user's limit does not count.
+    /// Since when the oldest request has been waiting for the event loop. Time spent throttled by `user-limit` does not
+    /// count.
     pub fn waiting_since(&self) -> Option<MonoTime> {
         let since = |user: &User| Some(user.lanes.oldest()?.0.at.max(user.throttled_until()));
         self.runnable.iter().filter_map(|&(_, index)| since(self.user(index))).min()

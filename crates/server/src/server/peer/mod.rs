@@ -22,7 +22,7 @@ pub(crate) fn connect(config: &Config, link: LinkId, address: &Address) -> Optio
     (!address.ip.is_empty()).then(|| Action::Connect { link, host: address.ip.clone(), port, is_tls })
 }
 
-/// Appends AUTH if `masterauth` is set, and returns whether it is.
+/// Appends an AUTH command to `out` if `masterauth` is set. Returns whether it appended one.
 pub(crate) fn write_auth(config: &Config, out: &mut Vec<u8>) -> bool {
     match (&config.masteruser[..], &config.masterauth[..]) {
         (_, []) => return false,

@@ -75,13 +75,14 @@ pub(super) fn resolve(request: &[u8], reply: &[u8]) -> Vec<u8> {
     encode(&argv)
 }
 
-/// The key and the index of each `$`.
+/// For each `$` in an XREAD, the key of its stream and the index of the `$` in `argv`.
 fn unresolved<'a>(argv: &[&'a [u8]]) -> Vec<(&'a [u8], usize)> {
     let count = argv.len().saturating_sub(stream_options(argv).1) / 2;
     (argv.len() - count..argv.len()).filter(|&at| argv[at] == b"$").map(|at| (argv[at - count], at)).collect()
 }
 
-/// The indexes of the operand of BLOCK, and of the first key.
+/// Returns two indexes into the `argv` of an XREAD or XREADGROUP: that of the BLOCK timeout, if there is one, and that
+/// of the first key.
 fn stream_options(argv: &[&[u8]]) -> (Option<usize>, usize) {
     let (mut timeout, mut at) = (None, 1);
     while let Some(word) = argv.get(at).filter(|word| !word.eq_ignore_ascii_case(b"STREAMS")) {

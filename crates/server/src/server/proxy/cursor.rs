@@ -6,7 +6,7 @@
 
 use crate::base::slot::Slot;
 
-/// The table's own cursor has this many bits below the slot.
+/// The number of bits below the slot in a cursor of the key table.
 pub const TABLE_OFFSET_BITS: u32 = 34;
 const OFFSET_BITS: u32 = 27;
 const FINGERPRINT_BITS: u32 = 12;

@@ -34,7 +34,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of scripts that a link remembers as loaded on its master. It is below 500, the number of EVAL
 /// scripts that a master caches.
 const LOADED_SCRIPTS_MAX: usize = 256;
-/// The estimated memory of a link's socket and table entries. The next constant is that of a TLS session.
+/// The estimated memory of a link's socket and table entries. A TLS link adds `TLS_SESSION_BYTES`.
 const SOCKET_BYTES: usize = 1024;
 const TLS_SESSION_BYTES: usize = 16 * 1024;
 
@@ -84,7 +84,8 @@ pub(super) enum Event<'a> {
 /// The result of sending a part.
 pub(super) enum Answer<'a> {
     Reply(Cow<'a, [u8]>),
-    /// The part was not executed, and may succeed later, or on the node that imports its slot.
+    /// The part was not executed, and may succeed later. If a node ID is given, that node imports the part's slot and
+    /// may serve it.
     Refused(Option<NodeId>),
     /// The part may or may not have been executed.
     Unknown,
@@ -128,8 +129,8 @@ pub(super) struct Link {
     awaited: VecDeque<Awaited>,
     /// How many entries at the end of `awaited` are still in `output`.
     unflushed: usize,
-    /// The sizes of the batches that are not fully written to the socket. The next fields hold their memory and the
-    /// bytes already written.
+    /// The sizes of the batches that are not fully written to the socket. `batch_bytes` is their memory, and
+    /// `written_bytes` counts the bytes already written.
     batches: VecDeque<usize>,
     batch_bytes: usize,
     written_bytes: usize,
@@ -137,7 +138,7 @@ pub(super) struct Link {
     scanner: Scanner,
     /// The part whose reply is arriving in chunks.
     chunked: Option<Ticket>,
-    /// The first refusal among the replies to the oldest part. The next field is the first error.
+    /// The first refusal among the replies to the oldest part. `first_error` is the first error among the same replies.
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,

@@ -94,7 +94,7 @@ pub struct Guard {
     /// The fenced slots. A request for each of them was refused, so later requests are refused too, to keep them from
     /// overtaking its retry.
     pub fenced: BTreeSet<Slot>,
-    /// The arguments of `_PROXY BEGIN`.
+    /// The slot and the condition that `_PROXY BEGIN` has set for the requests that follow it.
     pub scope: Option<(Slot, Condition)>,
 }
 
@@ -242,7 +242,8 @@ impl Proxy {
             self.backend.outbox.handle_departure(id, session.shared_parts_in_flight());
             self.backend.stats.unknown_outcomes += u64::from(session.is_broken);
             if session.has_long_parts() {
-                // The links now own the chunks that they have yet to send.
+                // Once the session is dropped, the links are the only owners of the chunks that they have yet to send,
+                // so recount their memory.
                 drop(session);
                 self.backend.pool.iter_mut().filter(|link| link.has_backlog()).for_each(Link::recount);
             }
@@ -267,7 +268,8 @@ impl Proxy {
         self.sessions.by_index.get(index.as_usize())?.as_deref().filter(|session| !session.is_idle())
     }
 
-    /// Must a reply of this node wait for outstanding replies? If so, the caller postpones the request.
+    /// Whether a reply that this node generates must wait for the client's outstanding forwarded replies. If so, the
+    /// caller must postpone the request until the session is idle.
     pub fn postpones(&mut self, index: ClientIndex) -> bool {
         let session = self.session(index).filter(|session| !session.is_idle());
         session.map(|session| session.postponed = Some(Until::Idle)).is_some()
@@ -544,7 +546,8 @@ impl Proxy {
         }
     }
 
-    /// The client whose undelivered replies exceed its window the most, and their size.
+    /// Finds the client with the most undelivered replies, if they exceed twice the pipeline window. Returns their size
+    /// in bytes, and the client's index and ID.
     pub fn largest_backlog(&self) -> Option<(usize, ClientIndex, ClientId)> {
         let sessions = self.sessions.by_index.iter().flatten();
         let largest = sessions.map(|session| (session.backlog_bytes(), session.index, session.client)).max();
@@ -611,8 +614,8 @@ impl Proxy {
             self.backend.failures.note(view.nodes, link.node, view.now);
         }
         let error = error.map(|error| format!("-{error}\r\n"));
-        // Time without data counts toward the outage only on a shared link or during the handshake. Other links may be
-        // silent for long.
+        // Time without data counts toward the outage only on a shared link or during the handshake, because a healthy
+        // dedicated link may be silent for a long time.
         let since = if link.lane == Lane::Shared || !link.is_ready { link.active_at } else { view.now };
         let origin = Origin { node: link.node, since, is_short_of_memory: self.is_short_of_memory };
         let was_ready = link.is_ready;

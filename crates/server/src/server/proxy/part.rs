@@ -112,7 +112,8 @@ impl Part {
         self.command_count += 1;
     }
 
-    /// Like `new`, for a command that is never rewritten.
+    /// Like `new`, but shares long arguments instead of copying them (see `push_chunked`). Only for a command that is
+    /// never rewritten.
     #[inline]
     pub fn chunked(slot: Slot, argv: &[&[u8]], bigs: &[BigArg], writes: bool) -> Part {
         let mut part = Part { slot, writes, ..Part::default() };

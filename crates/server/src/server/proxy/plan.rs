@@ -359,7 +359,8 @@ pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
     Some(parts.collect::<Vec<_>>()).filter(|parts| !parts.is_empty()).unwrap_or_else(|| vec![model.clone()])
 }
 
-/// Splits by slot and not by shard, because a slot may move at any time.
+/// Splits a multi-key command, whose arguments form groups of `step`, into one command per slot. Splitting by shard
+/// would not be safe, because a slot may move at any time.
 fn split<'a>(argv: &[&'a [u8]], step: u8, aggregate: Aggregate) -> (Vec<Share<'a>>, Merge) {
     let groups = argv[1..].chunks_exact(step.into());
     if !groups.remainder().is_empty() {

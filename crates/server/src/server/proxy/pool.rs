@@ -13,7 +13,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
 use crate::server::{Action, peer};
 
-/// Idle times, in microseconds, after which a link frees its buffers (this constant) and is closed (the next one).
+/// After `SHRINK_US` microseconds of idleness a link frees its buffers, and after `IDLE_US` it is closed.
 const SHRINK_US: u64 = 1_000_000;
 const IDLE_US: u64 = 60_000_000;
 /// The grace period for replies from a replaced or failing master. Clients with unanswered writes are disconnected
@@ -178,7 +178,8 @@ impl Pool {
             link.silent_us += if link.is_idle() { 0 } else { passed_us };
             let node = view.nodes.get(link.node).filter(|node| !node.is_suspect());
             link.had_slots |= node.is_some_and(|node| node.slot_count > 0);
-            // A former master still completes a long command, such as CACHE.PURGE.
+            // A link with a long command in progress is not doubted, because a former master still completes such a
+            // command, for example CACHE.PURGE.
             let is_working = link.lane == Lane::Exclusive && !link.is_idle();
             let is_doubted = node.is_none_or(|node| link.had_slots && node.slot_count == 0 && !is_working);
             link.doubted_since = is_doubted.then(|| link.doubted_since.unwrap_or(view.now));

@@ -40,8 +40,8 @@ impl Writes {
         }
     }
 
-    /// Pairs each master with the node that can confirm the client's writes to it. None if some of those writes may be
-    /// lost.
+    /// Pairs each master that the client has written to with the node that can confirm those writes (see `witness`).
+    /// None if some of the writes may be lost.
     pub fn witnesses(&self, nodes: &Nodes, failures: &Failures) -> Option<Vec<(NodeKey, NodeKey)>> {
         self.masters.iter().map(|&write| Some((write.0, failures.witness(nodes, write)?))).collect()
     }

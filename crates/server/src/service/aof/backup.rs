@@ -171,7 +171,7 @@ pub(super) fn pinned(
             };
             return Err(Failure { reply, why });
         }
-        // The backup was aborted in the meantime, and its files are removed.
+        // The backup was aborted in the meantime. The abort has already arranged the removal of its files.
         _ => {}
     }
     Ok(())

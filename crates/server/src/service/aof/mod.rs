@@ -71,7 +71,7 @@ pub(super) fn prepare(cx: &mut PersistenceContext<'_>) -> io::Result<()> {
     start_background(cx.persistence, cx.host)
 }
 
-/// Starts the background jobs for slow work, if they are not running.
+/// Starts the AOF's background jobs, one for slow file operations and one for freeing, unless they are running.
 pub(super) fn start_background(persistence: &mut Persistence, host: &mut dyn Host) -> io::Result<()> {
     if persistence.aof.background.is_none() {
         let (background, job, freeing) = Background::new(host.disk(), host.wake());
@@ -113,7 +113,8 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
             disk.create(&path)?.sync()?;
         }
     }
-    // A killed process may have left unsynced writes and renames. From here on they count as durable.
+    // Fsync the files and their directory, because a killed process may have left unsynced writes and renames. From
+    // here on they count as durable.
     manifest.files().try_for_each(|file| disk.sync(&names.path(&file.name)))?;
     sync_names(&*disk, names.dir())?;
     let mut writer = match manifest.incremental.last() {
@@ -404,7 +405,8 @@ fn note_position(replication: &mut Replication, aof: &mut Aof, propagation: &Pro
     }
 }
 
-/// Begins rewrites when the file has grown enough.
+/// Periodic work: records the replication offset in the AOF once a second, and begins a rewrite if the AOF has grown
+/// enough.
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     if now.since(server.persistence.aof.last_note) >= SECOND_US
@@ -459,7 +461,7 @@ pub fn settle_files(server: &mut Server) {
 /// The error for the client if the AOF cannot be enabled.
 pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String> {
     if server.persistence.loading.is_some() {
-        // The configuration is read again when loading ends.
+        // Nothing changes during loading: `appendonly` is read again when loading ends.
         return Ok(None);
     }
     match (server.persistence.aof.state, on) {
@@ -493,7 +495,8 @@ pub(super) fn order_end(cx: &mut PersistenceContext<'_>) {
     }
 }
 
-/// Stops writing commands to the AOF. Replies that depend on a sync keep waiting for the final sync.
+/// Stops writing commands to the AOF. Replies that depend on a sync keep waiting for the final sync. If the background
+/// job has pending requests, returns the total number that it must execute to complete them.
 pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     write_and_sync(server);
     rewrite::cancel(&mut PersistenceContext::of(server));

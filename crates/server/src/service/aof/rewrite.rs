@@ -75,7 +75,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
         return Err(RewriteRefusal::Busy);
     }
     let is_free = snapshot::is_free(server);
-    // A backup in progress needs the current files.
+    // The rewrite is postponed while a backup is in progress, because the backup needs the current files.
     let is_needed = server.persistence.backup.state.needs_files();
     if !is_free || is_needed || server.propagation.is_within_unit() {
         server.persistence.aof.rewrite_scheduled = true;
@@ -305,7 +305,8 @@ fn note_failure(persistence: &mut Persistence, now: Now) {
     aof.last_rewrite_ok = false;
     aof.limit.consecutive_failures += 1;
     aof.last_retry = now.mono;
-    // The AOF leaves these states only through a successful rewrite, so another attempt is scheduled.
+    // The AOF leaves `WaitRewrite` and `Trust::Lost` only through a successful rewrite, so another attempt is
+    // scheduled.
     aof.rewrite_scheduled = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
 }
 
@@ -327,7 +328,7 @@ fn drop_temp_incremental(aof: &mut Aof, host: &dyn Host, is_temp: bool) {
     let name = aof.names.temp_incremental();
     log::notice(&format!("Removing the temp incr aof file {}", text(&name)));
     aof.writer = None;
-    // Commands that could not be written to this file are not needed.
+    // Commands that could not be written to the temporary file are not needed, so a failed write to it is forgotten.
     if matches!(aof.trust, Trust::WriteFailed(_)) {
         aof.trust = Trust::Good;
     }

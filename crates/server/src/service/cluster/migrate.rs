@@ -192,7 +192,8 @@ fn send_keys(
     let Some(way) = migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
     if is_deposed && !transfer.keys.is_empty() {
-        // Without the lease, a new master may already have changed or migrated the keys.
+        // Fail the transfer: this master has lost its lease, so a new master may already have changed or migrated the
+        // keys.
         transfer.error = Some(NO_LEASE.to_owned());
         return;
     }
@@ -351,8 +352,8 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
     follow_locks(server);
 }
 
-/// Records that this key may exist on both servers. Under synchronous replication, the target's copy must not undo a
-/// later deletion.
+/// Marks the key's slot as in doubt, because the key may now exist on both servers. Under synchronous replication, the
+/// target's copy must not undo a later deletion.
 fn doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
     if sync.is_some_and(SyncReplication::has_in_sync_set) {
         cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));

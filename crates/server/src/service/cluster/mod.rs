@@ -79,7 +79,8 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             redirect_blocked(server);
         }
         Event::Promoted => {
-            // This node's RDB file may be much older than the one that the former master has saved.
+            // After an early promotion, schedule a save: this node's RDB file may be much older than the one that the
+            // former master has saved.
             let is_early = server.cluster.as_ref().is_some_and(|cluster| cluster.promoted_early_at().is_some());
             server.persistence.rdb_scheduled |= is_early && durability(&server.config) == Durability::Rdb;
             import::settle_imports(&mut MigrationContext::of(server));

@@ -57,7 +57,7 @@ impl NodesConf {
         })
     }
 
-    /// Records that the latest version of the file holds a new claim.
+    /// Records that the most recently requested version of nodes.conf holds a new claim on slots.
     pub fn note_claim(&mut self) {
         self.claim = self.file.ordered();
     }
@@ -66,8 +66,8 @@ impl NodesConf {
         self.file.is_written(self.claim) == Some(true)
     }
 
-    /// Holds a packet until the newest claim is on disk, or the latest version of the file if `after_save`. Returns the
-    /// packet if it can be sent now.
+    /// Holds a packet until the version of nodes.conf with the newest slot claim is on disk. If `after_save` is set,
+    /// the packet waits for the most recently requested version instead. Returns the packet if it can be sent now.
     pub fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
         let (written, needed) = (self.file.written(), if after_save { self.file.ordered() } else { self.claim });
         // A packet must not overtake held packets that are about to be released.

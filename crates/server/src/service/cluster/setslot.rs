@@ -92,7 +92,7 @@ pub fn replicate(
 /// # Errors
 /// If the change is invalid in the current state.
 pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool, CommandError> {
-    // An atomic migration may have begun while this change waited for the replicas.
+    // Check again, because an atomic migration may have begun while this change waited for the replicas.
     if matches!(action, SlotAction::Migrating(_) | SlotAction::Importing(_)) {
         check_no_atomic_migration(server)?;
     }
@@ -122,6 +122,8 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
     Ok(matches!(action, SlotAction::Node(MYSELF)))
 }
 
+/// Checks that no atomic slot migration is running on this node.
+///
 /// # Errors
 /// If an atomic migration is running, during which no slot may be set to migrating or importing.
 pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
@@ -132,6 +134,8 @@ pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
     }
 }
 
+/// Checks that `slot` may be migrated key by key.
+///
 /// # Errors
 /// If the slot holds a pinned database, whose scripts must never see only a part of its keys. A migration that began
 /// before the database was pinned may continue.

@@ -16,7 +16,8 @@ use crate::service::{PersistenceContext, commit, snapshot};
 const DRAIN_BYTES: usize = 2 << 20;
 /// A consumer that takes longer than this to drain `DRAIN_BYTES` counts as slow.
 const PATIENCE_US: u64 = 200_000;
-/// The first overdraft of a slow consumer. Each further one is four times as large.
+/// When a slow consumer gets an overdraft (`Backlog::overdraft`), that exceeds the current need by at least this many
+/// bytes. Each further overdraft is at least four times the previous one.
 const OVERDRAFT_MIN: usize = 8 << 20;
 /// A consumer that makes no progress for this long has stopped.
 const STOPPED_US: u64 = 10_000_000;
@@ -39,7 +40,7 @@ pub(super) fn regulate(server: &mut Server) {
                 commit::route(server, event);
             }
             Account::SlotMigration => export::abort_for_memory(server),
-            // The AOF stops waiting for its fsync after two seconds.
+            // The AOF is never aborted: it stops waiting for its fsync after two seconds, and writes its backlog then.
             _ => {}
         }
         has_ended |= before.delayed_since.is_some() && after.delayed_since.is_none();
@@ -54,7 +55,8 @@ pub(super) fn regulate(server: &mut Server) {
     }
 }
 
-/// Would a write add to this account, and will the account drain by itself?
+/// Whether writes would add to the backlog of `account`, and its consumer is running, so that the backlog can drain
+/// while writers wait.
 fn is_active(server: &Server, account: Account) -> bool {
     match account {
         Account::Snapshots => server.persistence.running.is_some() && server.keyspace.is_snapshotting(),

@@ -33,17 +33,19 @@ use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
 use crate::storage::alloc;
 
-/// The margin between `high` and the limit is this fraction of the limit, within these bounds.
+/// The margin between `high` and the limit is `1 / MARGIN_DIVISOR` of the limit, clamped to `MARGIN_MIN..=MARGIN_MAX`.
 const MARGIN_DIVISOR: usize = 16;
 const MARGIN_MIN: usize = 4 << 20;
 const MARGIN_MAX: usize = 512 << 20;
-/// The limit of a container can change while the process runs.
+/// The interval between two readings of the host's memory limit, which can change while the process runs in a
+/// container.
 const LIMIT_READ_US: u64 = 5_000_000;
 /// The shortest interval between two readings of the socket memory, for which the kernel sums all its statistics.
 const SOCKET_READ_US: u64 = 2000;
 /// The shortest interval between two purges below `high`.
 const PURGE_US: u64 = 100_000;
-/// Cursors, backlogs and background work that hold less than this are spared.
+/// Cursors, client backlogs and background work that hold fewer bytes than this are not closed or aborted to free
+/// memory.
 const RELEASED_MIN: usize = 2 << 20;
 /// Spilling blocks the event loop, so one probe frees at most this much beyond the excess over `high`.
 const SPILL_STEP_MAX: usize = 8 << 20;
@@ -94,7 +96,8 @@ pub(super) fn probe(server: &mut Server) {
     let (high, critical) = (limit - margin, limit - margin / 2);
     let target = high - margin / 2;
     let relieved = server.memory.probe.relieved_bytes.max(high);
-    // A large request is copied for replicas and the AOF before the next probe.
+    // Count unfinished requests twice, because a large request is copied for the replicas and the AOF before the next
+    // probe.
     let expected = resident + 2 * server.clients.usage().unfinished;
     let may_purge =
         expected > relieved.min(critical) || server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
@@ -113,7 +116,8 @@ pub(super) fn probe(server: &mut Server) {
     purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident - sockets);
     let used = alloc::used_memory();
     server.memory.probe.above = used + margin.min(allowance) / 8;
-    // Sending shared values fills socket buffers without any allocation.
+    // Also probe again after enough output has been sent, because sending shared values fills socket buffers without
+    // any allocation.
     server.memory.probe_above_sent = sent + (high.saturating_sub(resident).max(margin / 4) / 2) as u64;
     let allocatable = (used + high).saturating_sub(resident + copied);
     server.memory.allocatable = Some(allocatable);
@@ -126,7 +130,8 @@ pub(super) fn probe(server: &mut Server) {
     }
     let excess = close_cursors(&mut server.search, resident - target);
     let Server { clients, actions, stats, memory, .. } = server;
-    // The kernel reports only the total. Most of it belongs to the clients whose send buffers are full.
+    // The kernel reports only the total socket memory. Divide it among the clients with unsent output, because their
+    // full send buffers hold most of it.
     let backlogged = clients.iter().filter(|client| !client.out.is_empty()).count();
     let send_buffer_bytes = (sockets / backlogged.max(1)).min(SEND_BUFFER_MAX);
     let mut closer = Closer { actions, stats, resets: &mut memory.resets, send_buffer_bytes };
@@ -138,7 +143,8 @@ pub(super) fn probe(server: &mut Server) {
     if is_capped && resident > critical {
         let before = excess;
         if has_grown {
-            // Many small unfinished requests hold as much as one large request.
+            // Use a lower threshold if unfinished requests exceed the allowance, because many small ones hold as much
+            // memory as one large request.
             let bytes_min = if clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
             excess = close_clients(&mut closer, clients, excess, |client| {
                 held_bytes(client) + if client.out.is_empty() { 0 } else { send_buffer_bytes } >= bytes_min
@@ -161,7 +167,8 @@ pub(super) fn probe(server: &mut Server) {
     }
 }
 
-/// The gaps in partly used pages, which new data fill or defragmentation closes.
+/// The bytes in the gaps of partly used pages. They stay resident until new data fill them or defragmentation closes
+/// them.
 fn freed_but_resident_bytes() -> usize {
     let stats = alloc::allocator_stats();
     stats.active.saturating_sub(stats.allocated)
@@ -188,9 +195,10 @@ fn purge_beyond_budget(memory: &mut Memory, keyspace: &mut Keyspace, now: MonoTi
     }
 }
 
-/// The cap on the data that releases `excess` bytes of the resident memory, which may still grow by `spare` bytes.
+/// Computes a value for `Memory::data_cap` that releases `excess` bytes of resident memory. The resident memory may
+/// still grow by `spare` bytes, and includes `sockets` bytes of socket buffers.
 fn lowered_cap(server: &Server, excess: usize, spare: usize, sockets: usize) -> usize {
-    // These buffers shrink without eviction, since their budget has been reduced.
+    // These accounts shrink without eviction, because their budget has been reduced.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
@@ -207,7 +215,7 @@ fn capped_bytes(server: &Server) -> usize {
     usage.data + server.displacing_bytes(&usage)
 }
 
-/// Closes the largest search cursors. Returns the rest of `excess`.
+/// Closes search cursors, largest first, to free `excess` bytes. Returns the bytes that remain to be freed.
 fn close_cursors(search: &mut Search, mut excess: usize) -> usize {
     while excess > 0
         && let Some((bytes, id)) = search.cursors.iter().map(|(id, cursor)| (cursor.charge.bytes(), *id)).max()
@@ -235,7 +243,8 @@ struct Closer<'a> {
     send_buffer_bytes: usize,
 }
 
-/// Closes the clients that match `is_such`, the largest backlog first. Returns the rest of `excess`.
+/// Closes the clients that match `is_such`, largest backlog first, to free `excess` bytes. Returns the bytes that
+/// remain to be freed.
 fn close_clients(
     closer: &mut Closer<'_>,
     clients: &mut Clients,

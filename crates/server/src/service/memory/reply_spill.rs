@@ -12,7 +12,7 @@ pub(super) fn configure(server: &Server, threshold: usize) {
     let settings = SpillSettings {
         disk: server.host.disk(),
         name: format!("temp-{}.replies", server.identity.process_id).into(),
-        // Redis could not hold more replies than this either.
+        // Spill at most the process's memory limit: Redis could not hold more replies than that either.
         bytes_max: server.memory.process_limit as u64,
         reserved_bytes: 2 * (alloc::used_memory() + server.keyspace.compression.saved_bytes()) as u64,
     };

@@ -52,7 +52,8 @@ pub fn resume(server: &mut Server) {
         Failover::InProgress { until, was_asked, .. } => {
             let (is_late, was_asked) = (until.take_if(|until| now >= *until).is_some(), *was_asked);
             if is_late && was_asked {
-                // Keep waiting: a split brain would be worse than blocked writes.
+                // The target may already be the master, so keep waiting: a split brain would be worse than blocked
+                // writes.
                 warn_of_silent_target(&server.replication.failover);
             } else if is_late {
                 abort(server, "Failover target can't be reached");
@@ -98,7 +99,7 @@ fn warn_of_silent_target(failover: &Failover) {
 fn hand_over(server: &mut Server, target: Target, timeout_us: u64) {
     replica::follow(server, &target.host, target.port);
     server.config.replicaof = ReplicaOf { host: target.host.as_str().into(), port: target.port };
-    // A busy target may still reply. Redis waits for it indefinitely.
+    // Allow at least `ANSWER_US_MIN`, because a busy target may still reply. Redis waits for it indefinitely.
     let until = end_of(server, if timeout_us > 0 { timeout_us.max(ANSWER_US_MIN) } else { 0 });
     server.replication.failover = Failover::InProgress { target, until, was_asked: false };
     replica::connect_if_due(server);

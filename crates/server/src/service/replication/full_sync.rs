@@ -37,7 +37,7 @@ use crate::service::{aof, decoder, snapshot, sync_replication, workers};
 /// replica whose ID is listed got its data from this process, so the master did not lose that data in a restart. The
 /// field is empty if the process started with data.
 pub(crate) const BEGAN_EMPTY: &str = "began-empty";
-/// The name of the file that receives a snapshot is this prefix, the process ID and the suffix.
+/// A received snapshot is written to a file whose name consists of `TEMP_PREFIX`, the process ID and `TEMP_SUFFIX`.
 const TEMP_PREFIX: &str = "temp-";
 const TEMP_SUFFIX: &str = ".master.rdb";
 /// Microseconds before the next sync attempt after a master's snapshot was refused.
@@ -93,7 +93,7 @@ impl LoadSource for SnapshotSource {
         if std::mem::replace(&mut self.has_begun, true) {
             return self.read.pop_front().unwrap_or_else(|| self.read());
         }
-        // Functions and index definitions precede all keys.
+        // Read ahead to the first key or the end of the snapshot. Functions and index definitions precede all keys.
         loop {
             let loaded = self.read();
             let has_keys = match &loaded {
@@ -203,7 +203,8 @@ pub(crate) fn take_in(cx: &mut ReplicationContext<'_>, bytes: Option<Vec<u8>>) -
     Ok(())
 }
 
-/// Does the file of a loaded snapshot become this server's RDB file? Only if save points are configured.
+/// Whether the file of a loaded snapshot becomes this server's RDB file. It does only if save points are configured and
+/// `rdb-del-sync-files` is off.
 fn keeps_snapshot(config: &Config) -> bool {
     !config.save.0.is_empty() && !config.rdb_del_sync_files
 }
@@ -260,7 +261,7 @@ fn begin_loading(server: &mut Server, mut source: Box<SnapshotSource>, size: u64
     let serves = incoming.replid == server.replication.replid && server.replication.has_history;
     let keeps_old = incoming.keeps_old;
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
-    // The size of a streamed snapshot is unknown.
+    // Size 0 stands for a streamed snapshot of unknown size, which is treated as large.
     let bytes = if size == 0 { u64::MAX } else { size };
     let workers = workers::for_file(&mut *server.host, &server.config, bytes, Urgency::Low);
     source.source = russet_data::internal::parallel_rdb_source(source.source, workers);
@@ -289,7 +290,7 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
     };
     let keeps_old = incoming.keeps_old;
     incoming.has_replaced |= !keeps_old;
-    // The snapshot lists the slots that the master is currently importing.
+    // Forget the replicated imports, because the snapshot lists the slots that the master is currently importing.
     import::forget_replicated(&mut MigrationContext::of(server));
     if !keeps_old {
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
@@ -406,7 +407,7 @@ fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) ->
         discard(cx.replication, cx.host, file);
         return false;
     }
-    // A running save would overwrite the file with the old data.
+    // Cancel any running save, which would overwrite the file with the old data.
     snapshot::cancel_for_good(cx.persistence, cx.keyspace, cx.host);
     let replaced = disk.open(&rdb_path);
     if let Err(error) = disk.rename(&file.path, &rdb_path) {
@@ -461,7 +462,7 @@ fn discard(replication: &mut Replication, host: &mut dyn Host, file: IncomingFil
     // A failed unlink is harmless: the next snapshot reuses the file name.
     let unlinked = host.disk().unlink(&file.path);
     if let Ok(queue) = master::disk_queue(replication, host) {
-        // Freeing the file's blocks may be slow.
+        // Drop the file on the disk thread, because freeing its blocks may be slow.
         queue.push(move || drop((unlinked, file)));
     }
 }

@@ -32,8 +32,8 @@ pub fn tracked(server: &Server, index: usize) -> Option<ClientId> {
     server.replication.replicas.tracked.get(index).copied().map(ClientId)
 }
 
-/// Checks whether a tracked replica has been sent the whole stream. Called after the replica's output is written and
-/// before any client reply is written.
+/// Returns whether a tracked replica has been sent the whole stream, and reports a change of its state to the cluster.
+/// Called after the replica's output is written and before any client reply is written.
 pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
     let (now, end) = (cx.now.mono, cx.replication.offset());
     let is_gathered = cx.propagation.offset() == cx.propagation.ended_at();
@@ -49,7 +49,8 @@ pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
     if replica.keeps_up != was_reported {
         let node_id = replica.node_id.clone();
         if !report(cx, &node_id) {
-            // The replica has connected before gossip has introduced it. The next turn tries again.
+            // The report has failed because gossip has not introduced the replica's node yet. The next turn tries
+            // again.
             cx.replication.replicas.of(id.0, now).keeps_up = false;
         }
     }

@@ -37,7 +37,7 @@ pub fn check_psync(
     offset: Option<ReplOffset>,
 ) -> Result<(), CommandError> {
     let replication = &*cx.replication;
-    // The in-sync set decides which node of a cluster has the data.
+    // In a cluster shard with an in-sync set, the check is skipped, because the set decides which node has the data.
     let is_decided = cx.cluster.is_some() && cx.sync_replication.is_some_and(SyncReplication::has_in_sync_set);
     let Some(replica) = replication.replicas.get(client.0).filter(|_| !is_decided) else { return Ok(()) };
     let (offers, node_id) = (replica.offers, NodeId::parse(&replica.node_id));
@@ -62,16 +62,19 @@ pub fn check_psync(
     Ok(())
 }
 
-/// Does a replica at this position have everything that this master loaded after a crash, and more?
+/// Whether a replica at `offset` of the history `replid` has everything that this master loaded after a crash, and
+/// more.
 fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
     let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&cx.persistence.last_run, offset) else {
         return false;
     };
     if cx.persistence.last_run.former_master().is_some() {
-        // The replication ID may have changed any number of times since that snapshot, but offsets are continuous.
+        // Compare only the offsets: the replication ID may have changed any number of times since the loaded snapshot
+        // was saved, but offsets are continuous.
         return offset.0 as i64 >= cx.replication.second_repl_offset;
     }
-    // The replication ID changes at a promotion or a restart.
+    // The replication ID changes at a promotion or a restart, so the loaded RDB file may have an older ID than the
+    // crashed process last had.
     let is_rdb_from_before_rename = *last != cx.replication.replid2 && !cx.config.appendonly;
     // A restored backup of the whole directory also looks like a crash, but its RDB file was normally saved
     // deliberately for that backup.

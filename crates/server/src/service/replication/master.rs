@@ -46,8 +46,8 @@ const FED_MAX: usize = 256 * 1024;
 /// these bounds.
 const EXCESS_MIN: usize = 2 << 20;
 const EXCESS_MAX: usize = 24 << 20;
-/// The number of bytes over the log's memory limit at which a turn waits briefly for the disk. The next constant is the
-/// longest such wait, in microseconds.
+/// If the log exceeds its memory limit by this many bytes, a turn waits for the disk, for at most `DISK_WAIT_US`
+/// microseconds.
 const BEHIND_MAX: usize = 16 << 20;
 const DISK_WAIT_US: u64 = 500;
 /// Maximum bytes kept in memory beyond `EXCESS_MAX` while the disk cannot keep up.
@@ -267,7 +267,8 @@ pub fn disconnect_all(cx: &mut ReplicationContext<'_>) {
 /// GETACK is therefore sent twice in one message: the reply to the second covers the first.
 pub(crate) fn ask_for_all(server: &mut Server) {
     if server.scripting.parked.is_some() {
-        // The parked script's changes so far must not be written without the rest.
+        // Defer the request, because the parked script's changes so far must not be propagated without its remaining
+        // ones.
         server.replication.wants_ack = true;
         return;
     }
@@ -505,7 +506,7 @@ pub fn acknowledge(
     if is_ready {
         replica.stage = Stage::Online;
     }
-    // The acknowledgement may have opened the send window.
+    // Schedule a write to the replica, because the acknowledgement may have opened its send window.
     if replica.cursor < server.replication.log.end()
         && let Some(index) = server.clients.index_of(client)
     {
@@ -519,7 +520,8 @@ pub fn acknowledge(
         sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
     if asks && server.cluster.is_some() && server.replication.offset() == ReplOffset::ZERO {
-        // Other nodes assume that a replica at offset 0 is loading, and do not direct clients to it.
+        // Send a ping to advance the offset: other nodes assume that a replica at offset 0 is loading, and do not
+        // direct clients to it.
         server.propagation.tell_replicas(&[b"ping"]);
     }
     wake_waiting(server);
@@ -645,7 +647,7 @@ fn keep_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     let end = cx.replication.log.end();
     let mut over = Vec::new();
     for (client, replica) in cx.replication.replicas.iter_mut() {
-        // Bytes that the backlog keeps anyway do not count.
+        // Bytes that the backlog keeps anyway do not count toward the replica's limit.
         let bytes = replica.lacks_from().map_or(0, |from| end.bytes_since(from).saturating_sub(backlog));
         let is_hard = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
         if limit.soft_bytes == 0 || bytes < limit.soft_bytes {
@@ -748,7 +750,7 @@ pub fn begin_snapshot(server: &mut Server) {
     let wants = all[0].wants;
     let knows_arrivals = all.iter().all(|replica| replica.capa_russet || replica.version >= Some([9, 0, 0]));
     let all_know_it = all.iter().all(|replica| replica.capa_russet);
-    // A snapshot that is not streamed is first written to the disk.
+    // Only a streamed snapshot may skip compression, because any other is first written to disk.
     let skips_compression = waits && all.iter().all(|replica| russet_protocols::internal::rdb_no_compress(replica));
     // Only Valkey replicas report their version.
     let is_valkey = |replica: &Replica| replica.version.is_some() && !replica.capa_russet;

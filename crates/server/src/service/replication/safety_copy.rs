@@ -57,7 +57,7 @@ fn begin(cx: &mut PersistenceContext<'_>, mut options: RdbOptions) {
     let incremental = cx.config.rdb_save_incremental_fsync;
     let file = FileSink::new(cx.host.disk(), &path.with_added_extension("tmp"), &path, incremental, cx.host.breathe());
     let (dirty, size) = (cx.keyspace.dirty, options.size.clone());
-    // A server that is restored from the copy begins a new history.
+    // Omit the replication fields, so that a server that is restored from the copy begins a new replication history.
     options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     let writer = Box::new(RdbWriter::new(options, Box::new(file)));
     if let Err(why) = snapshot::start(cx, writer, Purpose::SafetyCopy, Waiting::No, &size, dirty) {

@@ -18,7 +18,8 @@ use super::master;
 /// may not reflect a disk quota.
 const SUSPENSION_US: u64 = 60_000_000;
 
-/// Updates the budget and checks the disk. Returns true while spilling is suspended because its files were deleted.
+/// Sets the disk space that is reserved for the next snapshot to `reserved_bytes`, and checks the disk. Returns true
+/// while spilling is suspended because its files were deleted.
 pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool {
     let (disk, now) = (cx.host.disk(), cx.now.mono);
     let full_errors = disk.full_errors();

@@ -128,13 +128,13 @@ impl Attempts {
         attempts
     }
 
-    /// Zero means no timeout.
+    /// Sets the deadline to `ms` milliseconds after the start of the command. Zero means no timeout.
     pub(super) fn set_timeout(&mut self, ms: u64) {
         let us = if ms == 0 { u64::MAX } else { ms.saturating_mul(1000) };
         self.deadline = MonoTime(self.started.0.saturating_add(us));
     }
 
-    /// Counts `search-timeout` from now on. Retries remain limited by the start of the command.
+    /// Restarts `search-timeout` from now. The time limit for retries still counts from the start of the command.
     pub(super) fn restart_timeout(&mut self, server: &Server) {
         self.deadline = Attempts::new(&server.config, server.now.mono).deadline;
     }
@@ -147,7 +147,8 @@ impl Attempts {
     /// Schedules another attempt, or returns the command's error.
     pub(super) fn retry(&mut self, server: &Server, failure: Failure) -> Result<(), CommandError> {
         let now = server.now.mono;
-        // A slow attempt does not use up the retries.
+        // The first few failures are retried even after `RETRY_US_MAX`, so that one slow attempt does not use up the
+        // retries.
         let has_time = now < self.deadline && (now.since(self.started) < RETRY_US_MAX || self.failures < 3);
         if matches!(failure, Failure::Error(_)) || !has_time {
             return Err(failure.into());

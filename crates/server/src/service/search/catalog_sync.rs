@@ -42,7 +42,7 @@ impl Repair {
     pub(super) fn new(cx: &mut SearchContext<'_>, mut spares: Vec<NodeId>) -> Result<Repair, Failure> {
         let owners = calls::owners(cx.cluster)?;
         spares.retain(|node| !owners.contains(node));
-        // A node without slots may have the catalog of another cluster.
+        // A node without slots ignores its own catalog, which may come from another cluster.
         let (newest, stamp) = match owners.contains(&cluster_of(cx.cluster)?.nodes().myself().id) {
             true => (cx.keyspace.indexes.catalog().clone(), cx.keyspace.indexes.stamp()),
             false => (Arc::default(), Catalog::default().stamp()),

@@ -63,7 +63,7 @@ impl Page {
     ) -> Result<Page, CommandError> {
         let mut cursor = take(cx.search, cx.keyspace, &caller.user, id)
             .ok_or_else(|| CommandError::coded(format!("Cursor not found, id: {id}")))?;
-        // A node without slots may lack the catalog.
+        // A node without slots may lack the catalog. In that case the permission check for the index is skipped.
         if let Ok(definition) = cx.keyspace.indexes.catalog().find(&cursor.index) {
             caller.check(cx.acl, cx.commands, &definition.schema, access::READ)?;
         }

@@ -89,7 +89,7 @@ fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Or
     commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
     cx.keyspace.dirty += commands.len() as u64;
     cx.keyspace.set_catalog(catalog, origin);
-    // A small database is indexed before the reply.
+    // Run one backfill step now, so that a small database is fully indexed before the reply.
     cx.keyspace.backfill(None, &mut Budget::step());
     commands
 }

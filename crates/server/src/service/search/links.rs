@@ -22,7 +22,8 @@ const RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// The maximum length of a status or error line.
 const LINE_BYTES_MAX: usize = 4 << 20;
 
-/// Sends a request for the current task. None if the node's address is unknown.
+/// Sends a request to `node` for the current task. Returns the inbox that will receive the reply, or None if the node's
+/// address is unknown.
 pub(super) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
     let config = cx.config;
     let is_current = |link: &Link| *link.masteruser == *config.masteruser && *link.masterauth == *config.masterauth;

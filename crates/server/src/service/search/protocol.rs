@@ -19,7 +19,7 @@ pub const VERSION: &[u8] = b"1";
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Request {
     Query(Query),
-    /// Asks for the catalog, unless it is no newer than this one.
+    /// Asks for the node's catalog, unless that catalog's stamp is no newer than the given one.
     Pull(Stamp),
     /// Offers a catalog, which a master installs only if it is newer than its own. Under `Rule::Stamp`, a master
     /// without slots always installs it.

@@ -61,7 +61,7 @@ struct Parsed {
 }
 
 impl QueryTask {
-    /// `args` begin with the index name.
+    /// Creates the task for a query. `args` are the command's arguments, starting at the index name.
     pub fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
         let mut task = QueryTask {
             kind,
@@ -143,7 +143,8 @@ impl QueryTask {
                 Stage::Start => {
                     let (catalog, stamp) = (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp());
                     match self.gather(&mut SearchContext::of(server), &catalog, stamp) {
-                        // The index, or a field that the query names, may be newer than this node's catalog.
+                        // Compare the masters' catalogs before failing, because the index, or a field that the query
+                        // names, may be newer than this node's catalog.
                         Err(Failure::Error(_)) => Stage::StartRepair(Vec::new()),
                         result => result?,
                     }

@@ -83,7 +83,7 @@ impl Execution {
         writes::run(server, |server| self.advance(server))
     }
 
-    /// Runs one step.
+    /// Runs one step of the request. Returns the response once the request is complete.
     fn advance(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
         // After a demotion, a sweep still reports how many keys it has deleted.
         if !cluster_of(server.cluster.as_deref())?.nodes().myself().is_master() && self.sweep.is_none() {

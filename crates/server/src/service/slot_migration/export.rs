@@ -222,7 +222,7 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         return tasks::pull_closed(&mut MigrationContext::of(server), number, end);
     };
     match (export.about.state, end) {
-        // The target closes the link when it claims the slots. The cluster bus reports the claim.
+        // This is expected: the target closes the link when it claims the slots. The cluster bus reports the claim.
         (MoveState::Granted, _) => {}
         (MoveState::Connecting, LinkEnd::Refused) => {
             give_up(server, number, "Unable to connect to target node: Connection refused");
@@ -232,7 +232,9 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     }
 }
 
-/// The second-to-last reply answers FUNCTION RESTORE or, without functions, AUTH. Only AUTH must succeed.
+/// Whether an error reply in the handshake may be ignored. `due` is the number of outstanding replies, including this
+/// one. The second-to-last reply answers FUNCTION RESTORE, which may fail. Without functions it answers AUTH, which
+/// must succeed.
 fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
     let is_tolerated = due == 2
         && !["-WRONGPASS", "-ERR AUTH", "-ERR max number", "-DENIED"].iter().any(|start| reply.starts_with(start));
@@ -252,7 +254,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     export.about.acknowledged = now.unix().0;
     export.line.extend_from_slice(bytes);
     if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, tolerate_refused_functions) {
-        // The reply to ESTABLISH is the last.
+        // The reply to ESTABLISH is the last one, so an error in an earlier reply means that authentication has failed.
         let message = match export.replies_due > 1 {
             true => format!("Failed to AUTH to target node: {text}"),
             false if text.starts_with("-ERR syntax") && !server.keyspace.pinned_databases().is_empty() => {
@@ -552,7 +554,8 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
 /// Pauses writes to the slots once the target has requested it and has nearly caught up.
 fn pause_if_ready(server: &mut Server, number: u64) {
     let now = server.now.mono;
-    // Two masters that transfer slots to each other simultaneously would claim them with the same epoch.
+    // Do not pause while this master is taking over slots itself: two masters that transfer slots to each other
+    // simultaneously would claim them with the same epoch.
     let is_taking_over = server.slot_moves.is_taking_over();
     let prevent = server.slot_moves.prevent_pause
         || server.scripting.parked.is_some()
@@ -697,7 +700,7 @@ fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
 /// Deletes keys in slots that other nodes own, for up to `us` microseconds.
 fn delete_leftovers(server: &mut Server, us: u64) {
     if server.is_replica() {
-        // The master propagates the deletions.
+        // A replica deletes no leftover keys itself, because its master propagates the deletions.
         server.slot_moves.leftovers = SlotSet::default();
         server.slot_moves.trim.cancelled += u64::from(std::mem::take(&mut server.slot_moves.has_leftovers));
         return;

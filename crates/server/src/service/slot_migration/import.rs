@@ -201,7 +201,7 @@ pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Pro
     let mut about = export::describe(cx.rng, cx.now, true, slots, source, myself);
     about.name = name;
     about.state = if client.is_some() { MoveState::AwaitingAck } else { MoveState::OnMaster };
-    // This node may have requested the migration.
+    // If this node has requested the migration, the request is now fulfilled and its link is closed.
     let is_it = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
     if let Some(number) = cx.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
         export::close(cx.actions, number);
@@ -300,7 +300,8 @@ fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     }
 }
 
-/// Have the replicas acknowledged this propagation offset? The acknowledgment was requested at `since`.
+/// Whether the replicas have acknowledged the propagation offset `offset`. The acknowledgement was requested at
+/// `since`.
 fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
     let replicas = &server.replication.replicas;
     let online = replicas.iter().filter(|(_, replica)| replica.is_online()).count();
@@ -349,7 +350,6 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
     let waiting: Vec<_> = waiting.filter_map(|(number, import)| Some((*number, import.complete?))).collect();
     for (number, (since, epoch, offset)) in waiting {
         let is_safe = is_replicated(server, offset, since);
-        // Two masters that transfer slots to each other simultaneously would claim them with the same epoch.
         let is_synced = server.persistence.aof.is_released(epoch, server.propagation.ended_epoch())
             && server.is_committed(epoch)
             && !server.is_fenced();
@@ -357,6 +357,8 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
         if export::is_failing_over(server) {
             give_up(&mut MigrationContext::of(server), number, FAILED_OVER);
         } else if is_safe && is_synced && is_backed && !server.slot_moves.is_handing_over() {
+            // This branch waits while an export has paused writes (`is_handing_over`), because two masters that
+            // transfer slots to each other simultaneously would claim them with the same epoch.
             if let Some(import) = server.slot_moves.imports.get_mut(&number) {
                 import.about.state = MoveState::AskingForSlots;
                 import.about.updated = unix_ms;

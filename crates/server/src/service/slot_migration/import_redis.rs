@@ -22,7 +22,8 @@ const SLICE_US: u64 = 500;
 const STEP_COMMANDS: usize = 16;
 /// Limit on the snapshot bytes buffered for execution. At the limit, the link is not read.
 const WAITING_MAX: usize = 4 << 20;
-/// The same limit for writes, once the snapshot is complete. Within this lag the target counts as in sync.
+/// The limit on the bytes of writes buffered for execution, once the snapshot is complete. Within this lag the target
+/// counts as in sync.
 const LAG_MAX: usize = 64 << 10;
 /// Microseconds between two ACKs.
 const TELL_US: u64 = 1_000_000;
@@ -60,7 +61,7 @@ pub(crate) fn begin(cx: &mut MigrationContext<'_>, from: NodeKey, name: &str, sl
     true
 }
 
-/// The number of the import that a link belongs to.
+/// The number of the import that owns the link with this `number`.
 fn number_of(slot_moves: &SlotMigrations, number: u64) -> Option<u64> {
     let is_it =
         |fetch: &Fetch| fetch.writes.number == number || fetch.keys.as_ref().is_some_and(|keys| keys.number == number);
@@ -154,7 +155,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
         import.about.state = MoveState::ReceivingSnapshot;
         return;
     }
-    // The source waits for the second link.
+    // The source now waits for the second link, which carries the snapshot, so open it.
     let from = fetch.from;
     match connect(cx, from) {
         Some(second) => {
@@ -257,7 +258,7 @@ fn apply(server: &mut Server, number: u64) {
         }
     }
     stream.forget(done, |_| ());
-    // The snapshot link is closed after the last key.
+    // Put the stream back only if the link is still current, because the snapshot link is closed after the last key.
     if let Some(link) = link_of(&mut server.slot_moves, number).filter(|link| link.number == from) {
         link.stream = stream;
     }

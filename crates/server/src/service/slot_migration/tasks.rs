@@ -172,7 +172,7 @@ fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Op
     let failed = &moves.ended[at];
     let running =
         moves.imports.values().map(|import| &import.about).chain(moves.pulls.values().map(|pull| &pull.about));
-    // `ended` is sorted newest first.
+    // `ended` is sorted newest first, so the entries before `at` ended later than the failed task.
     let mut later = running.chain(moves.ended.range(..at).filter(|about| about.retries.is_some()));
     let is_replaced = later.any(|other| failed.slots.without(&other.slots) != failed.slots);
     let is_called_off = failed.message == export::FLUSHED || failed.message.contains(CALLED_OFF);

@@ -115,7 +115,7 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     let dropped = missing(before, &record);
     sync.stats.replicas_added += missing(&record, before);
     sync.stats.replicas_dropped += dropped;
-    // Only an address has changed.
+    // The members are the same, and only an address has changed.
     if dropped == 0 && before.members.len() == record.members.len() {
         return;
     }
@@ -153,7 +153,8 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
         server.keyspace.unsynced.note_all();
     }
-    // A former master may have migrated keys without committing their deletion.
+    // Mark the migrating slots as in doubt, because a former master may have migrated keys without committing their
+    // deletion.
     server.cluster.iter_mut().for_each(|cluster| cluster.doubt_migrating_slots());
     export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
@@ -294,7 +295,8 @@ pub(crate) fn expects_successor(server: &Server) -> bool {
 }
 
 fn eligible_replicas(replication: &Replication) -> impl Iterator<Item = &Replica> {
-    // A replica that connected before it knew of the in-sync set has not reported whether it may be promoted.
+    // An empty `shard` means that the replica connected before it knew of the in-sync set, so its handshake could not
+    // report whether it may be promoted. Such a replica counts as eligible.
     let is_eligible = |introduction: &Introduction| introduction.is_eligible || introduction.shard.is_empty();
     let replicas = replication.replicas.attached().map(|(_, replica)| replica);
     replicas.filter(move |replica| replica.introduction.as_ref().is_some_and(is_eligible))
@@ -360,7 +362,8 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     Some(Event::Replicated)
 }
 
-/// Until when requests may run. Just after its promotion, a master gives its replicas time to reach `min-sync-replicas`.
+/// The time until which requests may run. Just after its promotion, a master that lacks `min-sync-replicas` returns a
+/// time in the past, so that requests wait while its replicas connect.
 fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
     match server.sync_replication.as_deref() {
         Some(sync)

@@ -71,7 +71,8 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     voting::send_saved(server, now);
 }
 
-/// Applies changed directives after CONFIG SET.
+/// Applies changed directives after CONFIG SET. `is_switched` is true if the directive `sync-replication` itself has
+/// just been set.
 pub fn follow_config(server: &mut Server, is_switched: bool) {
     if server.config.sync_replication && server.sentinel.is_none() {
         state_file::open(&mut SyncContext::of(server));
@@ -148,6 +149,8 @@ pub fn is_stuck(server: &Server) -> bool {
     !server.is_replica() && server.sync_replication.as_deref().is_some_and(is_stuck)
 }
 
+/// Checks that this server may be promoted. `remedy` is the command that the error recommends for forcing a takeover.
+///
 /// # Errors
 /// If this replica is outside its shard's in-sync set, so that only a forced takeover can promote it.
 pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {

@@ -26,7 +26,7 @@ use crate::service::slot_migration;
 const NAME_PREFIX: &str = "open-slot-";
 
 /// Starts the slot transfer if this SETSLOT completes a key-by-key migration between shards with in-sync sets. Returns
-/// what the client must wait for.
+/// the `Block` on which the client waits, or None if no transfer is needed.
 pub fn begin(
     cx: &mut SyncContext<'_>,
     client: ClientId,
@@ -50,7 +50,7 @@ pub fn begin(
     }
     let patience_ms = master::patience_us(cx.config) / 1000;
     let sync = cx.sync_replication.as_deref_mut()?;
-    // An earlier wait of this client has timed out.
+    // Remove any earlier wait of this client, which must have timed out.
     sync.transfers.waits.retain(|wait| wait.client != client);
     sync.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
     sync.wake();

@@ -100,7 +100,8 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
 pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
     let saving = &cx.sync_replication.as_ref().filter(|_| !cx.replication.has_failed_command)?.saving;
     let link = cx.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
-    // A member must know after a restart that its shard has a record.
+    // Do not acknowledge before the state file is written: a member must know after a restart that its shard has an
+    // in-sync record.
     let is_saved = saving.file.written() > 0;
     if !is_saved
         || !proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config)

@@ -56,7 +56,8 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates the state, unless it exists.
+/// Creates this server's synchronous replication state (`cx.sync_replication`) with new random IDs, unless it already
+/// exists.
 pub(super) fn open(cx: &mut SyncContext<'_>) {
     if cx.sync_replication.is_some() {
         return;

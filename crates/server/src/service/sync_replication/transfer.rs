@@ -144,7 +144,8 @@ fn new_offers(server: &Server) -> Vec<Transfer> {
     offered.filter_map(|export| offer(&export.about)).collect()
 }
 
-/// Decides on the offers to this shard that have no entry yet.
+/// Decides whether to take or refuse each slot transfer offered to this shard, except the transfers named in `listed`,
+/// which already have an entry in its record. Returns the new entries.
 fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return Vec::new() };
     sync.transfers.finishing.retain(|name, _| !listed.contains(name));
@@ -163,7 +164,7 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
                 .map(|offer| (Transfer { peer: source.clone(), ..offer.clone() }, record.version)),
         );
     }
-    // The source may have withdrawn an offer by force.
+    // Forget the imports whose offer is gone, because the source may have withdrawn an offer by force.
     sync.transfers.finishing.retain(|name, _| offers.iter().any(|(offer, _)| offer.name == *name));
     let mut decided = Vec::new();
     for (offer, version) in offers {

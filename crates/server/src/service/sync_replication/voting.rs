@@ -190,7 +190,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
             }
             Recipient::Node(id) => NodeId::parse(id.as_bytes()).into_iter().collect(),
             Recipient::Voters => {
-                // This node may be a voter itself.
+                // Count this node's own answer, because it may be one of the voters.
                 count_answer(server.sync_replication.as_deref_mut(), &message, now);
                 let nodes = recipients(server, &message);
                 transfer::spread_claims(&mut SyncContext::of(server), &nodes, &message.register);
@@ -358,7 +358,8 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
     };
     let is_live =
         |name: &str| sync.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
-    // Sentinels never forget each other, so replaced sentinels would eventually outnumber the live ones.
+    // Drop unresponsive sentinels from the voters once enough others respond. Sentinels never forget each other, so
+    // replaced sentinels would otherwise eventually outnumber the live ones.
     let has_enough = has_had_time && reachable.keys().filter(|name| is_live(name)).count() >= VOTERS_MIN;
     let counts = |Elector { name, is_unsupported }: &Elector| {
         sync.record().is_none() || *is_unsupported || is_live(name) || is_named(name) && !has_enough

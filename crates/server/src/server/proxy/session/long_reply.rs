@@ -91,7 +91,8 @@ impl Session {
         Some(link)
     }
 
-    /// Does the rest of this part's reply wait only for the client to read?
+    /// Whether the part with this `number` is being relayed to the client and has a full window of undelivered reply
+    /// bytes, so that it waits only for the client to read.
     pub(in crate::server::proxy) fn is_backed_up(&self, number: u64) -> bool {
         number == self.first_part && self.is_relaying() && self.parts[0].chunked_reply_len() >= WINDOW_BYTES_MAX
     }
@@ -124,7 +125,8 @@ impl Session {
             return is_final && first.chunked_reply_len() > if self.done_prefix > 0 { 0 } else { WINDOW_BYTES_MAX };
         }
         let done = || self.parts.range(..self.done_prefix.min(request.part_count));
-        // An error, or the null of an aborted transaction, may replace the whole array.
+        // Do not start forwarding if a part's reply is an error or the null of an aborted transaction, because such a
+        // reply may replace the whole array.
         request.merge.array_len().is_some()
             && done().map(Part::memory_bytes).sum::<usize>() > WINDOW_BYTES_MAX
             && !done().any(|part| frame::is_error(&part.bytes) || frame::is_null(&part.bytes))

@@ -373,7 +373,8 @@ impl Session {
             }
             let is_due = part.state == State::Unsent;
             self.push_part(part);
-            // After a change of owner, the part could overtake one that is in flight to the previous owner.
+            // Send the part now only if no slot has changed its owner. Otherwise it could overtake a part that is in
+            // flight to the previous owner.
             if is_due && self.generation == backend.generation && self.stall.is_none() {
                 self.send(backend, view, self.parts.len() - 1);
             }
@@ -507,7 +508,8 @@ impl Session {
             .map(|(_, number)| number)
     }
 
-    /// Could a request for this slot overtake an earlier write?
+    /// Whether the session has a write part for a slot other than `slot`. A request for `slot` could overtake that
+    /// write.
     pub(super) fn has_writes_outside(&self, slot: Slot) -> bool {
         self.parts.iter().any(|part| part.writes && part.slot != slot)
     }

@@ -22,7 +22,7 @@ pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
         port: if config.replica_announce_port != 0 { config.replica_announce_port } else { own_port },
         announced_ip: config.replica_announce_ip.to_vec(),
         version: VALKEY_VERSION,
-        // The failover target compares the replication ID with its master's.
+        // In a failover, send the current replication ID, because the target compares it with that of its master.
         replid: if is_failover { &cx.replication.replid } else { known_replid(cx.replication) }.to_owned(),
         offset: (cx.replication.has_history && !needs_repair(cx.sync_replication, cx.replication))
             .then(|| cx.replication.offset()),

@@ -85,7 +85,8 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.has_eof |= end == LinkEnd::Eof;
     if !master.has_ended && has_commands(master) {
-        // A master that died may have sent its last writes only to this replica.
+        // Execute the buffered commands before giving up the link: a master that died may have sent its last writes
+        // only to this replica.
         master.has_ended = true;
         return;
     }
@@ -292,7 +293,7 @@ pub(crate) fn begin_stream(cx: &mut ReplicationContext<'_>, report: &LoadReport)
     // If the master is itself a replica, its stream continues without another SELECT.
     forget_client(cx.replication, cx.clients);
     if let Some(master) = &mut cx.replication.master {
-        // The data came from this master, even if the link has closed since.
+        // The data came from this master, so it is trusted even if the link has closed since.
         (master.db, master.is_trusted_with_data) = (db, true);
     }
 }

@@ -21,14 +21,14 @@ const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instan
 
 /// Makes this server a replica of another. The next cron connects to it.
 pub fn follow(server: &mut Server, host: &str, port: u16) {
-    // Earlier writes belong to the history that PSYNC asks the master to resume.
+    // Flush the pending writes to the log, because they belong to the history that PSYNC asks the master to resume.
     aof::write_now(server);
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a change of master");
     if server.replication.master.is_none() {
         end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }
-    // After a partial resync, the master does not select the database again.
+    // Keep the stream's selected database, because the master does not send another SELECT after a partial resync.
     let db = server.stream_db().map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
     leave_master(server);
     let mut master = Master::new(host.to_owned(), port, server.now.mono);
@@ -142,7 +142,7 @@ pub fn promote(server: &mut Server) {
         "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {}",
         server.replication.replid2, server.replication.second_repl_offset, server.replication.replid
     ));
-    // The replicas reconnect and learn the new replication ID.
+    // Disconnect the replicas, so that they reconnect and learn the new replication ID.
     master::disconnect_all(&mut ReplicationContext::of(server));
     server.propagation.forget_selected();
     aof::follow(server);
@@ -150,7 +150,7 @@ pub fn promote(server: &mut Server) {
     server.replication.has_failed_command = false;
     sync_replication::update_write_restrictions(server);
     server.update_write_restrictions();
-    // An unfinished full sync has turned the AOF off.
+    // Apply `appendonly` again, because an unfinished full sync may have turned the AOF off.
     aof::follow_directive(server);
 }
 

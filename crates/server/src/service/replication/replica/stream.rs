@@ -109,7 +109,8 @@ fn apply_stream(server: &mut Server) {
                     && let Err(why) =
                         propagation_error::report(server, Origin::Master, &String::from_utf8_lossy(name), &error)
                 {
-                    // This slice is neither acknowledged nor written to the AOF.
+                    // Exit at once, so that the commands of this time slice are neither acknowledged nor written to the
+                    // AOF.
                     log::warning(&why);
                     return server.exit(1);
                 }
@@ -152,7 +153,7 @@ fn apply_stream(server: &mut Server) {
     if let Some(error) = disk_error.filter(|_| has_refused_write) {
         return suspend_for_disk(server, &error);
     }
-    // The master limits how much unacknowledged data it sends.
+    // Acknowledge every `ACK_BYTES`, because the master limits how much unacknowledged data it sends.
     let end = server.replication.offset();
     if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
         acknowledge(&mut ReplicationContext::of(server));
