@@ -266,7 +266,7 @@ fn setbit(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The length of a string that is about to change, and whether it exists.
+/// Looks up a string that is about to change. Returns its length, and whether the key exists.
 fn prepare(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(usize, bool), CommandError> {
     match cx.db.lookup_write(key) {
         None => Ok((0, false)),

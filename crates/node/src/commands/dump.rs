@@ -118,7 +118,8 @@ fn is_large(object: &Object) -> bool {
     elements >= SLICED_ELEMENTS_MIN
 }
 
-/// None if the encoder's stack cannot be allocated.
+/// Starts a DUMP reply that is serialized in slices, from a snapshot of `entry`. None if the encoder's stack cannot be
+/// allocated.
 #[cold]
 fn dump_sliced(entry: EntryRef<'_>) -> Option<Outcome> {
     let snapshot = Rc::new(OwnedEntry::snapshot_of(entry));

@@ -118,7 +118,7 @@ pub(super) fn random_options(argv: &[&[u8]], word: &str) -> Result<(Option<Rando
     if let (true, Some(RandomCount::Distinct(size) | RandomCount::Repeating(size))) = (pairs, count)
         && size > (i64::MAX / 2) as usize
     {
-        // Twice the count must not overflow.
+        // The reply has two elements per pick, so twice the count must fit an `i64`.
         return Err(CommandError::err("value is out of range"));
     }
     Ok((count, pairs))
@@ -144,8 +144,8 @@ const LONG_MIN: usize = 1024;
 /// Bytes of the shortest bulk string.
 const BULK_BYTES_MIN: u64 = 6;
 
-/// Writes elements of an entry. It passes the current reply length to a callback, which returns the index of the next
-/// element, or None to stop.
+/// A function that writes elements of an entry to a reply. It calls its second argument with the current length of the
+/// reply, and gets back the index of the next element to write, or None to stop.
 pub(super) trait Show:
     Fn(EntryRef<'_>, &mut dyn FnMut(usize) -> Option<usize>, &mut Reply<'_>) + 'static
 {
@@ -197,7 +197,7 @@ impl RandomChoice {
         }
     }
 
-    /// Decrements `left` and picks a random index.
+    /// Decrements `left` and picks a random index. None once `left` is zero.
     fn next(&mut self, left: &mut usize) -> Option<usize> {
         *left = left.checked_sub(1)?;
         Some(self.rng.below(self.size as u64) as usize)

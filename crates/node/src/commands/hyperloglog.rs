@@ -167,7 +167,7 @@ fn pfadd(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Adds to a dense HyperLogLog without copying it.
+/// Adds the command's elements to a dense HyperLogLog without copying it. Returns whether any register changed.
 fn add_in_place(cx: &mut DataContext<'_>, key: &[u8]) -> bool {
     let elements = &cx.argv[2..];
     let Some(mut entry) = cx.db.lookup_write(key) else { return false };

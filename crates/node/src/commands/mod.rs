@@ -98,7 +98,7 @@ pub fn of_sentinel() -> impl Iterator<Item = &'static Command> {
     shared.filter(|command| SHARED_WITH_SENTINELS.contains(&command.info.name)).chain(sentinel::COMMANDS)
 }
 
-/// Deletes the destination key of an empty result.
+/// Completes a storing command whose result is empty, by deleting the key `destination`.
 fn store_nothing(cx: &mut DataContext<'_>, destination: &[u8]) {
     if cx.db.exists(destination) && cx.db.delete(destination) {
         cx.db.modified(destination);

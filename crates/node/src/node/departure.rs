@@ -13,8 +13,8 @@ use crate::service::commit;
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::import;
 
-/// A rate-limited user with this many waiting clients is treated as overloaded, or its departed clients would fill
-/// `maxclients`.
+/// A rate-limited user with this many waiting clients is treated as overloaded. Otherwise clients that have closed
+/// their connection but still have queued requests would fill `maxclients`.
 const THROTTLED_CLIENTS_MAX: usize = 128;
 /// A close within this time of the last request does not count as a client timeout: the client has half-closed, or
 /// wants no reply.
@@ -42,7 +42,8 @@ impl Node {
         let Some(index) = self.server.clients.index_of(id) else { return };
         let is_delayed = self.has_delayed_requests(index);
         let Some(client) = self.server.clients.at(index) else { return };
-        // Paused reads need not execute. A blocked command is worth completing only for the requests behind it.
+        // Keeping the client is pointless if only read commands are pending behind an output pause, or if it is blocked
+        // and no further requests follow the blocked command.
         let is_pointless = client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS))
             == ClientFlags::OUTPUT_PAUSED
             || client.flags.has(ClientFlags::BLOCKED) && client.partial.is_none();
@@ -146,7 +147,8 @@ impl Node {
         self.update_ticket(index);
     }
 
-    /// Has a client closed its end under overload, with nothing but reads waiting?
+    /// Whether the client has closed its side of the connection under overload, and all its waiting requests are read
+    /// commands.
     fn has_left_reads(&mut self, index: ClientIndex) -> bool {
         let server = &self.server;
         let Some(client) = server.clients.get_at(index) else { return false };

@@ -55,7 +55,7 @@ pub(super) struct Batch {
     /// The number of requests that had been executed when the time slice ran out.
     executed: usize,
     parser: Parser,
-    /// When the current client's time slice began. The next field is when it ends and other clients must be served.
+    /// When the current client's time slice began. At `slice_end_us` it ends, and other clients must be served.
     slice_start_us: u64,
     slice_end_us: u64,
     /// The length of the current client's input when its slice began.
@@ -72,7 +72,7 @@ struct Request {
     key: usize,
 }
 
-/// How much of a buffer was executed, and why execution stopped.
+/// How much of an input buffer was executed, and why execution stopped.
 enum Used {
     /// This many bytes are executed; an unfinished request follows.
     Until(usize),
@@ -246,7 +246,8 @@ impl Node {
         self.batch.slice_input_bytes = input_bytes;
     }
 
-    /// Handles the end of the current client's slice, with `rest` still to execute. True if the client yields.
+    /// Handles the end of the current client's time slice. `rest` is its input that is still to be executed. Returns
+    /// true if the client must yield to other clients.
     #[cold]
     fn end_slice(&mut self, rest: &[u8]) -> bool {
         if rest.is_empty() {

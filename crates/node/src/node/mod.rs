@@ -280,7 +280,8 @@ impl Node {
         server.replication.replid = server.rng.hex_digits(40);
     }
 
-    /// Checks a connection, local or remote, against protected mode, and counts it.
+    /// Checks a connection against protected mode, and counts it in the statistics. `is_local` is whether the client is
+    /// on this machine.
     ///
     /// # Errors
     /// The line to send before closing the connection, if protected mode refuses it.

@@ -49,7 +49,8 @@ pub(super) struct Request {
     /// The offset after the request's last byte.
     pub(super) end: u32,
     pub(super) args: Range<u32>,
-    /// The argument that is probably its first key, and the hash of that argument if it exists.
+    /// The index of the argument that is probably the request's first key. `hash` is the hash of that argument, if it
+    /// exists.
     pub(super) key: u32,
     pub(super) hash: u64,
 }

@@ -12,30 +12,34 @@ use crate::server::overload::{Lane, Ticket, UserIndex};
 use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::time_share::{self, TURN_US};
 
-/// While all input is queued, a turn has separate budgets for reading and executing. Reading must keep up, because the
-/// scheduler can only choose among the requests that it has seen.
+/// While all input is queued, a turn has separate time budgets for reading sockets (`READING_US`) and for executing
+/// requests (`EXECUTING_US`). Reading must keep up, because the scheduler can only choose among the requests that it
+/// has seen.
 const READING_US: u64 = 1000;
 const EXECUTING_US: u64 = 250;
-/// After `overload-control` was turned off, executing must outrun reading until the queue is empty.
+/// The time budget per turn for executing requests after `overload-control` was turned off. Executing must outrun
+/// reading until the queue is empty.
 const DRAINING_US: u64 = 20_000;
 /// The queueing delay from which time is shared between users.
 const CONTENTION_US: u64 = 1000;
-/// The estimated cost of socket I/O, which the measured execution time omits.
+/// The estimated cost of socket I/O, which the measured execution time omits: `SOCKET_US` each time a client is served,
+/// plus one microsecond per `SOCKET_BYTES_PER_US` bytes of replies.
 const SOCKET_US: u64 = 4;
 const SOCKET_BYTES_PER_US: usize = 4096;
 /// Under overload, a client is read until this much of its input waits, so that its writes and its close are seen.
 const READ_AHEAD_BYTES_MAX: usize = 64 * 1024;
 /// A client of the proxy port is read until this much of its input waits to be forwarded.
 const UNFORWARDED_BYTES_MAX: usize = 4 << 20;
-/// A handshake command bypasses the queue within the first bytes of a connection, or after the client was idle.
+/// A handshake command bypasses the queue within the first `HANDSHAKE_BYTES_MAX` bytes of a connection, or after the
+/// client was idle for `PROBE_IDLE_US`.
 const HANDSHAKE_BYTES_MAX: u64 = 1024;
 const PROBE_IDLE_US: u64 = 50_000;
 /// The maximum number of requests of one read that bypass the queue.
 const URGENT_REQUESTS_MAX: usize = 16;
-/// Monitoring and administrative commands bypass the queue for at most this fraction of the time.
+/// Monitoring and administrative commands bypass the queue for at most `1 / URGENT_DIVISOR` of the time.
 const URGENT_DIVISOR: u64 = 10;
-/// An occasional such command may borrow the time share of this period, so that polling clients do not keep an operator
-/// waiting.
+/// An occasional monitoring or administrative command may use the time share of this many microseconds in advance, so
+/// that polling clients do not keep an operator waiting.
 const URGENT_BURST_US: u64 = 500_000;
 
 /// A client with one of these flags needs `reschedule` after its input has been handled.
@@ -103,7 +107,7 @@ impl Node {
         self.scheduler.readable.pop()
     }
 
-    /// The time for the first phase of a turn.
+    /// The time budget, in microseconds, for the first phase of a turn, in which sockets are read.
     #[inline]
     pub(super) fn reading_budget_us(&self) -> u64 {
         let server = &self.server;
@@ -170,7 +174,8 @@ impl Node {
         let (arrival, is_aligned) = (overload.users.arrive(now), lane.is_some());
         let mut read = QueuedRead { bytes: bytes.into(), arrival, lane: lane.unwrap_or(Lane::Ordered), is_aligned };
         if client.queued_bytes() + read.memory_bytes() > read_ahead_bytes(is_shedding) {
-            // The socket is no longer read, and may hold a write.
+            // The socket will not be read further, and its unread input may contain a write, so treat this input as
+            // ordered.
             read.lane = Lane::Ordered;
         }
         client.queued.get_or_insert_default().push(read);

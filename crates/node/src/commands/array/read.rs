@@ -323,7 +323,7 @@ struct Scan {
 }
 
 impl Scan {
-    /// Writes up to `SLICED_ELEMENTS_MIN` elements, until the reply `is_full`.
+    /// Writes up to `SLICED_ELEMENTS_MIN` elements, and stops earlier if `is_full` returns true for the reply.
     fn write(&mut self, array: &Array, reply: &mut Reply<'_>, is_full: impl Fn(&Reply<'_>) -> bool) {
         let Some(start) = self.next.take() else { return };
         let (indexes, order) = range(start, self.end);
@@ -488,7 +488,7 @@ impl Number {
         }
     }
 
-    /// The integer part, if it is in range.
+    /// The integer part of the number, if it fits an `i64`.
     fn whole(self) -> Option<i64> {
         match self {
             Number::Int(number) => Some(number),

@@ -265,7 +265,7 @@ fn shards(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
     let ServerContext { server, reply, .. } = cx;
     let Some(cluster) = server.cluster.as_deref() else { return Ok(Outcome::Done) };
-    // A failed master stays in its successor's shard.
+    // Group the masters by shard ID, because a failed master stays in the same shard as its successor.
     let mut shards: Vec<Vec<(NodeKey, &Node)>> = Vec::new();
     for (key, master) in cluster.nodes().iter().filter(|(_, node)| is_listed_master(node)) {
         match shards.iter_mut().find(|shard| shard[0].1.shard_id == master.shard_id) {

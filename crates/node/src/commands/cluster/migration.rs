@@ -156,7 +156,7 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     if let Some(task) = task {
         tasks::check_not_called_off(cx.server, task)?;
     }
-    // The migration started last is listed first.
+    // Start the migrations in reverse order, because listings show the most recently started one first.
     for (slots, target) in groups.into_iter().rev() {
         export::begin(cx.server, slots, target, task.take());
     }

@@ -76,7 +76,7 @@ fn cluster_of<'a>(cx: &'a mut ServerContext<'_>) -> Result<&'a mut Cluster, Comm
     cx.server.cluster.as_deref_mut().ok_or(CommandError::err("This instance has cluster support disabled"))
 }
 
-/// Rejects surplus arguments to a subcommand.
+/// Rejects a subcommand whose `argv` has more than `most` elements.
 fn check_count(cx: &ServerContext<'_>, most: usize) -> Result<(), CommandError> {
     if cx.argv.len() > most { Err(CommandError::subcommand_syntax("CLUSTER", cx.argv[1])) } else { Ok(()) }
 }

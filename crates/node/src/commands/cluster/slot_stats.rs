@@ -123,7 +123,8 @@ fn slot_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// How many slots ORDERBY returns, and whether the lowest come first. `Err(None)` is a syntax error.
+/// Parses the options of ORDERBY. Returns how many slots to report, and whether the order is ascending. `Err(None)`
+/// means a syntax error.
 fn order(argv: &[&[u8]]) -> Result<(usize, bool), Option<CommandError>> {
     let (mut limit, mut is_ascending) = (None, None);
     let mut rest = argv[4..].iter();

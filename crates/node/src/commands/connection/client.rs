@@ -316,7 +316,8 @@ fn client_list(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Counts the current request as unconsumed input.
+/// Records the size of the current request in `Client::request_bytes`, so that CLIENT LIST and CLIENT INFO count it as
+/// unconsumed input.
 fn note_request(cx: &mut ServerContext<'_>) {
     let digits = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 1;
     let args: usize = cx.argv.iter().map(|arg| arg.len()).sum();

@@ -273,7 +273,8 @@ fn pexpireat(cx: &mut DataContext<'_>) -> CommandResult {
     set_expiry(cx, 1, false, "pexpireat")
 }
 
-/// Replies -2 if the key is missing, -1 if it has no expiry, and otherwise the result of `show` for its expiry time.
+/// Replies -2 if the key is missing, -1 if it has no expiry, and otherwise `show(expiry, now)`. Both arguments are Unix
+/// times in milliseconds.
 fn reply_expiry(cx: &mut DataContext<'_>, show: impl Fn(i64, i64) -> i64) -> CommandResult {
     let now = cx.now.0;
     let shown = match cx.db.lookup_untouched(cx.argv[1]).map(|entry| entry.expire_at()) {

@@ -150,7 +150,7 @@ fn flush(
     }
     let removed = keyspace.flush(which, lazy || may_wait);
     if keyspace.total_keys() == 0 {
-        // The compression dictionaries hold fragments of the deleted values.
+        // Retire the compression dictionaries, because they hold fragments of the deleted values.
         keyspace.compression.retire_dictionaries();
     }
     // Propagate the flush even if it removed nothing here.
@@ -178,7 +178,7 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
         master::drop_snapshot(&mut ReplicationContext::of(server));
         if !server.config.save.0.is_empty() {
             russet_server::internal::abort_obsolete_snapshot(cx);
-            // A failure is logged, and later writes are refused.
+            // The result of the save is ignored here: a failure is logged, and later writes are refused.
             cx.server.persistence.is_ahead = true;
             let _ = snapshot_queue::save_now(cx.server);
             cx.server.persistence.is_ahead = false;

@@ -19,7 +19,7 @@ use super::{
 pub const COMMANDS: &[Command] = &[JSON_ARRAPPEND, JSON_ARRINDEX, JSON_ARRINSERT, JSON_ARRPOP, JSON_ARRTRIM];
 
 const NOT_AN_ARRAY: &str = " or not an array";
-/// Inserting an element costs the budget as much as copying this many bytes.
+/// Inserting an element is charged to the command's work budget like copying this many bytes.
 const INSERTION_BYTES: usize = 64;
 
 const JSON_ARRAPPEND: Command = Command {

@@ -63,7 +63,8 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Changes the document of the command's key. A match of another type has no result.
+    /// Applies `change` to each match in the document of the command's key. Returns one result per match, which is None
+    /// for a match of another JSON type.
     fn run<T>(
         &self,
         cx: &mut DataContext<'_>,
@@ -113,7 +114,9 @@ fn modify<R>(
     change(document, budget).map(Some)
 }
 
-/// Completes a write that has used this budget. `event` is None if the key is unchanged.
+/// Completes a write: signals the change and emits `event`, which is None if the key is unchanged. If `budget` shows
+/// that the result depends on whether the legacy rules apply, the resulting document is propagated instead of the
+/// command.
 fn finish(cx: &mut DataContext<'_>, key: &[u8], event: Option<&'static str>, budget: &Budget) {
     if budget.is_ambiguous && budget.is_legacy {
         warn_of_legacy_result(&mut cx.db, key);
@@ -144,7 +147,8 @@ fn warn_of_legacy_result(db: &mut Db<'_>, key: &[u8]) {
     }
 }
 
-/// The budget for the command's arguments. The caller adds its documents.
+/// The work budget for the command, sized by its arguments. The caller adds the sizes of the documents that it uses. A
+/// replayed command has an unlimited budget.
 #[inline]
 fn budget(cx: &mut DataContext<'_>) -> Budget {
     if !cx.is_repeated() {
@@ -166,7 +170,7 @@ fn parse_value(cx: &mut DataContext<'_>, index: usize) -> Result<Document, Comma
     })
 }
 
-/// Parses an operand that is not stored as a whole. Unlike those of `parse_value`, its errors have an error code.
+/// Parses a JSON operand that is not stored as a whole. Its errors start with `ERR`, unlike those of `parse_value`.
 fn parse_operand(text: &[u8]) -> Result<Document, CommandError> {
     Document::parse(text).map_err(|error| CommandError::err(error.to_string()))
 }
@@ -175,8 +179,8 @@ fn path_at<'a>(argv: &[&'a [u8]], index: usize) -> &'a [u8] {
     argv.get(index).copied().unwrap_or(LEGACY_ROOT)
 }
 
-/// The result of a write with a legacy path: that of the last match. If there is none, `lack` completes the error
-/// message.
+/// The result of a write with a legacy path, which is the result for the last match. If there is none, fails with
+/// `no_path`, and `lack` is appended to its message.
 fn last_result<T>(results: Vec<Option<T>>, path: &[u8], lack: &str) -> Result<T, CommandError> {
     results.into_iter().flatten().last().ok_or_else(|| no_path(&Path::normalize(path), lack))
 }
@@ -189,7 +193,8 @@ fn wrong_key_type() -> CommandError {
     CommandError::coded("Existing key has wrong Redis type")
 }
 
-/// Some messages quote a legacy path as it was given, and others in its normalized form.
+/// The error for a path that does not exist, with `lack` appended to the message. The caller chooses the form of
+/// `path`, because some messages quote a legacy path as it was given, and others in its normalized form.
 fn no_path(path: &[u8], lack: &str) -> CommandError {
     CommandError::err(format!("Path '{}' does not exist{lack}", String::from_utf8_lossy(path)))
 }

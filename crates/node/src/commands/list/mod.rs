@@ -307,7 +307,7 @@ fn delete_if_empty(db: &mut Db<'_>, key: &[u8]) {
     }
 }
 
-/// Resolves an index, which counts from the end if negative.
+/// Resolves an index, which counts from the end if negative. None if it is outside a list of `len` elements.
 fn number_of(index: i64, len: usize) -> Option<usize> {
     let number = if index < 0 { index + len as i64 } else { index };
     usize::try_from(number).ok().filter(|&number| number < len)
@@ -349,7 +349,8 @@ fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
             return Ok(Outcome::Done);
         }
     };
-    // A client may wait for more elements than the list had (BLMOVEM EXACTLY).
+    // Signal the key even if the list already existed, because a client may be waiting for more elements than it had
+    // (BLMOVEM EXACTLY).
     cx.db.ready(key);
     cx.db.modified_times(key, values.len() as u64);
     cx.db.notify(Notify::LIST, pushed(end), key);

@@ -136,7 +136,7 @@ fn command_getkeysandflags(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The keys of the request that follows the subcommand.
+/// The keys of the request that follows the subcommand, each as its index within that request and its flags.
 fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandError> {
     let request = &cx.argv[2..];
     let table = &cx.server.commands;

@@ -393,8 +393,8 @@ fn create_bloom(cx: &mut DataContext<'_>, parameters: BloomParameters) -> Result
     Ok(())
 }
 
-/// Adds the arguments from `first` on. The reply ends with the first item that fails. Without `parameters`, the filter
-/// must exist.
+/// Adds the arguments from index `first` on to the filter. The reply ends with the first item that fails. A missing
+/// filter is created with `parameters`, or is an error if they are None.
 fn add_items(cx: &mut DataContext<'_>, first: usize, parameters: Option<BloomParameters>) -> CommandResult {
     let (key, items, limit) = (cx.argv[1], &cx.argv[first..], MemoryLimit::of(cx));
     let is_created = lookup_before_write::<Bloom>(&mut cx.db, key)?.is_none();
@@ -414,7 +414,8 @@ fn add_items(cx: &mut DataContext<'_>, first: usize, parameters: Option<BloomPar
     if is_changed {
         cx.db.modified(key);
         if is_created || failure.is_some() {
-            // A replica with more memory must not add the items that failed here.
+            // Propagate only the items that were added, because a replica with more memory must not add those that
+            // failed here.
             cx.propagate_as(&cx.argv[..first + done]);
         }
     }

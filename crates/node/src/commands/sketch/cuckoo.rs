@@ -422,7 +422,8 @@ fn insert(cx: &mut DataContext<'_>, duplicates: Duplicates) -> CommandResult {
             break;
         } else if abbreviates(option, "CAPACITY") {
             capacity = parse_i64(next()?).ok_or(error("Bad capacity"))?;
-            // A master has checked the capacity against its own setting.
+            // A replayed command is checked only against the absolute minimum, because the master has checked the
+            // capacity against its own `cf-bucket-size`.
             let least = if cx.is_repeated() { 2 } else { 2 * i64::from(cx.config.cf_bucket_size) };
             if !(least..=CAPACITY_MAX).contains(&capacity) {
                 return Err(error("Capacity must be in the range [cf-bucket-size * 2, 1073741824]"));
@@ -452,7 +453,8 @@ fn insert(cx: &mut DataContext<'_>, duplicates: Duplicates) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Inserts items, and propagates those that were inserted. Without a `capacity`, the filter must exist.
+/// Inserts items, and propagates those that were inserted. A missing filter is created with `capacity`, or is an error
+/// if that is None.
 fn insert_items(
     cx: &mut DataContext<'_>,
     items: &[&[u8]],

@@ -70,7 +70,7 @@ impl MemoryLimit {
         }
     }
 
-    /// The bytes that may be added to a value that has `value_bytes`.
+    /// The number of bytes that may still be allocated for a value whose current size is `value_bytes`.
     #[cold]
     pub(super) fn budget(self, value_bytes: usize) -> Budget {
         let used = alloc::used_memory();
@@ -122,7 +122,8 @@ fn create_filter<T: Sketch + Layered>(cx: &mut DataContext<'_>, loadchunk: &[u8]
     create(cx, filter);
 }
 
-/// Replies to SCANDUMP with a positive cursor, or zero for the header. False if there is no such chunk.
+/// Replies to SCANDUMP with the next cursor and the chunk at `cursor`. Cursor 0 selects the filter's header. Returns
+/// false if there is no such chunk.
 fn reply_chunk(reply: &mut Reply<'_>, filter: &impl Layered, cursor: i64) -> bool {
     let (next, chunk) = match cursor {
         0 => (1, filter.header()),

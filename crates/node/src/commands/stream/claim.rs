@@ -76,7 +76,7 @@ const ATTEMPTS_FACTOR: usize = 10;
 
 /// The largest COUNT that XAUTOCLAIM parses.
 const COUNT_MAX: i64 = i64::MAX / 16;
-/// A larger COUNT is rejected with an out-of-memory error.
+/// XAUTOCLAIM rejects a COUNT above this value with an out-of-memory error.
 const COUNT_LIKELY_MAX: usize = 1 << 40;
 
 /// A change to a pending entry, which is propagated as its result.
@@ -207,7 +207,8 @@ struct Outcomes {
     moved_last_id: bool,
 }
 
-/// Marks a consumer as seen, creating it if missing.
+/// Marks a consumer as seen, creating it if missing. Returns its name and whether it was created, or None if the group
+/// does not exist.
 fn seen_consumer(stream: &mut Stream, group: &[u8], consumer: &[u8], now: i64) -> Option<(Name, bool)> {
     let group = stream.group_mut(group)?;
     let is_new = group.add_consumer(consumer, now);
@@ -345,7 +346,8 @@ fn xautoclaim(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Claims up to `count` entries that have reached the minimum idle time, starting at an ID. Returns the next cursor.
+/// Claims up to `count` entries that have been idle for at least `min_idle`, starting at the ID `from`. Returns the
+/// claims and the next cursor.
 #[allow(clippy::too_many_arguments)]
 fn claim_from(
     stream: &mut Stream,

@@ -166,7 +166,7 @@ fn radix_nodes(stream: &Stream) -> usize {
     sampled * stream.node_count().max(SAMPLES) / SAMPLES
 }
 
-/// Parses FULL and its COUNT.
+/// Parses the FULL option of XINFO STREAM. Returns the maximum number of entries per list, or None without FULL.
 fn parse_full(argv: &[&[u8]]) -> Result<Option<usize>, CommandError> {
     match *argv {
         [_, _, _] => Ok(None),

@@ -45,7 +45,8 @@ pub const COMMANDS: &[Command] = &[
     delete::XTRIM,
 ];
 
-/// The key spec for STREAMS, which is followed by the keys and an equal number of IDs.
+/// The key spec for STREAMS, which is followed by the keys and an equal number of IDs. The search for the keyword
+/// starts at argument `from`.
 const fn streams_after(from: i64) -> KeySpec {
     KeySpec {
         flags: KeyFlags::RO.or(KeyFlags::ACCESS).or(KeyFlags::INCOMPLETE),

@@ -551,7 +551,7 @@ fn claimable<'s>(
     })
 }
 
-/// Writes an entry, with its idle time and previous delivery count if requested.
+/// Writes an entry. If `before` is given, its idle time and previous delivery count are appended to the entry.
 fn write_delivery(reply: &mut Reply<'_>, entry: Entry<'_>, before: Option<(i64, u64)>) {
     let Some((idle, deliveries)) = before else { return reply_entry(reply, entry) };
     reply.array(4);

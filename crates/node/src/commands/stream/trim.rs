@@ -18,7 +18,7 @@ const LIMIT_MAX: u64 = 1_000_000;
 pub(super) struct Strategy {
     threshold: Threshold,
     is_approximate: bool,
-    /// The argument index of the threshold, and whether an operator precedes it.
+    /// The argument index of the threshold. `has_operator` is whether `=` or `~` precedes it.
     at: usize,
     has_operator: bool,
 }

@@ -292,7 +292,7 @@ enum Sum<N> {
     Outside,
 }
 
-/// A number in the reply and as it is stored.
+/// A number in the form in which INCREX replies with it and stores it.
 enum Number {
     Int(i64),
     Float(String),

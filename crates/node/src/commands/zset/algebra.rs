@@ -415,7 +415,8 @@ fn intersect(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, mut sh
 
 /// The members that all sources have, with their aggregated scores, in no order.
 fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, seed: HashSeed) -> Vec<Scored> {
-    /// Sizes of the smallest source at which a join is considered. The upper bound limits its temporary memory.
+    /// A hash join is considered only if the size of the smallest source is in this range. The upper bound limits the
+    /// join's temporary memory.
     const JOINED: std::ops::Range<usize> = 1 << 12..1 << 22;
     let mut members = Vec::new();
     let mut add = |member: &[u8], score| {

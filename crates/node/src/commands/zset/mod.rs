@@ -404,7 +404,8 @@ fn zadd(cx: &mut DataContext<'_>) -> CommandResult {
     add(cx, flags, &cx.argv[at..], context::float)
 }
 
-/// ZADD and GEOADD once the options are known.
+/// Executes ZADD or GEOADD after the options are parsed. `pairs` alternates scores and members, and `parse` parses a
+/// score.
 pub(super) fn add(
     cx: &mut DataContext<'_>,
     flags: AddFlags,
