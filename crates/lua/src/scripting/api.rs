@@ -132,7 +132,7 @@ fn loading(lua: &Lua, versions: Versions, words: Words) -> Result<Table> {
     Ok(table)
 }
 
-/// The table `redis` or `server`, without the functions that need the server.
+/// Builds the `redis` or `server` table, without the functions that call into the server.
 fn commands(lua: &Lua, versions: Versions, words: Words) -> Result<Table> {
     let table = lua.create_table()?;
     constants(lua, &table, versions, words)?;

@@ -9,14 +9,14 @@ use super::ffi::machine;
 use super::engine::{self, mode_of};
 use super::raise::{Raised, fail_from};
 
-/// The maximum size of a result in bytes, and the size from which the limit is checked.
+/// The maximum size of a result in bytes. Results of up to `LOOKED_AT` bytes are not checked against the limit.
 const BUILT_MAX: usize = 1 << 30;
 const LOOKED_AT: usize = 1 << 20;
-/// Native functions count their work in steps. These are the number of steps between two checks of the time limit, and
-/// the number of steps charged per value built.
+/// Native functions count their work in steps. The time limit is checked every `TICK_STEPS` steps, and each value built
+/// costs `VALUE_STEPS`.
 const TICK_STEPS: u32 = 100_000;
 const VALUE_STEPS: u32 = 16;
-/// The cost of one step, in bytes of work.
+/// The cost of one step, in the unit of `machine::note_work`: bytes compared or copied.
 const STEP_WORK: usize = machine::WORK_MAX / TICK_STEPS as usize;
 
 /// How much memory a Lua state may use.

@@ -255,7 +255,7 @@ impl Encoder<'_> {
         self.out.push(b'"');
     }
 
-    /// The length of a table that is an array.
+    /// The length of the table as a JSON array, or None if it must be encoded as an object.
     fn array_len(&self, table: &Table) -> Result<Option<i64>> {
         let (mut count, mut last) = (0, 0);
         for pair in table.pairs::<Value, Value>() {

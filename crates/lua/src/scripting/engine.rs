@@ -149,8 +149,8 @@ enum Pause {
 const TABLES: [Words; 2] = [Words::Redis, Words::Valkey];
 /// The reply to a command call whose script was terminated in the meantime.
 const ENDED: &[u8] = b"-ERR The script was ended\r\n";
-/// The number of VM instructions between two hook checks, and the number of checks between two ticks. A tick suspends
-/// the script.
+/// The instruction hook runs every `LOOK_INSTRUCTIONS` VM instructions, and every `TICK_LOOKS` runs of the hook cause a
+/// tick, which suspends the script.
 const LOOK_INSTRUCTIONS: u32 = 1000;
 const TICK_LOOKS: u32 = 10;
 /// The memory use above which a script is checked more often. One instruction can take time proportional to memory,
@@ -165,8 +165,8 @@ const GARBAGE_MAX: usize = 64 << 20;
 const GARBAGE_SMALL_MAX: usize = 8 << 20;
 /// The amount of garbage that may accumulate across small scripts.
 const GARBAGE_MIN: usize = 128 << 10;
-/// The scripts run or compiled between two incremental collections, and the steps of each collection (two kilobytes per
-/// step).
+/// An incremental garbage collection runs after every `COLLECT_EVERY` scripts that are run or compiled. It makes up to
+/// `COLLECT_STEPS` steps of two kilobytes each.
 const COLLECT_EVERY: u32 = 50;
 const COLLECT_STEPS: usize = 64;
 /// The address space reserved for the coroutine's stack. Only the part that is used becomes resident. Debug builds have
@@ -476,7 +476,7 @@ fn live(
             loop {
                 uncollected += match order {
                     Order::Compile { .. } | Order::Run(_) => 1,
-                    // Loading a library leaves its source code behind as garbage.
+                    // Loading a library counts double, because it leaves its source code behind as garbage.
                     Order::Load(_) => 2,
                     _ => 0,
                 };
@@ -619,7 +619,8 @@ impl Pace {
 struct Watch {
     /// Hook checks since the last tick.
     looks: Cell<u32>,
-    /// The memory in use when the script began, and after the last full garbage collection.
+    /// The memory in use when the script began. `collected` is the memory in use after the last completed garbage
+    /// collection.
     before: Cell<usize>,
     collected: Cell<usize>,
 }

@@ -109,7 +109,7 @@ impl<'a> Matcher<'a> {
         fail_from(self.lua, self.level, why)
     }
 
-    /// The end of the match that begins here, if there is one.
+    /// Matches the pattern at offset `at` of the text. Returns the end offset of the match, if there is one.
     fn run(&mut self, at: usize) -> Matched {
         self.count = 0;
         self.depth = 0;
@@ -275,7 +275,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The end offset of the pattern item that starts at this offset.
+    /// The end offset of the pattern item that starts at offset `pattern`.
     fn class_end(&self, mut pattern: usize) -> Result<usize> {
         let byte = self.pattern.get(pattern);
         pattern += 1;
@@ -306,7 +306,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether a byte matches the pattern item between these offsets.
+    /// Whether `byte` matches the pattern item between the offsets `pattern` and `end`.
     fn single(&self, byte: u8, pattern: usize, end: usize) -> bool {
         match self.pattern[pattern] {
             b'.' => true,
@@ -316,7 +316,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Is a byte in the set that begins at `[` and ends at `]`?
+    /// Whether `byte` is in the character set whose `[` is at offset `pattern` and whose `]` is at offset `end`.
     fn in_set(&self, byte: u8, mut pattern: usize, end: usize) -> bool {
         let is_inverted = self.pattern.get(pattern + 1) == Some(&b'^');
         pattern += 1 + usize::from(is_inverted);
@@ -478,7 +478,8 @@ fn gsub(lua: &Lua, args: MultiValue) -> Result<(LuaString, usize)> {
     Ok((lua.create_string(result)?, count))
 }
 
-/// Calls a function of the script, and propagates its errors.
+/// Calls the Lua function that the registry holds under the name `function`. That function returns a status and a
+/// value, like `pcall`; on failure the value is raised again as an error.
 fn protected(lua: &Lua, function: &str, args: impl Iterator<Item = Value>) -> Result<Value> {
     let function: Function = lua.named_registry_value(function)?;
     let (ok, value): (bool, Value) = function.call(args.collect::<MultiValue>())?;

@@ -124,7 +124,8 @@ pub(super) fn error_table(lua: &Lua, err: &[u8], is_counted: bool) -> Result<Tab
     Ok(table)
 }
 
-/// The source position of the innermost function that belongs to the running script, not to the server.
+/// The source name and line of the innermost function that belongs to the running script, not to the server. The search
+/// starts at stack level `from`.
 pub(super) fn place_of_script(lua: &Lua, from: usize) -> Option<(String, usize)> {
     for level in from.. {
         let found = lua.inspect_stack(level, |at| {

@@ -60,7 +60,7 @@ impl<'a> Format<'a> {
         Ok(Some((option, size)))
     }
 
-    /// The number that follows an option.
+    /// Parses the number that follows a format option. Returns `or` if there is none.
     fn number(&mut self, or: usize) -> Result<usize> {
         let digits = self.text[self.at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
@@ -231,7 +231,7 @@ fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
     Ok(results.into_iter().collect())
 }
 
-/// Returns these bytes in little-endian order.
+/// Copies `part` into an array in little-endian order, reversing it if `is_big_endian`.
 fn ordered<const N: usize>(part: &[u8], is_big_endian: bool) -> [u8; N] {
     let mut bytes = [0; N];
     bytes.iter_mut().zip(part).for_each(|(to, from)| *to = *from);

@@ -15,7 +15,7 @@ const WHOLE_MAX: c_double = 1e14;
 const PART_BYTES: usize = 4 << 10;
 /// Texts below this length are read as numbers without yielding.
 const NUMBER_BYTES: usize = 4 << 10;
-/// The cost of a function call, and of parsing one byte of a number, in bytes of work.
+/// The cost of a function call, in bytes compared or copied. `DIGIT_WORK` is the cost of parsing one byte of a number.
 const CALL_WORK: usize = 64;
 const DIGIT_WORK: usize = 8;
 

@@ -31,7 +31,7 @@ const PATTERN_MAX: usize = 256;
 const REPLACED_MAX: usize = 1 << 20;
 /// The maximum worst-case number of comparisons in a pattern match.
 const COMPARISONS_MAX: u64 = 1 << 20;
-/// The cost of one comparison, and of one concatenated element, in bytes copied.
+/// The cost of one comparison, in bytes copied. `ELEMENT_WORK` is the cost of one concatenated element.
 const COMPARISON_WORK: usize = 16;
 const ELEMENT_WORK: usize = 64;
 /// The maximum number of table elements examined before a concatenation.

@@ -406,7 +406,8 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Refills the named table of the environment at stack index 3 with these strings. False if a new table is needed.
+/// Refills a table with `texts`. The table is a field of the environment at stack index 3, and its key is at stack
+/// index `name`. False if a new table is needed.
 ///
 /// # Safety
 /// The stack must have four free slots.

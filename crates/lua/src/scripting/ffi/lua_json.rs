@@ -15,7 +15,8 @@ use crate::base::number::format_g;
 const BYTES_MAX: usize = 256 << 10;
 /// A buffer of this size is kept for the next call.
 const KEPT_MAX: usize = 64 << 10;
-/// The cost of writing one byte, and of traversing a table, in bytes copied. A table may have many empty slots.
+/// The cost of writing one byte, in bytes copied. `TABLE_WORK` is the cost of traversing a table, which is high because
+/// a table may have many empty slots.
 const BYTE_WORK: usize = 16;
 const TABLE_WORK: usize = 64 << 10;
 /// The maximum nesting depth of tables.
@@ -176,7 +177,8 @@ unsafe fn array_len(state: *mut ffi::lua_State) -> Option<i64> {
             ffi::lua_settop(state, -2);
             let index = if ffi::lua_type(state, -1) == ffi::LUA_TNUMBER { ffi::lua_tonumber(state, -1) } else { 0.0 };
             if !(1.0..=BYTES_MAX as f64).contains(&index) || index.trunc() != index {
-                // Larger indexes are rare, so leave them to the slow path.
+                // A key that is not a positive integer makes the table an object. Very large indexes are rare, so they
+                // are left to the slow path.
                 ffi::lua_settop(state, -2);
                 return (index <= BYTES_MAX as f64).then_some(0);
             }
@@ -352,7 +354,8 @@ fn number(text: &[u8], begin: usize) -> Option<(f64, usize)> {
     Some((std::str::from_utf8(&text[begin..end]).ok()?.parse().ok()?, end))
 }
 
-/// Pushes the string that begins here.
+/// Pushes the JSON string that begins at offset `at` of `text`, and returns its end offset. None if it needs the slow
+/// path.
 ///
 /// # Safety
 /// See `read_value`.
@@ -389,7 +392,8 @@ unsafe fn read_text(state: *mut ffi::lua_State, scratch: *mut Vec<u8>, text: &[u
     Some(at + 1)
 }
 
-/// Pushes the object whose first key begins here.
+/// Pushes the JSON object whose content begins at offset `begin` of `text`, and returns its end offset. None if it
+/// needs the slow path.
 ///
 /// # Safety
 /// See `read_value`. The stack must have three free slots.
@@ -426,7 +430,8 @@ unsafe fn read_object(
     }
 }
 
-/// Pushes the array whose first element begins here.
+/// Pushes the JSON array whose content begins at offset `begin` of `text`, and returns its end offset. None if it needs
+/// the slow path.
 ///
 /// # Safety
 /// See `read_object`.

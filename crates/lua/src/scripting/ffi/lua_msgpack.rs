@@ -120,7 +120,7 @@ unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<
     Some(rest)
 }
 
-/// Pushes a string.
+/// Pushes the first `len` bytes of `rest` as a string, and returns the remaining input.
 ///
 /// # Safety
 /// See `read`.
@@ -131,7 +131,7 @@ unsafe fn read_text(state: *mut ffi::lua_State, rest: &[u8], len: usize) -> Opti
     Some(rest)
 }
 
-/// Pushes an array, or a map.
+/// Pushes an array or a map of `count` elements, and returns the remaining input. None if it needs the slow path.
 ///
 /// # Safety
 /// See `read`.

@@ -67,7 +67,8 @@ pub fn interruptible<R>(outside: &dyn Outside, body: impl FnOnce() -> R) -> R {
     body()
 }
 
-/// The thread-local's address must be looked up at each call, because a machine may resume on another thread.
+/// Replaces `REST`, and returns its previous value. Never inlined: the thread-local's address must be looked up at each
+/// call, because a machine may resume on another thread.
 #[inline(never)]
 fn replace_rest(rest: Option<Rest>) -> Option<Rest> {
     REST.replace(rest)
