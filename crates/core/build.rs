@@ -2,7 +2,7 @@
 //! sources to the build script of `russet-lua`.
 //!
 //! The build of `tikv-jemalloc-sys` takes its size classes only from the environment, which a package cannot set for
-//! `cargo install`. Its sources are found through those of `lua-src`. See docs/design/packages.md.
+//! `cargo install`. The directory of that crate is found from the directory of `lua-src`. See docs/design/packages.md.
 
 use std::env;
 use std::ffi::OsString;
@@ -15,12 +15,13 @@ const LG_QUANTUM: &str = "3";
 /// The version of `tikv-jemalloc-sys` that Cargo.toml pins, and of the jemalloc in it.
 const JEMALLOC_CRATE_VERSION: &str = "0.7.1";
 const JEMALLOC_VERSION: &str = "5.3.1-0-g81034ce1f1373e37dc865038e1bc8eeecf559ce8";
-/// The environment variable that overrides the directory of `tikv-jemalloc-sys`, for when it is not next to `lua-src`.
+/// The environment variable that sets the directory of `tikv-jemalloc-sys`, in case that crate is not next to
+/// `lua-src`.
 const JEMALLOC_DIR: &str = "RUSSET_JEMALLOC_CRATE_DIR";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    // Clippy compiles its own copy of this script, and links nothing.
+    // Clippy compiles its own copy of this script and links nothing, so jemalloc need not be built.
     if cfg!(clippy) {
         return;
     }
@@ -31,7 +32,7 @@ fn main() {
     let lua_sources = locate_lua(&out.join("lua-probe"));
     println!("cargo::metadata=lua_sources={}", lua_sources.display());
     let build = out.join("jemalloc");
-    // Files left by an interrupted build would be mistaken for complete.
+    // Start with an empty directory: files left by an interrupted build would be mistaken for complete ones.
     let _ = std::fs::remove_dir_all(&build);
     std::fs::create_dir_all(&build).expect("a folder for the build");
     configure(&locate_jemalloc(&lua_sources), &build);
@@ -101,10 +102,10 @@ fn configure(sources: &Path, build: &Path) {
     // `cc` resolves CC, CFLAGS, AR and their per-target variants. The user's flags come last and take precedence.
     let mut tools = cc::Build::new();
     let compiler = tools.opt_level(3).debug(false).flag("-g1").warnings(false).get_compiler();
-    // This is empty unless CC includes a wrapper such as ccache.
+    // `cc_env` is empty unless CC includes a wrapper such as ccache.
     let wrapped = compiler.cc_env();
     command.env("CC", if wrapped.is_empty() { compiler.path().as_os_str() } else { &wrapped });
-    // The feature tests of `configure` depend on warnings.
+    // Remove `-w`, which disables warnings, because the feature tests of `configure` depend on them.
     let flags: Vec<_> = compiler.args().iter().filter(|flag| *flag != "-w").cloned().collect();
     command.env("CFLAGS", flags.join(" ".as_ref())).env("AR", tools.get_archiver().get_program());
     run(&mut command);

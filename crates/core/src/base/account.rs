@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// The subsystem to which working memory is charged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Account {
-    /// Copies for saves, AOF rewrites and full syncs, and the deleted or changed values that they retain.
+    /// Copies of entries for saves, AOF rewrites and full syncs, and the deleted or changed values that these keep
+    /// alive.
     Snapshots,
     /// The replication log, buffers for replicas and from the master, and the cluster bus.
     Replication,
@@ -23,7 +24,7 @@ pub enum Account {
     ClientInput,
     /// Unread replies, and the deleted values that they retain.
     ClientOutput,
-    /// Unread messages, monitor lines and invalidations.
+    /// Unread Pub/Sub messages, MONITOR lines and client-side caching invalidations.
     Pushes,
     /// Running search queries and open cursors.
     Queries,
@@ -121,7 +122,7 @@ impl Charge {
         self.ledger.0[self.account as usize].fetch_add(bytes, Relaxed);
     }
 
-    /// Lowers the charge, at most to zero. Only one thread may change a charge at a time.
+    /// Lowers the charge by `bytes`, but not below zero. Only one thread may change a charge at a time.
     pub fn subtract(&self, bytes: usize) {
         self.add(bytes.min(self.bytes()).wrapping_neg());
     }

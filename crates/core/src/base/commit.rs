@@ -3,7 +3,8 @@
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 
-/// The number of a turn that writes. It is local to the process, and unrelated to a cluster's configuration epochs.
+/// The sequence number of an event loop iteration (a *turn*) that writes. It is local to the process, and unrelated to
+/// a cluster's configuration epochs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitEpoch(pub u64);
 

@@ -24,13 +24,13 @@ pub trait DiskFile: Send + Sync {
     /// Starts writeback of the appended bytes, without waiting for it.
     fn start_sync(&self) {}
 
-    /// Truncates the file to this length.
+    /// Truncates the file to `len` bytes.
     ///
     /// # Errors
     /// Any I/O error.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// Reads this many bytes from this offset on.
+    /// Reads `len` bytes, starting at `offset`.
     ///
     /// # Errors
     /// On an I/O error, or if the file is shorter.
@@ -82,7 +82,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
 
-    /// Like `open`, from this offset on.
+    /// Like `open`, but reading starts at `offset`.
     ///
     /// # Errors
     /// Any I/O error.
@@ -100,7 +100,7 @@ pub trait Disk: Send + Sync {
     /// Any I/O error.
     fn size(&self, path: &Path) -> io::Result<u64>;
 
-    /// Truncates a file to this length.
+    /// Truncates a file to `len` bytes.
     ///
     /// # Errors
     /// Any I/O error.
@@ -145,7 +145,7 @@ pub trait Disk: Send + Sync {
     /// Locks a file against other processes, creating it if missing. None if locking is unsupported.
     ///
     /// # Errors
-    /// If another process holds the lock. The error is that process's `owner`.
+    /// If another process holds the lock. The error holds the `owner` text that the other process passed to `lock`.
     fn lock(&self, _path: &Path, _owner: &str) -> Result<Option<FileLock>, String> {
         Ok(None)
     }
@@ -199,7 +199,7 @@ pub struct MemoryDisk {
     files: Files,
     /// The directory entries that would survive a crash.
     durable: Files,
-    /// The created directories, each with whether it would survive a crash.
+    /// The created directories. Each maps to true if it would survive a crash.
     dirs: Arc<Mutex<BTreeMap<PathBuf, bool>>>,
     faults: Arc<Faults>,
 }
@@ -289,7 +289,7 @@ impl MemoryDisk {
         *locked(&self.faults.records) = Some(Vec::new());
     }
 
-    /// Returns the recorded states of the disk, and clears them.
+    /// Returns the disk states recorded since `record` was called, and stops recording.
     pub fn take_records(&self) -> Vec<MemoryDisk> {
         locked(&self.faults.records).take().unwrap_or_default()
     }
@@ -328,7 +328,7 @@ impl MemoryDisk {
         self.faults.fails_syncs.store(fail, Ordering::Relaxed);
     }
 
-    /// Makes one sync of a file or directory fail after this many have succeeded. `None` cancels the failure.
+    /// Lets `successes` syncs of files or directories succeed, and makes the next one fail. `None` cancels the failure.
     pub fn fail_one_sync(&self, successes: Option<u64>) {
         *locked(&self.faults.syncs_before_failure) = successes;
     }
@@ -371,8 +371,8 @@ impl MemoryDisk {
         disk
     }
 
-    /// Like `after_crash`, but each file keeps a prefix of its unsynced bytes. Given their number, `part` returns the
-    /// length of that prefix.
+    /// Like `after_crash`, but each file keeps a prefix of its unsynced bytes. `part` receives the number of unsynced
+    /// bytes of a file, and returns how many of them survive.
     pub fn after_torn_crash(&self, mut part: impl FnMut(usize) -> usize) -> MemoryDisk {
         let disk = self.after_crash();
         for (path, file) in locked(&self.files).iter() {

@@ -12,14 +12,15 @@ pub enum Case {
     Ignored,
 }
 
-/// The maximum number of non-trailing stars. As in Redis, the match fails beyond that.
+/// The maximum number of stars in a pattern, excluding trailing ones. As in Redis, a match that needs more fails.
 const STARS_MAX: usize = 1000;
 
 /// Whether the whole of `text` matches `pattern`. A pattern of only stars matches an empty text; in Redis, only an
 /// empty pattern does.
 pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
     let (mut p, mut t) = (0, 0);
-    // The pattern after the last star, and the text position at which it is being tried.
+    // The backtracking point: the pattern index after the last star, and the text index from which the rest of the
+    // pattern is being tried.
     let mut retry: Option<(usize, usize)> = None;
     let mut stars = 0;
     loop {

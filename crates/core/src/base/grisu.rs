@@ -25,8 +25,8 @@ pub(super) fn digits(value: f64) -> (Vec<u8>, i32) {
         0 => Wide { mantissa: fraction, exponent: -1074 },
         biased => Wide { mantissa: fraction | HIDDEN_BIT, exponent: biased - 1075 },
     };
-    // The midpoints to the adjacent doubles: any decimal between them parses back to this number. At a power of two,
-    // the lower one is closer.
+    // `lower` and `upper` are the midpoints between `value` and the adjacent doubles. Any decimal between them parses
+    // back to `value`. If `value` is a power of two, the lower midpoint is closer.
     let upper = Wide { mantissa: 2 * own.mantissa + 1, exponent: own.exponent - 1 }.normalized();
     let shift = if own.mantissa == HIDDEN_BIT { 2 } else { 1 };
     let lower = Wide { mantissa: (own.mantissa << shift) - 1, exponent: own.exponent - shift }.at(upper.exponent);
@@ -70,8 +70,9 @@ fn scaling_power(exponent: i32) -> (Wide, i32) {
     (Wide { mantissa, exponent: power }, POWER_FIRST + POWER_STEP * index as i32)
 }
 
-/// Generates digits of `upper` until they exceed `lower`, then adjusts the last digit toward `own`. All three have
-/// `point` fractional bits. Also returns the decimal exponent of the last digit.
+/// Generates digits of `upper` until they exceed `lower`, then adjusts the last digit toward `own`, the exact value.
+/// All three are fixed-point numbers with `point` fractional bits. Returns the digits, and the decimal exponent of the
+/// last one.
 fn generate(own: u64, lower: u64, upper: u64, point: u32) -> (Vec<u8>, i32) {
     let (to_own, mut room) = (upper - own, upper - lower);
     let one = 1u64 << point;

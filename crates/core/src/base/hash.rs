@@ -80,7 +80,8 @@ impl KeyHasher {
         (slot.index() as u64) << (64 - SLOT_BITS) | hash & u64::MAX >> SLOT_BITS
     }
 
-    /// Hashes a key that is known to be in the same slot as the hash `neighbour`, without recomputing the slot.
+    /// Hashes `key` without computing its slot. The slot is taken from `neighbour`, which must be the hash of a key in
+    /// the same slot.
     #[inline]
     pub fn hash_near(self, neighbour: u64, key: &[u8]) -> u64 {
         let hash = self.seed.hash(key);

@@ -16,7 +16,7 @@ pub struct ProcessFacts {
     pub rss: usize,
     /// Memory of the machine, bytes.
     pub total_memory: usize,
-    /// CPU seconds in kernel mode and in user mode, as one pair each for the process, the main thread and child
+    /// CPU time in seconds, as three pairs of (kernel mode, user mode): for the process, the main thread and child
     /// processes.
     pub cpu: [f64; 6],
 }
@@ -51,7 +51,8 @@ pub trait Host {
     /// Any I/O error; the old content is still there.
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()>;
 
-    /// Applies the named, changed directives to sockets, resource limits and process properties.
+    /// Applies the values that the changed `directives` have in `config` to sockets, resource limits and process
+    /// properties.
     ///
     /// # Errors
     /// The error for CONFIG SET. Nothing has changed then.
@@ -71,7 +72,7 @@ pub trait Host {
         self.process_facts().total_memory
     }
 
-    /// Resident memory without the pages of files, which the kernel can reclaim. Zero if unknown.
+    /// Resident memory in bytes, excluding file-backed pages, which the kernel can reclaim. Zero if unknown.
     fn anonymous_memory(&mut self) -> usize {
         self.process_facts().rss
     }
@@ -89,7 +90,7 @@ pub trait Host {
     /// Blocks the whole server for `us` microseconds (DEBUG SLEEP).
     fn sleep_us(&mut self, us: u64);
 
-    /// The disk.
+    /// The disk that persistence reads and writes.
     fn disk(&self) -> Arc<dyn Disk>;
 
     /// Runs a job in the background until it is done.
@@ -104,7 +105,7 @@ pub trait Host {
     /// A callback with which jobs sleep.
     fn sleep(&self) -> Sleep;
 
-    /// A callback with which jobs yield the CPU to the node.
+    /// A callback with which a job briefly yields its CPU to the event loop.
     fn breathe(&self) -> Breathe;
 
     /// The CPU clock for the statistics of jobs. A simulated host need not measure CPU time.
@@ -112,14 +113,14 @@ pub trait Host {
         || 0
     }
 
-    /// Briefly yields to a lagging job that shares the node's CPU.
+    /// Briefly yields the event loop's CPU, so that a lagging job on the same CPU can catch up.
     fn give_way(&mut self);
 
     /// Lets jobs run until one wakes this node or a few milliseconds have passed. For commands that wait for a job.
     fn wait_for_jobs(&mut self);
 
-    /// Like `wait_for_jobs`, with a timeout in microseconds. For work that finishes before the pause would affect other
-    /// clients.
+    /// Like `wait_for_jobs`, but waits at most `us` microseconds. Use it for a job that is expected to finish before
+    /// the wait would delay other clients.
     fn wait_for_jobs_at_most(&mut self, us: u64);
 
     /// Is there an executable file at this path?
@@ -135,7 +136,8 @@ pub trait Host {
     /// Kills a child process that `start_program` started.
     fn kill_program(&mut self, number: u64);
 
-    /// Returns the child processes that have exited since the last call, with their exit statuses.
+    /// Returns the child processes that have exited since the last call, each with the `number` given to
+    /// `start_program` and its exit status.
     fn ended_programs(&mut self) -> Vec<(u64, ProgramEnd)>;
 
     /// Resolves a hostname, waiting at most one second.
@@ -154,8 +156,8 @@ pub trait Host {
     /// Stops the process until it receives SIGCONT, for tests.
     fn stop_process(&mut self) {}
 
-    /// Reports that the server has become a replica or a master. Its log lines and its `oom-score-adj` depend on the
-    /// role.
+    /// Notifies the host that the server has become a replica or a master. The role affects log lines and
+    /// `oom-score-adj`.
     fn set_replica(&mut self, _is_replica: bool, _config: &dyn std::any::Any) {}
 
     /// Crashes the process with an invalid memory access (DEBUG SEGFAULT).

@@ -44,7 +44,8 @@ pub trait Job: Send {
         Urgency::Usual
     }
 
-    /// The job's CPU affinity, as numbers and ranges, and the directive that sets it. An empty list allows all CPUs.
+    /// The job's CPU affinity: the name of the directive that sets it, and that directive's list of CPU numbers and
+    /// ranges. An empty list allows all CPUs.
     fn processors(&self) -> (&'static str, &str) {
         ("", "")
     }

@@ -35,14 +35,14 @@ pub enum LinkEnd {
     Refused,
     /// The unsent output exceeded its limit.
     Full,
-    /// The peer closed the connection cleanly: every byte that it wrote was read, and no reset came before.
+    /// The peer closed the connection cleanly: every byte that it wrote was read, and the connection was not reset.
     Eof,
     /// Any other failure, such as a timeout, an unresolvable hostname or a connection reset.
     Lost,
 }
 
-/// Has `accept` failed because of one pending connection, which is now gone? Then the next one can be accepted at once.
-/// Other failures, such as a lack of descriptors, would repeat.
+/// Whether `accept` failed only because one pending connection was lost. If so, the next connection can be accepted
+/// immediately. Other failures, such as a lack of file descriptors, would repeat.
 pub fn concerns_one_connection(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::*;
     matches!(error.kind(), ConnectionAborted | ConnectionReset | HostUnreachable | NetworkDown | NetworkUnreachable)

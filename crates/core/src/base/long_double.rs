@@ -169,7 +169,8 @@ impl LongDouble {
             Magnitude::Finite { mantissa: 0, .. } => return format!("{sign}0"),
             Magnitude::Finite { mantissa, exponent } => (mantissa, exponent),
         };
-        // Computes all decimal digits, and the number of fractional ones: n / 2^k is n * 5^k / 10^k.
+        // Compute all decimal digits of the value, using n / 2^k = n * 5^k / 10^k. `behind` is k, the number of digits
+        // after the decimal point.
         let shift = i64::from(mantissa.trailing_zeros()).min((-exponent).max(0));
         let mut whole = Big::from(u128::from(mantissa >> shift));
         let behind = (-exponent - shift).max(0);
@@ -333,7 +334,8 @@ fn parse_decimal(text: &[u8]) -> Option<(u128, i64, Sticky)> {
     Some(divide(numerator, denominator))
 }
 
-/// `numerator / denominator` as 68 bits of quotient, an exponent, and whether there is a remainder.
+/// Divides `numerator` by `denominator`. Returns 68 bits of the quotient, its binary exponent, and whether there is a
+/// remainder.
 fn divide(mut numerator: Big, mut denominator: Big) -> (u128, i64, Sticky) {
     const BITS: i64 = 68;
     let shift = numerator.bit_length() as i64 - denominator.bit_length() as i64;

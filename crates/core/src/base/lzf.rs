@@ -35,7 +35,7 @@ pub fn compress(input: &[u8], len_max: usize) -> Option<Vec<u8>> {
     compressor.compress(input, len_max).map(<[u8]>::to_vec)
 }
 
-/// Compresses one input after the other without clearing its table in between.
+/// A reusable compressor. It is faster for many inputs, because it does not clear its hash table between them.
 pub struct Compressor {
     /// For each hash of four bytes, the position of their last occurrence plus `base`. Entries from earlier inputs are
     /// too distant for a back-reference, so they need no clearing.
@@ -80,7 +80,7 @@ impl Compressor {
     }
 }
 
-/// Unpacks a stream piece by piece, retaining only the bytes that a copy can refer to.
+/// Decompresses a stream incrementally. It retains only the output that a later back-reference can refer to.
 pub struct Decompressor<'a> {
     input: &'a [u8],
     window: Vec<u8>,
@@ -97,7 +97,7 @@ impl<'a> Decompressor<'a> {
     /// Fills `out` with the next bytes.
     ///
     /// # Errors
-    /// If the stream is malformed or ends before.
+    /// If the stream is malformed or ends before `out` is full.
     pub fn fill(&mut self, out: &mut [u8]) -> Result<(), BadLzf> {
         let obsolete = self.returned.saturating_sub(OFFSET_MAX);
         self.window.drain(..obsolete);
@@ -204,7 +204,8 @@ pub fn decompress_to(input: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), 
     if out.len() == end { Ok(()) } else { Err(BadLzf) }
 }
 
-/// Unpacks items to `out[written..]`, until one is malformed or does not fit. Returns the new value of `written`.
+/// Decompresses items from `input` to `out[written..]`, and advances `input` past them. Stops at an item that is
+/// malformed or does not fit. Returns the new value of `written`.
 fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usize) -> usize {
     let mut rest = *input;
     while let [control, second, third, ..] = *rest {
@@ -241,7 +242,8 @@ fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usize) -> usize
     written
 }
 
-/// Appends the first item of `input`, and returns the rest. A copy may refer to `out` from `begin` on.
+/// Decompresses the first item of `input`, appends it to `out`, and returns the remaining input. A back-reference may
+/// refer only to `out[begin..]`.
 #[inline]
 fn unpack_item<'a>(input: &'a [u8], out: &mut Vec<u8>, begin: usize) -> Result<&'a [u8], BadLzf> {
     let (&control, tail) = input.split_first().ok_or(BadLzf)?;
@@ -258,7 +260,8 @@ fn unpack_item<'a>(input: &'a [u8], out: &mut Vec<u8>, begin: usize) -> Result<&
     };
     let back = ((control & 0x1f) << 8 | low as usize) + 1;
     let from = out.len().checked_sub(back).filter(|&from| from >= begin).ok_or(BadLzf)?;
-    // A copy that overlaps its result repeats a pattern, which doubles with each step.
+    // A back-reference that overlaps its own output repeats a pattern. Each iteration doubles the number of bytes that
+    // can be copied at once.
     let end = out.len() + copy_len;
     while out.len() < end {
         out.extend_from_within(from..out.len().min(from + end - out.len()));

@@ -31,7 +31,8 @@ bits! {
 }
 
 impl Notify {
-    /// The classes that the letter `A` stands for: all but misses, new, overwritten and type-changed keys.
+    /// The classes that the letter `A` stands for. It excludes the events for key misses, new keys, overwritten keys
+    /// and type changes.
     pub const ALL_CLASSES: Notify = Notify::GENERIC
         .or(Notify::STRING)
         .or(Notify::LIST)

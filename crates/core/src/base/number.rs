@@ -92,7 +92,7 @@ fn parse_hex_f64(digits: &[u8]) -> Option<f64> {
         let floor = mantissa >> shift;
         floor + u128::from(rest > half || (rest == half && floor & 1 == 1))
     };
-    // The value is at most 2^53, so it is exact as a double. It is already rounded, so scaling is exact too.
+    // `kept` is at most 2^53, so it converts to a double exactly. It is already rounded, so scaling is exact too.
     let scale = lowest as i32;
     let value = kept as f64 * 2f64.powi(scale / 2) * 2f64.powi(scale - scale / 2);
     (value.is_finite() && value != 0.0).then_some(value)
@@ -286,7 +286,8 @@ impl Decimal {
     }
 }
 
-/// How many bytes [`Decimal::i64`] prints: the length a stored integer has as a string.
+/// The number of bytes that [`Decimal::i64`] prints for `value`. This is the string length of a value that is stored as
+/// an integer.
 pub fn decimal_len(value: i64) -> usize {
     let digits = value.unsigned_abs().checked_ilog10().map_or(1, |log| log as usize + 1);
     digits + usize::from(value < 0)
@@ -297,7 +298,7 @@ pub fn decimal_len(value: i64) -> usize {
 pub enum MemoryError {
     /// The text is not a number followed by a known unit.
     Malformed,
-    /// More than 64 bits of bytes.
+    /// The number of bytes does not fit in 64 bits.
     TooLarge,
 }
 
@@ -327,7 +328,8 @@ pub fn parse_memory(bytes: &[u8]) -> Result<u64, MemoryError> {
     value.checked_mul(factor).ok_or(MemoryError::TooLarge)
 }
 
-/// The integer that a text starts with, or 0; saturating. Redis reads the numbers of nodes.conf and sentinel.conf this way.
+/// Parses the integer at the start of `text`. Returns 0 if there is none, and saturates on overflow. Redis reads the
+/// numbers of nodes.conf and sentinel.conf this way.
 pub fn parse_leading_integer(text: &str) -> i64 {
     let text = text.trim_ascii_start();
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text).bytes().take_while(u8::is_ascii_digit);

@@ -12,7 +12,7 @@ const INSERTION_MAX: usize = 6;
 /// With at least this many elements, the pivot is the median of nine instead of three.
 const NINE_MIN: usize = 41;
 
-/// Sorts just enough that the range `wanted` holds the same elements as after a full sort.
+/// Sorts `items` only far enough that the index range `wanted` holds the same elements as after a full sort.
 pub fn sort_range<T>(items: &mut [T], wanted: Range<usize>, compare: impl Fn(&T, &T) -> Ordering) {
     // The recursion limit: twice the depth that perfect pivots would need, plus a margin for small slices.
     let depth_max = 2 * (items.len().max(2).ilog2() as usize) + 8;

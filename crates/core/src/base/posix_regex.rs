@@ -1,4 +1,4 @@
-//! POSIX's extended regular expressions with the extensions that Redis's ARGREP takes: Perl's classes, `\b`, `\<`,
+//! POSIX's extended regular expressions with the extensions that Redis's ARGREP accepts: Perl's classes, `\b`, `\<`,
 //! `\>`, `\x41`, `\Q..\E`, `(?i)`, lazy repetition. They are translated to the syntax of the `regex` crate, whose time
 //! to match is linear.
 //!
@@ -13,8 +13,8 @@ pub const PATTERN_BYTES_MAX: usize = 2048;
 const REPEAT_MAX: u32 = 255;
 /// The maximum total compiled size of the regular expressions in one request. It also bounds the compilation time.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// The compiled size that each expression is allowed, regardless of their number. It is enough for the longest pattern
-/// without repetitions.
+/// The compiled size that each expression may always use, however many expressions the request has. It is enough for
+/// the longest pattern without repetitions.
 const COMPILED_BYTES_MIN: usize = 256 << 10;
 const NESTING_MAX: u32 = 250;
 
@@ -23,7 +23,7 @@ const NESTING_MAX: u32 = 250;
 pub struct PosixRegex(Regex);
 
 impl PosixRegex {
-    /// Compiles an expression that is one of `count` in a request.
+    /// Compiles `pattern`. `count` is the number of expressions in the request, which share the limit on compiled size.
     ///
     /// # Errors
     /// ARGREP's error message for the expression.
@@ -242,7 +242,8 @@ impl Translation<'_> {
         }
     }
 
-    /// Translates the character behind a backslash. None if that character adds nothing to the expression.
+    /// Translates the character after a backslash, and returns the kind of element that it produced. None if it adds
+    /// nothing to the expression.
     fn escape(&mut self) -> Result<Option<Last>, &'static str> {
         let Some(byte) = self.next() else { return Err("Trailing backslash") };
         let class = match byte {

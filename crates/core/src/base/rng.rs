@@ -38,7 +38,7 @@ impl Rng {
         result
     }
 
-    /// This many random hexadecimal digits.
+    /// Returns `count` random hexadecimal digits.
     pub fn hex_digits(&mut self, count: usize) -> String {
         (0..count).filter_map(|_| char::from_digit(self.below(16) as u32, 16)).collect()
     }

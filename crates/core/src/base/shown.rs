@@ -27,7 +27,8 @@ pub fn shown(bytes: &[u8]) -> String {
 
 /// Appends a text, converting private-use characters back to the original bytes.
 pub fn write_shown(text: &str, out: &mut Vec<u8>) {
-    // All private characters begin with this byte.
+    // In UTF-8, every character that stands for an invalid byte begins with 0xf4. A text without it needs no
+    // conversion.
     if !text.as_bytes().contains(&0xf4) {
         return out.extend_from_slice(text.as_bytes());
     }

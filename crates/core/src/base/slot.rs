@@ -16,7 +16,7 @@ impl Slot {
         (number < SLOTS as u64).then_some(Slot(number as u16))
     }
 
-    /// The slot given by the lowest bits.
+    /// The slot whose number is the lowest 14 bits of `bits`.
     #[inline]
     pub fn of_bits(bits: u64) -> Slot {
         Slot((bits % SLOTS as u64) as u16)
@@ -52,7 +52,7 @@ impl fmt::Display for Slot {
     }
 }
 
-/// The shortest tag of each slot, by slot. Three letters are enough for all slots.
+/// The shortest hash tag of each slot, indexed by slot number. No slot needs more than three characters.
 static TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let letters: Vec<char> = ('0'..='9').chain('a'..='z').chain('A'..='Z').collect();
     let mut tags = vec![String::new(); SLOTS];
@@ -70,11 +70,11 @@ static TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     tags
 });
 
-/// Is there a `{` in the key? Most have none; a general-purpose search has too much setup cost for short keys.
+/// Whether `key` contains a `{`. Most keys do not, and a general-purpose search has too much setup cost for short keys.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const LOWEST: u64 = u64::from_ne_bytes([1; 8]);
-    // XOR turns each brace into a zero byte, whose highest bit the subtraction's borrow then sets.
+    // The XOR turns each `{` into a zero byte. Subtracting 1 from a zero byte then sets its highest bit.
     let is_in = |word: &[u8; 8]| {
         let word = u64::from_ne_bytes(*word) ^ (LOWEST * b'{' as u64);
         word.wrapping_sub(LOWEST) & !word & LOWEST << 7 != 0

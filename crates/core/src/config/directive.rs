@@ -1,4 +1,4 @@
-//! The metadata of one directive, and the macro that turns the table into a struct with typed fields.
+//! The metadata of one directive, and the macro that turns the directive table into a struct with typed fields.
 
 use super::setting::{Line, Origin, Setting, Shape};
 use super::special::MemoryOrPercent;
@@ -24,10 +24,10 @@ impl Flags {
     pub const SENSITIVE: Flags = Flags(8);
     /// CONFIG SET rejects the directive while the dataset is loading.
     pub const DENY_LOADING: Flags = Flags(16);
-    /// Setting it has an effect even if the value is unchanged, because it names a resource, such as a file, that may
-    /// have changed.
+    /// Setting the directive has an effect even if its value is unchanged, because it names a resource, such as a file,
+    /// that may have changed.
     pub const VOLATILE: Flags = Flags(32);
-    /// Has no effect. It is accepted so that other servers' configuration files load.
+    /// The directive has no effect. It is accepted so that other servers' configuration files load.
     pub const UNUSED: Flags = Flags(64);
     /// The directive enables a feature that Russet does not have. CONFIG SET rejects any value except the default. At
     /// startup, such a value is ignored with a warning.
@@ -50,11 +50,11 @@ type Read = fn(&mut Config, &[&[u8]], &Shape, Origin) -> Result<(), String>;
 /// One row of the directive table. Its function pointers access the directive's typed field in `Config`.
 #[derive(Debug)]
 pub struct Directive {
-    /// The name, then its aliases.
+    /// The directive's canonical name, followed by its aliases.
     pub names: &'static [&'static str],
     /// A one-line description of the directive.
     pub doc: &'static str,
-    /// The section that it is listed in.
+    /// The section of the directive table in which the directive is listed.
     pub section: &'static str,
     /// When the directive may be changed, and whether it is visible.
     pub flags: Flags,
@@ -88,8 +88,8 @@ impl Directive {
             if words.iter().any(|word| word.ends_with(b"%")) {
                 let mut share = MemoryOrPercent::Bytes(0);
                 share.read(words, &Shape::MemoryOrPercent, origin)?;
-                // The server converts the percentage to bytes, because only the server knows the process's memory
-                // limit.
+                // Store only the percentage. The server converts it to bytes, because only the server knows the
+                // process's memory limit.
                 config.maxmemory = 0;
                 config.maxmemory_percent = share.bytes(100) as u8;
                 return Ok(());
@@ -108,8 +108,8 @@ impl Directive {
         (self.show)(config, &self.shape)
     }
 
-    /// The configuration file lines that express the directive's value. `default` is the configuration that applies
-    /// without them.
+    /// The configuration file lines that express the directive's value. `default` is the configuration that applies if
+    /// the file has no such lines.
     pub fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
         if self.takes_share() && config.maxmemory_percent > 0 {
             return vec![Line { words: format!("{}%", config.maxmemory_percent).into_bytes(), is_forced: true }];
@@ -129,7 +129,7 @@ impl Directive {
         unused.filter(|directive| !directive.is_equal(config, &default)).map(Directive::name).collect()
     }
 
-    /// The error message for a value for which `is_in_vain` is true.
+    /// The error message for a value that enables a feature that Russet does not have (see `is_in_vain`).
     pub fn refusal(&self) -> &'static str {
         match self.name() {
             name if name.starts_with("rdma-") => "No RDMA building support.",
@@ -191,7 +191,8 @@ macro_rules! directives {
         }
 
         impl Extensions {
-            /// Parses the values, so call it only when the configuration changes.
+            /// Parses the extension settings from their stored text in `config`. Call it only when the configuration
+            /// changes, to avoid repeated parsing.
             pub fn of(config: &Config) -> Extensions {
                 Extensions {$($($(
                     $x_field: extension::load(

@@ -1,8 +1,8 @@
 //! Settings that have no field in `Config`. That public struct is exhaustive, so adding a field would break its API.
 //!
-//! They must still travel with a `Config` through loading, CONFIG SET and CONFIG REWRITE. The field `rdma_bind` carries
-//! them, because its own directive never retains a value. It holds one sorted `name value` text for each setting that
-//! differs from its default. Only this file knows that representation.
+//! They must still travel with a `Config` through loading, CONFIG SET and CONFIG REWRITE. They are stored in the field
+//! `rdma_bind`, which is free because `rdma-bind` never retains a value. The field holds one sorted `name value` text
+//! for each setting that differs from its default. Only this file knows that representation.
 
 use super::choice::MaxmemoryPolicy;
 use super::directive::Directive;
@@ -69,7 +69,8 @@ pub(super) const fn with_adaptive(row: Directive) -> Directive {
     }
 }
 
-/// Keeps `rdma-bind` from overwriting the other settings in its field.
+/// Adapts the table row of `rdma-bind`, so that setting it does not overwrite the extension settings that are stored in
+/// the field `rdma_bind`.
 pub(super) const fn as_carrier(row: Directive) -> Directive {
     carried!("rdma-bind", Addresses, Addresses::default(), ..row)
 }

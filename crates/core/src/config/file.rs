@@ -2,7 +2,7 @@
 //!
 //! A redis.conf is lines of words ([`super::words`]); `#` begins a comment only at the start of a line; names are
 //! case-insensitive. A repeated directive overrides the earlier value, or extends it if the value is a list of rules.
-//! The command line is turned into such lines and read last. A file whose name ends in `.toml` is read by
+//! Command-line options are converted to redis.conf lines and read last. A file whose name ends in `.toml` is read by
 //! [`super::toml`].
 
 use crate::base::disk::reason;
@@ -65,31 +65,33 @@ impl Entry {
     }
 }
 
-/// A configuration and the lines that are not directives of the table, in order of appearance.
+/// A loaded configuration, and the lines that other modules interpret because they are not in the directive table. Each
+/// list of lines is in order of appearance.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
     /// The directives.
     pub config: Config,
     /// The `user` lines, which define ACL users. Each user name occurs once.
     pub users: Vec<Entry>,
-    /// `rename-command` lines, three words each; whether the command exists is not checked.
+    /// The `rename-command` lines, with three words each. The loader does not check that the command exists.
     pub rename_commands: Vec<Entry>,
     /// `loadmodule` lines.
     pub load_modules: Vec<Entry>,
     /// `sentinel` lines.
     pub sentinel: Vec<Entry>,
-    /// Names with a dot: settings of modules.
+    /// The lines whose name contains a dot, which are settings of modules.
     pub module_settings: Vec<Entry>,
     /// Directives that requested an unsupported feature, and were reset to their defaults.
     pub left_out: Vec<&'static Directive>,
-    /// Directives and module arguments that configure something that this server lacks. Their values are not kept.
+    /// The names of skipped directives and module arguments, which configure features that this server lacks. Their
+    /// values are not kept.
     pub skipped: Vec<String>,
 }
 
 /// Why a configuration was refused.
 #[derive(Debug)]
 pub enum LoadError {
-    /// A line is wrong.
+    /// A line is invalid.
     Line {
         /// The 1-based line number. None for a command-line option when no configuration file was given.
         number: Option<usize>,
@@ -183,9 +185,9 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
 pub struct CommandLine {
     /// The file, if the first argument names one.
     pub path: Option<Vec<u8>>,
-    /// A lone `-`, first or last: read standard input too.
+    /// Whether to read standard input too. A lone `-` as the first or last argument requests that.
     pub reads_stdin: bool,
-    /// The options as lines of a file.
+    /// The options, converted to redis.conf lines.
     pub options: Vec<u8>,
 }
 
@@ -244,8 +246,8 @@ const DEPTH_MAX: usize = 32;
 /// Obsolete directives of older servers. They are accepted with one value, and ignored.
 const FORGOTTEN: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
 
-/// Prefixes of directives of Redis's modules and of Valkey 9.2. Such a directive is skipped unless the directive table
-/// has it.
+/// Name prefixes of the directives of Redis's modules and of Valkey 9.2. A directive with such a prefix is skipped
+/// unless it is in the directive table.
 const SKIPPED: [&[u8]; 8] = [
     b"search-",
     b"ts-",
@@ -364,7 +366,8 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// The arguments of RedisBloom are pairs of a directive and its value. Those of other modules are skipped.
+    /// Records a `loadmodule` line. RedisBloom's arguments are applied as pairs of a directive and its value. The
+    /// arguments of other modules are skipped.
     fn add_module(&mut self, entry: Entry) -> Result<(), LoadError> {
         if BuiltInModule::of_path(&entry.words[1]).is_some_and(|module| module.name == "bf") {
             for pair in entry.words[2..].chunks(2) {
@@ -390,7 +393,7 @@ impl Loader<'_> {
     }
 }
 
-/// Resets directives that request unsupported features to their defaults, and returns them.
+/// Finds the directives that request unsupported features, resets each to its default, and returns those directives.
 fn leave_out_absent(config: &mut Config) -> Vec<&'static Directive> {
     let default = Config::default();
     let in_vain: Vec<&Directive> = DIRECTIVES.iter().filter(|directive| directive.is_in_vain(config)).collect();

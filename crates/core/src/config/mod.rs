@@ -36,7 +36,7 @@ pub const DEFRAG_IGNORE_BYTES_DEFAULT: u64 = 100 << 20;
 const BUS_SECRET_BYTES_MIN: usize = 16;
 
 impl Config {
-    /// Clamps values to the supported range, where Redis also accepts and silently clamps them.
+    /// Clamps out-of-range values to the supported range, for the directives whose values Redis also clamps silently.
     pub(crate) fn settle(&mut self) {
         self.hz = self.hz.clamp(1, 500);
         self.repl_backlog_size = self.repl_backlog_size.max(16 << 10);
@@ -54,7 +54,7 @@ impl Config {
         if self.cluster_port != 0 { self.cluster_port } else { client_port.saturating_add(10_000) }
     }
 
-    /// Must every peer on the bus present a certificate or prove that it knows the secret?
+    /// Whether every peer on the cluster bus must present a certificate or prove that it knows `cluster-bus-secret`.
     pub fn is_bus_authenticated(&self) -> bool {
         self.tls_cluster || self.cluster_bus_require_auth
     }

@@ -7,7 +7,7 @@ pub struct BuiltInModule {
     pub name: &'static str,
     /// The version whose commands are implemented: major * 10000 + minor * 100 + patch.
     pub version: i64,
-    /// The names of its shared library.
+    /// The file names under which the module's shared library is distributed.
     files: &'static [&'static str],
 }
 

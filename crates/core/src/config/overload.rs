@@ -7,7 +7,7 @@ use super::setting::{Line, Origin, Setting, Shape};
 use super::words::quote_if_needed;
 use crate::base::number::{parse_i64, parse_memory};
 
-/// The limits of one ACL user, over all its connections. Zero is no limit.
+/// The limits of one ACL user, applied to all its connections together. Zero means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UserLimit {
     pub commands_per_second: u64,
@@ -15,14 +15,14 @@ pub struct UserLimit {
     pub connections: u64,
 }
 
-/// `user-limit`, by the name of the user.
+/// The value of `user-limit`: the limits of each user, by user name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserLimits(pub BTreeMap<Vec<u8>, UserLimit>);
 
-/// `priority-subnets`.
+/// The value of `priority-subnets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subnets {
-    /// Addresses with the lengths of their prefixes.
+    /// Each subnet's address, and the length of its network prefix in bits.
     pub networks: Vec<(IpAddr, u32)>,
     pub has_unix_socket: bool,
 }

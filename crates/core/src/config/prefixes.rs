@@ -3,7 +3,7 @@
 pub const PREFIXES_MAX: usize = 32;
 pub const PREFIX_BYTES_MAX: usize = 64;
 
-/// The distinct prefixes, sorted.
+/// Splits `text` at spaces, and returns the distinct prefixes in sorted order.
 pub fn split_prefixes(text: &[u8]) -> Vec<&[u8]> {
     let mut prefixes: Vec<&[u8]> = text.split(|&byte| byte == b' ').filter(|prefix| !prefix.is_empty()).collect();
     prefixes.sort_unstable();

@@ -34,9 +34,9 @@ pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// The conditions that decide which directives CONFIG SET may change at this moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permit {
-    /// `enable-protected-configs` lets this client change protected directives.
+    /// Whether `enable-protected-configs` lets this client change protected directives.
     pub protected: bool,
-    /// The data is being loaded.
+    /// Whether the dataset is being loaded.
     pub loading: bool,
 }
 

@@ -7,11 +7,11 @@ use std::ops::Deref;
 /// The origin of a directive's arguments, which decides whether they replace or extend its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The first line of this name in a file or on the command line: the default is replaced.
+    /// The directive's first line in a file or on the command line. Its arguments replace the default value.
     FirstLine,
     /// A repeated line of this directive.
     FurtherLine,
-    /// CONFIG SET: the whole value is replaced.
+    /// The arguments come from CONFIG SET, and replace the whole value.
     Set,
 }
 
@@ -27,7 +27,7 @@ pub enum Shape {
         /// The maximum value.
         max: i64,
     },
-    /// Bytes, with a unit if one is given.
+    /// A size in bytes, with an optional unit.
     Memory {
         /// The minimum value, in bytes.
         min: i64,
@@ -80,7 +80,8 @@ pub trait Setting: Clone + PartialEq {
     }
 }
 
-/// The single word that most directives take.
+/// Returns the only element of `words`, or an error if there is not exactly one. Most directives take a single
+/// argument.
 pub(super) fn only_word<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], String> {
     match words {
         [word] => Ok(word),
@@ -263,7 +264,7 @@ impl Setting for Text {
 
 /// String validators that the directive table refers to.
 pub(super) mod check {
-    /// A file name, not a path.
+    /// Accepts a file name, but not a path. `empty` and `path` are the error messages for an empty name and for a path.
     pub fn filename(word: &[u8], empty: &'static str, path: &'static str) -> Result<(), &'static str> {
         if word.is_empty() {
             return Err(empty);
@@ -338,7 +339,7 @@ pub(super) mod check {
         Ok(())
     }
 
-    /// An address that nodes.conf can hold.
+    /// Accepts an address that has no character that would corrupt its line in nodes.conf.
     pub fn announced_ip(word: &[u8]) -> Result<(), &'static str> {
         if word.iter().any(|byte| !byte.is_ascii_graphic() || b",=@\"'\\".contains(byte)) {
             return Err("Announced IP contained invalid character");
@@ -408,7 +409,7 @@ pub(super) mod check {
         }
     }
 
-    /// `aof:` or `rdb:` before a file name.
+    /// Accepts a file name with the prefix `aof:` or `rdb:`, or an empty string.
     pub fn preload_file(word: &[u8]) -> Result<(), &'static str> {
         let is_known = word.is_empty() || word.starts_with(b"aof:") || word.starts_with(b"rdb:");
         if is_known { Ok(()) } else { Err("preload-file must be in the form aof:filename or rdb:filename") }

@@ -25,9 +25,9 @@ impl Setting for RdbCompression {
 /// One point of the `save` rule: save after `seconds` if at least `changes` keys changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {
-    /// Seconds since the last save, at least one.
+    /// The number of seconds that must have passed since the last save. It is at least 1.
     pub seconds: i64,
-    /// Changes since the last save.
+    /// The minimum number of changes since the last save.
     pub changes: i64,
 }
 
@@ -179,7 +179,7 @@ impl Setting for OutputBufferLimits {
 pub struct Addresses(pub Vec<Text>);
 
 impl Addresses {
-    /// More addresses than this are refused.
+    /// The maximum number of addresses.
     pub const COUNT_MAX: usize = 16;
 
     /// The addresses of `words`, separated by single spaces.
@@ -327,7 +327,7 @@ impl Setting for Notify {
 pub struct ShutdownFlags(pub u8);
 
 impl ShutdownFlags {
-    /// The flag names. The first has no bit; the name at index `i` has bit `i - 1`.
+    /// The flag names. The first, `default`, has no bit. Any other name at index `i` corresponds to bit `i - 1`.
     const NAMES: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
     /// Save even if no save points are configured.
     pub const SAVE: ShutdownFlags = ShutdownFlags(1);
@@ -377,9 +377,9 @@ impl Setting for ShutdownFlags {
 /// `replicaof`: the master's address. An empty host means that this server is a master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaOf {
-    /// Name or address, empty for none.
+    /// The master's hostname or IP address; empty if there is no master.
     pub host: Text,
-    /// Port, zero for none.
+    /// The master's port; zero if there is no master.
     pub port: u16,
 }
 
@@ -483,7 +483,7 @@ pub enum ThreadCount {
 }
 
 impl ThreadCount {
-    /// The number of threads for a process that may use this many CPUs. `Auto` leaves one CPU to background threads and
+    /// The number of threads for a process that may use `cpus` CPUs. `Auto` leaves one CPU to background threads and
     /// the kernel. Beyond 16 threads, the main thread is the bottleneck.
     pub fn count(self, cpus: usize) -> usize {
         match self {

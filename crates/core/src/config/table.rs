@@ -2,8 +2,8 @@
 //! CONFIG GET, SET and REWRITE, and the entry in the sample files. Defaults are those of Redis 8. Directives of Valkey
 //! and of older servers are listed too, so that their files load. A directive that Russet never reads is `UNUSED`, and
 //! one that enables a feature that Russet lacks is `ABSENT`; a test checks both flags against the source code.
-//! Immutable directives with either flag are hidden, so that they do not break tools that pass the result of CONFIG GET
-//! back to CONFIG SET.
+//! Immutable directives with either flag are hidden from CONFIG GET patterns, because they would break tools that pass
+//! the result of CONFIG GET back to CONFIG SET.
 
 use crate::base::notify::Notify;
 use crate::base::pinned::PinnedDatabases;
@@ -37,7 +37,7 @@ const fn int(min: i64, max: i64) -> Shape {
     Shape::Int { min, max }
 }
 
-/// Bytes within bounds.
+/// A size in bytes, within bounds.
 const fn memory(min: i64, max: i64) -> Shape {
     Shape::Memory { min, max }
 }

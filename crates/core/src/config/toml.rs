@@ -36,7 +36,8 @@ struct Pair {
     at: Entry,
 }
 
-/// All pairs in document order, not alphabetical order. That matters for `dir` and `include`.
+/// Parses the key-value pairs of a document. They are returned in document order, not alphabetical order, because the
+/// order matters for `dir` and `include`.
 fn pairs(content: &[u8]) -> Result<Vec<Pair>, LoadError> {
     let text = std::str::from_utf8(content)
         .map_err(|error| entry_at(content, error.valid_up_to()).error("a TOML file must be UTF-8"))?;

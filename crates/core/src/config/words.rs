@@ -52,7 +52,7 @@ pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
     if !word.is_empty() && word.iter().all(is_plain) { word.to_vec() } else { quote(word) }
 }
 
-/// The word that starts at the first byte, and what follows it.
+/// Parses the word at the start of `line`. Returns the unquoted word and the rest of the line.
 fn take_word(line: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
     let mut word = Vec::new();
     let mut rest = line;

@@ -29,12 +29,13 @@ impl Reply {
         }
     }
 
-    /// The reply that a stream begins with, and its length. None if more bytes are needed.
+    /// Parses the reply at the start of `stream`. Returns the reply and its length in bytes, or None if it is
+    /// incomplete.
     pub fn parse(stream: &[u8]) -> Result<Option<(Reply, usize)>, BrokenReply> {
         Reply::parse_up_to(stream, REPLY_BYTES_MAX)
     }
 
-    /// Like `parse`, with another limit for bulk strings.
+    /// Like `parse`, but limits bulk strings to `bulk_bytes_max` bytes.
     pub fn parse_up_to(stream: &[u8], bulk_bytes_max: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
         parse(stream, 0, bulk_bytes_max)
     }

@@ -20,11 +20,11 @@ pub enum CommandError {
     OutOfRange,
     /// The key must exist.
     NoSuchKey,
-    /// Wrong number of arguments for this command (full name, lower case).
+    /// The command has the wrong number of arguments. The field is its full name in lower case.
     Arity(Cow<'static, str>),
     /// The result of an addition does not fit 64 bits.
     IncrOverflow,
-    /// An expiry time is out of range for this command.
+    /// An expiry time is out of range. The field is the name of the command.
     InvalidExpire(&'static str),
     /// A string would exceed proto-max-bulk-len.
     StringTooLong,
@@ -36,9 +36,9 @@ pub enum CommandError {
     TimeoutNegative,
     /// A timeout is out of range.
     TimeoutRange,
-    /// `ERR` and a text.
+    /// An error with the code `ERR` and this message.
     Err(Cow<'static, str>),
-    /// A whole line with a code of its own (`NOAUTH ...`, `OOM ...`).
+    /// A complete error line that starts with its own code, such as `NOAUTH` or `OOM`.
     Coded(Cow<'static, str>),
 }
 

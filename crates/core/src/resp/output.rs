@@ -1,5 +1,6 @@
-//! A client's output queue: plain bytes, long values that are sent without copying, and unbounded replies that are
-//! generated as the client reads them.
+//! A client's output queue. It consists of a queue of *pieces*, followed by a *tail* buffer to which replies are
+//! appended. A piece holds plain bytes, a long value that is sent without copying, bytes that were moved to a file
+//! (`spill`), or an unbounded reply that is generated as the client reads it.
 
 mod detached;
 pub(crate) mod spill;
@@ -22,7 +23,8 @@ const LENT_MAX: usize = 16 * 1024;
 /// When more than this many bytes of the tail buffer have been sent, the buffer moves into the queue of pieces, and is
 /// freed once it is fully sent. Unsent bytes therefore never need to be shifted.
 const SENT_MAX: usize = 64 * 1024;
-/// A long output is a chain of chunks of this size. One buffer would need up to three times the memory while it doubles.
+/// A long output is stored as a chain of chunks of this size. A single buffer would need up to three times the memory
+/// while its capacity doubles.
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Up to this many bytes that precede a shared value are copied into a separate piece, so that the tail buffer can be
 /// reused.
@@ -41,7 +43,7 @@ pub trait LongReply: Debug {
     fn left_bytes_min(&self) -> u64;
     /// The bytes of memory that this reply keeps alive.
     fn memory_bytes(&self) -> usize;
-    /// The part of `memory_bytes` that it does not share with a key.
+    /// The part of `memory_bytes` that this reply does not share with a key.
     fn owned_bytes(&self) -> usize {
         0
     }
@@ -63,7 +65,8 @@ impl Piece {
         if let Piece::Spilled(extent) = self { extent.len() } else { self.bytes().len() }
     }
 
-    /// Does the piece need `Output::write_on` before it can be sent?
+    /// Whether the piece must be generated or read back from a spill file, by `Output::write_on`, before it can be
+    /// sent.
     fn is_deferred(&self) -> bool {
         matches!(self, Piece::Long(_) | Piece::Spilled(_))
     }
@@ -85,7 +88,7 @@ impl Piece {
             Piece::Bytes(bytes) => bytes.capacity(),
             Piece::Blob(blob) => blob.len(),
             Piece::Long(long) => long.memory_bytes(),
-            // Client limits count the whole reply, wherever it is stored.
+            // Spilled bytes count too, because client limits apply to the whole reply, wherever it is stored.
             Piece::Spilled(extent) => extent.len(),
         }
     }
@@ -98,14 +101,15 @@ pub struct Mark {
     offset: usize,
 }
 
-/// A queue of bytes with cheap appending. Bounded by the client's output limits, which the owner checks.
+/// A queue of unsent bytes with cheap appending. It has no limit of its own: its owner checks the client's output
+/// buffer limits.
 #[derive(Debug, Default)]
 pub struct Output {
     tail: Vec<u8>,
     pieces: VecDeque<Piece>,
     /// The number of fully sent pieces, which is also the sequence number of the first queued piece.
     first_piece: u64,
-    /// Bytes of the first piece (or of the tail) already sent.
+    /// The bytes already sent from the first piece, or from the tail buffer if there are no pieces.
     sent: usize,
     /// Bytes in `pieces`, sent or not.
     queued: usize,
@@ -113,9 +117,10 @@ pub struct Output {
     owned: usize,
     /// The number of long replies in `pieces`.
     long_replies: usize,
-    /// Bytes sent since the beginning.
+    /// The total number of bytes sent since this output was created.
     sent_total: u64,
-    /// The file to which this output may be spilled. Only the outputs of connections have one.
+    /// The spill files to which this output may be moved when memory is short. Only the outputs of connections have
+    /// them.
     spill: Option<Arc<Spill>>,
     /// The part of `queued` that is in the spill file.
     spilled: usize,
@@ -135,7 +140,7 @@ impl Output {
         self.sent_total + self.len() as u64
     }
 
-    /// The number of unsent bytes before this position.
+    /// The number of unsent bytes before `position`, which is an earlier result of the method `position`.
     pub fn len_before(&self, position: u64) -> usize {
         usize::try_from(position.saturating_sub(self.sent_total)).unwrap_or(usize::MAX).min(self.len())
     }
@@ -245,7 +250,7 @@ impl Output {
         }
     }
 
-    /// Number of separate pieces, as CLIENT LIST's `oll` counts reply nodes.
+    /// The number of queued pieces. It corresponds to the number of reply nodes that CLIENT LIST reports as `oll`.
     pub fn piece_count(&self) -> usize {
         self.pieces.len()
     }
@@ -256,7 +261,8 @@ impl Output {
         if self.long_replies == 0 && self.len() <= LENT_MAX { 0 } else { self.len() }
     }
 
-    /// Gives this output an empty pooled buffer if it has none. Buffers are pooled so that idle clients hold no memory.
+    /// Makes the empty, pooled `buffer` this output's tail buffer, unless it already has one. Buffers are pooled so
+    /// that idle clients hold no memory.
     pub fn lend(&mut self, buffer: Vec<u8>) {
         if self.tail.capacity() == 0 {
             self.tail = buffer;
@@ -363,7 +369,7 @@ impl Output {
         }
     }
 
-    /// Appends all of another output.
+    /// Moves all bytes of `other` to the end of this output.
     pub fn append(&mut self, other: &mut Output) {
         for piece in other.pieces.drain(..) {
             match piece {
@@ -405,7 +411,7 @@ impl Output {
         self.owned += self.pieces[index].owned_bytes();
     }
 
-    /// Drops everything from a mark on.
+    /// Discards everything that was appended after `mark`.
     pub fn truncate(&mut self, mark: Mark) {
         let index = (mark.piece - self.first_piece) as usize;
         if index < self.pieces.len() {
@@ -425,7 +431,8 @@ impl Output {
         self.tail.truncate(mark.offset);
     }
 
-    /// Returns the first `len_max` unsent bytes as up to `N` slices, in order.
+    /// Returns the first `len_max` unsent bytes as up to `N` slices in order, together with the number of slices that
+    /// are filled.
     pub fn slices<const N: usize>(&self, len_max: usize) -> ([IoSlice<'_>; N], usize) {
         let mut slices = [IoSlice::new(&[]); N];
         let (mut count, mut left) = (0, len_max);
@@ -444,7 +451,8 @@ impl Output {
         (slices, count)
     }
 
-    /// The shared value that the slice with this index is a part of.
+    /// The shared value that slice number `index` of `slices` points into. None if that slice is not part of a shared
+    /// value.
     pub fn blob_at(&self, index: usize) -> Option<&Shared<Vec<u8>>> {
         if let Piece::Blob(blob) = self.pieces.get(index)? { Some(blob) } else { None }
     }
@@ -531,7 +539,7 @@ mod tests {
             out.advance(100_000);
             assert_eq!((address(&out) - start, out.len()), (sent, LEN - sent));
         }
-        // Later output is appended after it.
+        // Later output is appended after the remaining unsent bytes.
         out.tail().extend_from_slice(b"next");
         out.advance(LEN - LEN / 100_000 * 100_000 + 1);
         assert_eq!((out.to_vec(), out.position()), (b"ext".to_vec(), LEN as u64 + 4));

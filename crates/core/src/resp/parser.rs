@@ -1,5 +1,6 @@
-//! The request parser. It is incremental: called again with more bytes of an unfinished request, it resumes where it
-//! stopped, so a request that trickles in costs no more than one that comes at once.
+//! The request parser. It is incremental: when called again with more bytes of an unfinished request, it resumes where
+//! it stopped. A request that arrives in many small reads therefore costs no more than one that arrives in a single
+//! read.
 
 use std::fmt;
 use std::ops::Range;
@@ -59,7 +60,7 @@ pub struct RequestLimits {
 pub enum ArgAt {
     /// `len` bytes from `start`, counted from the request's first byte.
     Buffer { start: usize, len: usize },
-    /// The n-th argument that has an allocation of its own.
+    /// The argument has an allocation of its own. The field is its index among such arguments of the request.
     Big(usize),
 }
 
@@ -71,7 +72,7 @@ const ARGS_KEPT: usize = 4096;
 pub enum Status {
     /// A whole request of `consumed` bytes; its arguments are in `Parser::args`.
     Complete { consumed: usize },
-    /// A whole inline request; its arguments had to be unquoted.
+    /// A complete inline request of `consumed` bytes. `argv` holds its unquoted arguments.
     Inline { consumed: usize, argv: Vec<Vec<u8>> },
     /// An empty request of `consumed` bytes: a blank line or `*0`.
     Nothing { consumed: usize },
@@ -89,7 +90,7 @@ pub struct Parser {
     pub args: Vec<ArgAt>,
     /// The number of arguments not parsed yet; zero before the array header is parsed.
     left: usize,
-    /// The length of the argument whose header was read.
+    /// The length of the current argument, once its header has been parsed.
     bulk_len: Option<usize>,
     /// Bytes of the buffer that are parsed.
     pos: usize,
@@ -129,7 +130,8 @@ impl Parser {
         self.left == 0 && !self.args.is_empty()
     }
 
-    /// Continues parsing `buf`, which starts at the request's first byte and holds at least what it held last time.
+    /// Continues parsing `buf`, which starts at the request's first byte and must include all the bytes passed to the
+    /// previous call.
     ///
     /// # Errors
     /// When the bytes are not a valid request; the connection must be closed.
@@ -216,7 +218,8 @@ pub fn parse_complete(buf: &[u8], start: usize, args: &mut Vec<Range<u32>>) -> O
     Some(pos)
 }
 
-/// The number in a valid line of this kind, and the offset of the next line.
+/// Parses the header line at `at`, which must start with the type byte `kind`. Returns its number and the offset of the
+/// next line. None if the line is incomplete or invalid.
 #[inline(always)]
 fn header(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     const NUMBER_MAX: i64 = i32::MAX as i64;
@@ -336,7 +339,7 @@ pub fn split_args(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Appends the text up to the closing quote, and returns the offset after it.
+/// Appends the unescaped text from `at` up to the closing `quote` to `word`. Returns the offset after that quote.
 fn unquote(line: &[u8], mut at: usize, quote: u8, word: &mut Vec<u8>) -> Option<usize> {
     loop {
         let byte = *line.get(at)?;

@@ -45,7 +45,7 @@ impl<'a> Reply<'a> {
         self.proto == Proto::Resp3
     }
 
-    /// Bytes written and not sent.
+    /// The number of unsent bytes in the output.
     pub fn len(&self) -> usize {
         self.out.len()
     }
@@ -62,7 +62,8 @@ impl<'a> Reply<'a> {
         self.len() >= SLICE_BYTES
     }
 
-    /// Removes and returns the output after length `start`. That part must not contain a shared value.
+    /// Removes and returns the bytes that were written since `len` returned `start`. They must not include a shared
+    /// value.
     pub fn split_off(&mut self, start: usize) -> Vec<u8> {
         self.out.split_off_last(self.len() - start)
     }
@@ -126,14 +127,14 @@ impl<'a> Reply<'a> {
         write_bulk(self.out.reserve(bytes.len() + FRAMING_BYTES_MAX), bytes);
     }
 
-    /// One bulk string for each of `lens`, from consecutive parts of `bytes`.
+    /// Splits `bytes` into consecutive parts with the lengths in `lens`, and writes each part as a bulk string.
     pub(crate) fn bulks(&mut self, mut bytes: &[u8], lens: &[usize]) {
         for part in lens.iter().map_while(|&len| bytes.split_off(..len)) {
             write_bulk(self.out.reserve(part.len() + FRAMING_BYTES_MAX), part);
         }
     }
 
-    /// A bulk string from a text, with the bytes embedded by `base::shown` restored.
+    /// Writes `text` as a bulk string, restoring the non-UTF-8 bytes that `base::shown` embedded in it.
     pub fn bulk_shown(&mut self, text: &str) {
         let mut bytes = Vec::with_capacity(text.len());
         write_shown(text, &mut bytes);
@@ -156,7 +157,7 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
-    /// A bulk string that is stored compressed.
+    /// Decompresses `value`, and writes it as a bulk string.
     pub fn bulk_compressed(&mut self, value: CompressedRef<'_>) {
         self.out.reserve(value.plain_len() + FRAMING_BYTES_MAX);
         self.header(b'$', value.plain_len() as i64);
@@ -164,7 +165,7 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
-    /// A long bulk string, whose buffer becomes a part of the output.
+    /// Writes a long bulk string without copying it: `bytes` is moved into the output.
     pub fn bulk_owned(&mut self, bytes: Vec<u8>) {
         self.header(b'$', bytes.len() as i64);
         self.out.push_buffer(bytes);
@@ -200,17 +201,17 @@ impl<'a> Reply<'a> {
         self.header(b'*', count as i64);
     }
 
-    /// The header of a map of `count` pairs; RESP2: an array of twice as many.
+    /// Writes the header of a map of `count` pairs. In RESP2, it is an array of `2 * count` elements.
     pub fn map(&mut self, count: usize) {
         if self.is_resp3() { self.header(b'%', count as i64) } else { self.header(b'*', count as i64 * 2) }
     }
 
-    /// The header of a set; RESP2: an array.
+    /// Writes the header of a set. In RESP2, it is an array.
     pub fn set(&mut self, count: usize) {
         self.header(if self.is_resp3() { b'~' } else { b'*' }, count as i64);
     }
 
-    /// The header of an out-of-band push; RESP2: an array.
+    /// Writes the header of an out-of-band push. In RESP2, it is an array.
     pub fn push(&mut self, count: usize) {
         self.header(if self.is_resp3() { b'>' } else { b'*' }, count as i64);
     }
@@ -220,7 +221,7 @@ impl<'a> Reply<'a> {
         self.header(b'|', count as i64);
     }
 
-    /// A boolean; RESP2: 1 or 0.
+    /// Writes a boolean. In RESP2, it is the integer 1 or 0.
     pub fn bool(&mut self, value: bool) {
         self.raw(match (self.is_resp3(), value) {
             (true, true) => b"#t\r\n",
@@ -241,7 +242,7 @@ impl<'a> Reply<'a> {
         tail.extend_from_slice(b"\r\n");
     }
 
-    /// A big number in decimal; RESP2: a bulk string.
+    /// Writes a big number from its decimal digits. In RESP2, it is a bulk string.
     pub fn big_number(&mut self, digits: &[u8]) {
         if !self.is_resp3() {
             return self.bulk(digits);
@@ -306,7 +307,7 @@ impl<'a> Reply<'a> {
 /// Appends a command as an array of bulk strings.
 pub fn write_command(bytes: &mut Vec<u8>, argv: &[&[u8]]) {
     let len: usize = argv.iter().map(|arg| arg.len() + 16).sum();
-    // With some spare capacity, a short command after a huge one does not double the buffer.
+    // Reserve some spare capacity, so that a short command after a huge one does not double the buffer.
     bytes.reserve(len + len / 64 + 32);
     match argv.len() {
         count @ 0..10 => bytes.extend_from_slice(&[b'*', b'0' + count as u8, b'\r', b'\n']),

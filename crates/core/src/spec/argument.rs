@@ -44,7 +44,7 @@ pub struct Argument {
     pub key_spec: Option<u8>,
     pub since: Option<&'static str>,
     pub deprecated_since: Option<&'static str>,
-    /// How clients should show it, if not by its name.
+    /// The text that clients should display for the argument, if it differs from `name`.
     pub display: Option<&'static str>,
     pub is_optional: bool,
     pub is_multiple: bool,

@@ -24,7 +24,7 @@ bits! {
 /// Where to begin looking for keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// At this argument.
+    /// At the argument with this index.
     Index(i64),
     /// After this keyword, which is searched for from the given argument index. A negative index searches backward from
     /// the end.
@@ -67,7 +67,8 @@ impl KeySpec {
         KeySpec::range(index, 0, 1, flags)
     }
 
-    /// Keys from `index` to `last` (relative, or negative from the end), every `step`.
+    /// Every `step`th argument from `index` to `last` is a key. `last` is relative to `index`, or to the end of the
+    /// request if it is negative.
     pub const fn range(index: i64, last: i64, step: i64, flags: KeyFlags) -> KeySpec {
         KeySpec { flags, begin: Begin::Index(index), find: Find::Range { last, step, limit: 0 } }
     }
@@ -77,7 +78,7 @@ impl KeySpec {
         KeySpec { flags, begin: Begin::Index(index), find: Find::KeyNum { index: 0, first: 1, step: 1 } }
     }
 
-    /// The argument after a keyword.
+    /// One key: the argument after `keyword`, which is searched for from the argument index `from`.
     pub const fn after(keyword: &'static str, from: i64, flags: KeyFlags) -> KeySpec {
         KeySpec { flags, begin: Begin::Keyword(keyword, from), find: Find::Range { last: 0, step: 1, limit: 0 } }
     }
@@ -87,7 +88,8 @@ impl KeySpec {
         KeySpec { flags, begin: Begin::Unknown, find: Find::Unknown }
     }
 
-    /// The positions in `argv` of the keys of this specification. None where the request does not fit it.
+    /// The positions in `argv` of the keys that this specification describes. None if the request does not match the
+    /// specification.
     pub fn positions(&self, argv: &[&[u8]]) -> Option<Vec<usize>> {
         let argc = argv.len() as i64;
         let begin = match self.begin {
@@ -176,7 +178,8 @@ pub(super) fn store_of_sort(argv: &[&[u8]]) -> Option<usize> {
     store
 }
 
-/// Where GEORADIUS and GEORADIUSBYMEMBER store their result: after the last STORE or STOREDIST.
+/// The position of the destination key of GEORADIUS or GEORADIUSBYMEMBER: the argument after the last STORE or
+/// STOREDIST.
 pub(super) fn store_of_georadius(argv: &[&[u8]]) -> Option<usize> {
     // Options cannot appear before index 5, the unit argument of GEORADIUS.
     let mut at = 5;

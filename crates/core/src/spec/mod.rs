@@ -131,7 +131,7 @@ impl Group {
     }
 }
 
-/// How many arguments a command takes, its own name counted (for a subcommand: both names).
+/// The number of arguments that a command takes, including its name. For a subcommand, both names are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arity {
     /// Exactly this many arguments.
@@ -150,7 +150,7 @@ impl Arity {
         }
     }
 
-    /// As COMMAND INFO shows it: negative for a minimum.
+    /// The arity as COMMAND INFO reports it. A minimum is reported as a negative number.
     pub const fn number(self) -> i64 {
         match self {
             Arity::Exactly(n) => n as i64,
@@ -162,7 +162,7 @@ impl Arity {
 /// A command's metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandInfo {
-    /// Lower case. A subcommand's own name, without its container's.
+    /// The command's name in lower case. For a subcommand, it excludes the name of the container command.
     pub name: &'static str,
     /// Number of arguments.
     pub arity: Arity,
@@ -174,9 +174,9 @@ pub struct CommandInfo {
     pub complexity: &'static str,
     /// A description in one sentence.
     pub summary: &'static str,
-    /// Properties.
+    /// The command's flags, as COMMAND INFO reports them.
     pub flags: Flags,
-    /// ACL categories beyond those that follow from the flags (`all_categories`).
+    /// The ACL categories that are not implied by `flags`. `all_categories` returns the complete set.
     pub categories: Categories,
     /// The command's key specifications.
     pub keys: &'static [KeySpec],
@@ -252,7 +252,7 @@ impl CommandInfo {
         }
         match self.name {
             "sort" => found.extend(key::store_of_sort(argv).map(|at| (at, OVERWRITE))),
-            // If the keyword is repeated, the last occurrence counts.
+            // If STORE or STOREDIST is repeated, the last occurrence names the destination key.
             "georadius" | "georadiusbymember" => {
                 found.extend(key::store_of_georadius(argv).map(|at| (at, OVERWRITE)));
             }

@@ -1,8 +1,9 @@
 //! The global allocator, jemalloc, and the byte counters from which `used_memory` is computed.
 //!
-//! jemalloc keeps, per thread, the bytes ever allocated and ever freed, in usable sizes. Reading the two numbers of
-//! one's own thread costs two loads, so `used_memory` is exact and free. The allocator itself publishes the balance
-//! of every other thread at each 64 KiB that the thread allocates or frees (`track_other_threads`).
+//! jemalloc keeps, per thread, the bytes ever allocated and ever freed, in usable sizes. Their difference is the
+//! thread's *balance*. A thread reads its own counters with two loads, so `used_memory` is exact for the calling thread
+//! and costs almost nothing. The allocator publishes the balance of every other thread each time that thread has
+//! allocated or freed 64 KiB (`track_other_threads`).
 //!
 //! jemalloc is built with size classes 8 bytes apart (build.rs), so a class need not be 16-byte aligned: every alignment
 //! above 8 is asked for explicitly.
@@ -76,7 +77,8 @@ const PLAIN_ALIGN_MAX: usize = 8;
 /// The largest alignment that is obtained by rounding up the size, since size classes that are multiples of it are
 /// aligned to it. Lua requests this alignment, and an explicit alignment flag would make allocation twice as slow.
 const ROUNDED_ALIGN: usize = 16;
-/// The page size for which jemalloc configures itself. On aarch64 Linux it is the largest that a kernel may use.
+/// The page size for which jemalloc configures itself. On aarch64 Linux, it is the largest page size that a kernel may
+/// use.
 const PAGE_BYTES: usize = match (cfg!(target_arch = "aarch64"), cfg!(target_vendor = "apple")) {
     (true, true) => 16 * 1024,
     (true, false) if cfg!(target_os = "linux") => 64 * 1024,
@@ -172,7 +174,8 @@ thread_local! {
     static IS_READER: Cell<bool> = const { Cell::new(false) };
     /// The part of this thread's net allocations that `used_memory` excludes.
     static ELSEWHERE: Cell<i64> = const { Cell::new(0) };
-    /// Does a simulator run on this thread? Simulators on different threads must not affect each other.
+    /// Whether a simulator runs on this thread. If so, memory accounting stays local to the thread, because simulators
+    /// on different threads must not affect each other.
     static IS_SIMULATOR: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -185,7 +188,7 @@ fn find_counters() -> (*const u64, *const u64) {
     let read = |name: &[u8]| {
         let mut pointer: *const u64 = std::ptr::null();
         let mut len = size_of::<*const u64>();
-        // SAFETY: the name is NUL-terminated; the two controls write one pointer of that size.
+        // SAFETY: the name is NUL-terminated; each of the two controls writes one pointer, which is `len` bytes long.
         let code =
             unsafe { ffi::mallctl(name.as_ptr().cast(), (&raw mut pointer).cast(), &mut len, std::ptr::null_mut(), 0) };
         assert!(code == 0 && !pointer.is_null(), "jemalloc is built with thread statistics");
@@ -264,8 +267,8 @@ fn publish(balance: i64) {
     });
 }
 
-/// Excludes `bytes` more (or fewer, if negative) from `used_memory`. For memory that is allocated but untouched, and so
-/// not resident.
+/// Excludes `bytes` additional bytes from `used_memory`; a negative number includes them again. Use it for memory that
+/// is allocated but untouched, and therefore not resident.
 pub fn set_aside(bytes: i64) {
     if IS_SIMULATOR.get() {
         return ELSEWHERE.set(ELSEWHERE.get() + bytes);
@@ -273,13 +276,13 @@ pub fn set_aside(bytes: i64) {
     OTHERS.fetch_sub(bytes, Ordering::Relaxed);
 }
 
-/// Bytes in use by the program: this thread's balance plus what the others published.
+/// The bytes in use by the program: this thread's net allocations, plus those that other threads have published.
 #[inline]
 pub fn used_memory() -> usize {
     (thread_balance() - ELSEWHERE.get() + OTHERS.load(Ordering::Relaxed)).max(0) as usize
 }
 
-/// Runs `work`, and returns by how many bytes it has changed this thread's balance.
+/// Runs `work`. Returns its result, and the net number of bytes that this thread allocated meanwhile.
 #[inline]
 pub fn measure<T>(work: impl FnOnce() -> T) -> (T, i64) {
     let before = thread_balance();
@@ -312,7 +315,8 @@ pub struct AllocatorStats {
     pub retained: usize,
 }
 
-/// Reads the allocator's statistics (refreshing its epoch: some microseconds).
+/// Reads the allocator's statistics. This first refreshes them by advancing jemalloc's epoch, which takes a few
+/// microseconds.
 #[cfg(not(any(miri, fuzzing)))]
 pub fn allocator_stats() -> AllocatorStats {
     let mut epoch: u64 = 1;
@@ -351,7 +355,7 @@ pub fn allocator_stats() -> AllocatorStats {
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Run {
-    /// The number of free regions.
+    /// The number of free regions in the run. A region holds one allocation.
     pub free: usize,
     /// The total number of regions; zero if the allocator does not know.
     pub places: usize,
@@ -374,8 +378,8 @@ pub(super) unsafe fn runs_of<const N: usize>(addresses: &[usize; N]) -> [Run; N]
     });
     let mut runs = [Run::default(); N];
     let mut len = size_of_val(&runs);
-    // SAFETY: the control looks up an array of addresses of allocations and writes three numbers for each, or nothing if it is
-    // not there.
+    // SAFETY: the control reads an array of addresses of allocations, and writes three numbers for each. If jemalloc
+    // lacks the control, nothing is written.
     unsafe {
         let asked = addresses.as_ptr().cast_mut().cast();
         ffi::mallctlbymib(mib.as_ptr(), 3, runs.as_mut_ptr().cast(), &mut len, asked, size_of_val(addresses));

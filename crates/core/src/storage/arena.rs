@@ -6,7 +6,7 @@ use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 type Alloc = unsafe extern "C" fn(*mut Hooks, *mut c_void, usize, usize, *mut bool, *mut bool, c_uint) -> *mut c_void;
-/// Receives the address and the length of a mapping. It must not allocate.
+/// A callback that receives the address and the length of each new memory mapping of the arena. It must not allocate.
 type Advise = fn(usize, usize);
 
 /// jemalloc's `extent_hooks_t`.
@@ -28,8 +28,8 @@ pub fn use_data_arena() {
 
 /// Sets whether the arena keeps unused pages for hours or only for seconds. `alloc::purge` returns them in either case.
 pub fn keep_unused_pages(keeps: bool) {
-    // Use a long decay time instead of disabling decay, with which every freed page would wake the allocator's
-    // background thread.
+    // Use a long decay time instead of disabling decay. With decay disabled, every freed page would wake the
+    // allocator's background thread.
     let mut decay_ms: isize = 6 * 3600 * 1000;
     // SAFETY: both controls have the type `ssize_t`.
     unsafe {
@@ -88,7 +88,8 @@ unsafe extern "C" fn alloc(
     mapping
 }
 
-/// Reads a control into `old`, and sets it to `new`. Either may be null.
+/// Reads the jemalloc control `name` into `old`, and sets it to `new`. Either pointer may be null. Returns true on
+/// success.
 ///
 /// # Safety
 /// `T` must be the type of the control, and the new value must be valid for it.

@@ -5,8 +5,8 @@
 //! ```text
 //! | refs u32 | capacity u32 | content: capacity bytes, always initialised ... |
 //! ```
-//! The content may hold pointers to bytes out of line (see `large`). `Contents` is notified when the bytes were copied
-//! and when they are about to be freed, so that it can count those pointers.
+//! The content may hold pointers to separately allocated entries (see `large`). `Contents` is notified after the bytes
+//! are copied and before they are freed, so that it can update the reference counts of those entries.
 
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -88,7 +88,7 @@ impl<C: Contents> Block<C> {
     /// before it is read.
     unsafe fn begin(raw: *mut u8, layout: Layout, capacity: usize) -> Block<C> {
         let Some(header) = NonNull::new(raw.cast::<Header>()) else { handle_alloc_error(layout) };
-        // SAFETY: the allocation is aligned for Header and large enough; nobody else knows of it.
+        // SAFETY: the allocation is aligned for Header and large enough; no other pointer to it exists.
         unsafe { header.write(Header { refs: AtomicU32::new(1), capacity: capacity as u32 }) };
         Block { header, contents: PhantomData }
     }
@@ -150,8 +150,8 @@ impl<C: Contents> Block<C> {
 
     #[inline]
     fn header(&self) -> &Header {
-        // SAFETY: the allocation lives until the last Block to it is dropped; the header is never written but
-        // through its atomic.
+        // SAFETY: the allocation lives until the last Block to it is dropped; only the header's atomic reference count
+        // is ever modified.
         unsafe { self.header.as_ref() }
     }
 
@@ -189,7 +189,7 @@ impl<C: Contents> Drop for Block<C> {
         let capacity = self.capacity();
         // SAFETY: the count reached zero: nobody else can see these bytes.
         C::freed(unsafe { slice::from_raw_parts_mut(self.content(), capacity) });
-        // SAFETY: allocated in `zeroed` with this very layout, and this was the last owner.
+        // SAFETY: allocated in `zeroed` with the same layout, and this was the last owner.
         unsafe { dealloc(self.header.as_ptr().cast(), Self::layout(capacity)) };
     }
 }
@@ -200,7 +200,7 @@ pub fn capacity_for(content: usize) -> usize {
     size_class(content + HEADER_BYTES) - HEADER_BYTES
 }
 
-/// The least allocator size class that holds `bytes`.
+/// The smallest allocator size class that holds `bytes`.
 pub fn size_class(bytes: usize) -> usize {
     if bytes <= 64 {
         return bytes.next_multiple_of(8).max(8);

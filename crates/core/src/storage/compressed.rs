@@ -25,12 +25,12 @@ const LEVEL: i32 = 3;
 const HEADER_BYTES: usize = 11;
 const _: () = assert!(PLAIN_BYTES_MAX < 1 << 24);
 
-/// The counters of one server, which all its threads update.
+/// The compression statistics of one server, which all its threads update.
 #[derive(Debug, Default)]
 pub struct Totals {
     /// Entries with a compressed value.
     pub values: AtomicUsize,
-    /// An estimate of the additional memory that they would take uncompressed.
+    /// An estimate of the additional memory that the compressed values would take if they were uncompressed.
     pub saved_bytes: AtomicUsize,
     /// Trained dictionaries in use.
     pub dictionaries: AtomicUsize,
@@ -39,8 +39,8 @@ pub struct Totals {
     pub background_us: AtomicU64,
 }
 
-/// Compresses with one dictionary, or without any. Its tables are several times the size of those for decompression, so
-/// values do not keep it alive.
+/// Compresses with one dictionary, or without any. The compression tables are several times as large as the
+/// decompression tables, so compressed values keep only the `Dictionary` alive, not the encoder.
 #[derive(Clone)]
 pub struct Encoder {
     tables: Option<CDict<'static>>,
@@ -56,7 +56,8 @@ struct Dictionary {
     _charge: Option<Charge>,
 }
 
-/// The dictionary and the sizes of a compressed value that has been overwritten.
+/// The dictionary and the sizes of a compressed value that has been overwritten. They help to choose the dictionary for
+/// the key's new value.
 pub struct Predecessor {
     dictionary: Arc<Dictionary>,
     plain_len: u32,
@@ -87,10 +88,12 @@ impl Encoder {
         Encoder { tables: None, dictionary }
     }
 
-    /// Trains a dictionary of up to `bytes_max` on concatenated samples. None if zstd cannot use them.
+    /// Trains a dictionary of up to `bytes_max` bytes. `samples` holds the concatenated samples, and `lengths` the
+    /// length of each. Returns None if zstd cannot train on them.
     pub fn train(totals: &Arc<Totals>, samples: &[u8], lengths: &[usize], bytes_max: usize) -> Option<Encoder> {
         assert_eq!(lengths.iter().try_fold(0usize, |sum, &len| sum.checked_add(len)), Some(samples.len()));
-        // The safe interface searches for parameters, which takes several times the CPU time and memory.
+        // Use zstd's raw interface with fixed parameters. The safe interface searches for parameters, which takes
+        // several times the CPU time and memory.
         let parameters = zstd_sys::ZDICT_fastCover_params_t {
             k: 512,
             d: 8,
@@ -104,16 +107,17 @@ impl Encoder {
             zParams: zstd_sys::ZDICT_params_t { compressionLevel: LEVEL, notificationLevel: 0, dictID: 0 },
         };
         let (mut content, count) = (vec![0u8; bytes_max], u32::try_from(lengths.len()).ok()?);
-        // SAFETY: the buffers have the stated lengths, and those of the samples add up to `samples`.
+        // SAFETY: the buffers have the stated lengths, and `lengths` adds up to the length of `samples`.
         let len = unsafe {
             let (into, from) = (content.as_mut_ptr().cast(), samples.as_ptr().cast());
             zstd_sys::ZDICT_trainFromBuffer_fastCover(into, bytes_max, from, lengths.as_ptr(), count, parameters)
         };
-        // Error codes are small negative numbers.
+        // zstd returns an error as a small negative number. As a `usize` it is out of range, so `get` returns None.
         Encoder::with_content(totals, content.get(..len)?, None)
     }
 
-    /// An encoder for a trained dictionary, to which any bytes may have been appended. The dictionary keeps `charge`.
+    /// Creates an encoder from the bytes of a trained dictionary, to which arbitrary bytes may have been appended.
+    /// `charge` is released when the dictionary is freed.
     pub(crate) fn with_content(totals: &Arc<Totals>, content: &[u8], charge: Option<Charge>) -> Option<Encoder> {
         let (compressing, decompressing) = (tables_of(content)?, DDict::try_create(content)?);
         let content = (frame_of(content, Some(&compressing))?.into(), content.len());
@@ -129,7 +133,7 @@ impl Encoder {
         Some(Encoder { tables: Some(tables_of(&dictionary.content())?), dictionary })
     }
 
-    /// The bytes of its dictionary, which must be trained.
+    /// The bytes of this encoder's dictionary, which must be trained.
     pub(crate) fn content(&self) -> Vec<u8> {
         self.dictionary.content()
     }
@@ -146,7 +150,7 @@ impl Encoder {
         self.tables.is_some()
     }
 
-    /// Does any value refer to its dictionary?
+    /// Whether any value refers to this encoder's dictionary.
     pub fn has_values(&self) -> bool {
         Arc::strong_count(&self.dictionary) > 1
     }
@@ -171,7 +175,7 @@ fn tables_of(content: &[u8]) -> Option<CDict<'static>> {
 }
 
 fn frame_of(plain: &[u8], tables: Option<&CDict<'static>>) -> Option<Vec<u8>> {
-    // A context that has failed is not reused.
+    // Take the context out of the thread-local cache, so that it is dropped instead of reused if compression fails.
     let mut context = COMPRESSOR.take().or_else(new_compressor)?;
     if let Some(tables) = tables {
         context.ref_cdict(tables).ok()?;
@@ -251,7 +255,7 @@ impl Drop for Compressed {
 
 impl<'a> CompressedRef<'a> {
     /// # Safety
-    /// The bytes must be a copy of `stored`, whose owner holds a reference to the dictionary for `'a`.
+    /// The bytes must be a copy of the result of `stored`, whose owner holds a reference to the dictionary for `'a`.
     #[inline]
     pub(super) unsafe fn from_stored(bytes: &'a [u8]) -> CompressedRef<'a> {
         CompressedRef(bytes)
@@ -268,7 +272,7 @@ impl<'a> CompressedRef<'a> {
         self.0.len()
     }
 
-    /// The length of the string.
+    /// The length of the uncompressed string.
     pub fn plain_len(self) -> usize {
         u32::from_le_bytes([self.0[8], self.0[9], self.0[10], 0]) as usize
     }
@@ -289,14 +293,14 @@ impl<'a> CompressedRef<'a> {
         })
     }
 
-    /// The string.
+    /// Returns the decompressed string.
     pub fn decompress(self) -> Vec<u8> {
         let mut plain = Vec::with_capacity(self.plain_len());
         self.decompress_to(&mut plain);
         plain
     }
 
-    /// Appends the string.
+    /// Appends the decompressed string to `out`.
     pub fn decompress_to(self, out: &mut Vec<u8>) {
         let (dictionary, frame, start) = (self.dictionary(), &self.0[HEADER_BYTES..], out.len());
         out.resize(start + self.plain_len(), 0);
@@ -317,7 +321,7 @@ impl<'a> CompressedRef<'a> {
         unsafe { Arc::decrement_strong_count(self.address()) };
     }
 
-    /// Like `acquire`, for an entry, which counts toward the totals.
+    /// Like `acquire`, for a value that is stored in an entry. Also adds the value to the `Totals`.
     pub(super) fn acquire_for_entry(self) {
         self.acquire();
         self.dictionary().totals.values.fetch_add(1, Relaxed);

@@ -63,7 +63,7 @@ impl EntryCopies {
         entries(&self.bytes)
     }
 
-    /// The entries, whose objects can be taken out of them.
+    /// Iterates over the entries with write access, so that their objects can be taken out.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = EntryCopy<'_>> {
         entries(&self.bytes).map(|entry| EntryCopy { entry })
     }
@@ -73,7 +73,8 @@ fn entries(bytes: &[u8]) -> impl Iterator<Item = EntryRef<'_>> {
     let mut at = 0;
     std::iter::from_fn(move || {
         let rest = bytes.get(at..).filter(|rest| !rest.is_empty())?;
-        // SAFETY: the buffer holds whole copies only, each as long as its `used` says, and `at` is where one begins.
+        // SAFETY: the buffer holds only complete copies of entries, each `used` bytes long, and `at` is the start of a
+        // copy.
         let entry = unsafe { EntryRef::from_raw(NonNull::from(rest).cast()) };
         at += entry.used();
         Some(entry)
@@ -93,7 +94,7 @@ impl EntryCopy<'_> {
 
     /// Takes the value out if it is an object. An empty blob replaces it, regardless of the entry's type.
     pub fn take_object(&mut self) -> Option<Object> {
-        // SAFETY: this is a copy, each is lent out once by `iter_mut`, and any borrow from `entry` ends before
+        // SAFETY: the entry is a copy, `iter_mut` yields each copy once, and any borrow from `entry` ends before
         // `&mut self` begins.
         let object = unsafe { self.entry.copied_object_mut() }?;
         Some(std::mem::replace(object, Object::Blob(Shared::default())))

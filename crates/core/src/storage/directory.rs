@@ -96,7 +96,7 @@ impl<S: Segment> Directory<S> {
         }
     }
 
-    /// The segment that covers `hash` and the number of leading bits that it covers.
+    /// Returns the segment that covers `hash`, and its depth: the number of leading bits that all its hashes share.
     pub fn covering(&self, hash: u64) -> (&S, u32) {
         let (mut child, mut depth) = (&self.root, 0);
         loop {
@@ -126,7 +126,8 @@ impl<S: Segment> Directory<S> {
         }
     }
 
-    /// Notes that `by` elements were added (or removed) in the segment that covers `hash`.
+    /// Updates the element counts after the segment that covers `hash` has gained `by` elements. `by` is negative for
+    /// removals.
     #[inline]
     pub fn adjust(&mut self, hash: u64, by: i64) {
         self.len = self.len.wrapping_add_signed(by);
@@ -140,7 +141,8 @@ impl<S: Segment> Directory<S> {
     }
 
     /// Splits the segment that covers `hash`. `part(segment, bit)` keeps the elements whose hash has that bit clear
-    /// (counted from the most significant), and returns the rest. False if the segment has the maximum depth.
+    /// (counted from the most significant), and returns a segment with the others. Returns false, and does nothing, if
+    /// the segment already has the maximum depth.
     pub fn split(&mut self, hash: u64, mut part: impl FnMut(&mut S, u32) -> S) -> bool {
         if self.covering(hash).1 >= S::DEPTH_MAX {
             return false;
@@ -158,8 +160,8 @@ impl<S: Segment> Directory<S> {
         true
     }
 
-    /// Merges the segment that covers `hash` with its neighbour as long as `fits(a, b)`, and then the nodes above.
-    /// `absorb(a, b)` puts all elements of `b` into `a`.
+    /// Merges the segment that covers `hash` with its neighbour for as long as `fits(a, b)` is true, and then merges
+    /// the nodes above it. `absorb(a, b)` must move all elements of `b` into `a`.
     pub fn merge(&mut self, hash: u64, fits: impl Fn(&S, &S) -> bool, mut absorb: impl FnMut(&mut S, S)) {
         while let Child::Node(root) = &mut self.root {
             let merged = merge_below(root, hash, &fits, &mut absorb);
@@ -430,7 +432,8 @@ impl<S: Segment> Child<S> {
             Child::Node(node) => node,
         };
         for index in (0..node.children.len()).rev() {
-            // The node may have become unique, if its other owner has copied it meanwhile.
+            // Check the ownership for each child: the node becomes unshared if its other owner copies it meanwhile.
+            // Children of an unshared node are moved out, so that they can be freed early.
             let child = match node.get_mut() {
                 Some(node) => {
                     node.children.truncate(index + 1);

@@ -58,7 +58,7 @@ const HOT: u8 = 32;
 const REFERENCED: u8 = 64;
 const HEADER: usize = 5;
 
-/// The raw pointer of an entry, as buckets hold it. Its holder, the table, owns the entry.
+/// The raw pointer to an entry, as stored in a table's buckets. The table that holds the pointer owns the entry.
 pub(super) type RawEntry = NonNull<u8>;
 
 /// The offsets of an entry's parts.
@@ -66,7 +66,7 @@ pub(super) type RawEntry = NonNull<u8>;
 struct Parts {
     key_at: usize,
     key_len: usize,
-    /// First byte of the value's length, integer or pointer.
+    /// The offset of the value: its length field, its integer or its object pointer.
     value_at: usize,
 }
 
@@ -105,7 +105,7 @@ fn allocate(used: usize) -> RawEntry {
     NonNull::new(pointer).unwrap_or_else(|| std::alloc::handle_alloc_error(layout))
 }
 
-/// Makes an entry and returns its pointer, owned by the caller. Used by the table.
+/// Allocates an entry and returns its pointer, which the caller then owns.
 pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> RawEntry {
     let mut flags = 0;
     let mut used = HEADER + key.len() + value.tail_len();
@@ -198,7 +198,7 @@ pub(super) fn destroy(entry: RawEntry) {
         // SAFETY: the object's box is owned by this entry, which is being freed.
         drop(unsafe { Box::from_raw(reference.object_ptr()) });
     } else if let Some(value) = reference.compressed() {
-        // SAFETY: as above, for its reference to the dictionary.
+        // SAFETY: the entry owns one reference to the compression dictionary, and is being freed.
         unsafe { value.release_for_entry() };
     }
     // SAFETY: entries are always allocated with the layout of their used size.
@@ -269,7 +269,7 @@ impl<'a> EntryRef<'a> {
         Parts { key_at, key_len, value_at: key_at + key_len }
     }
 
-    /// Bytes of the allocation in use.
+    /// The number of bytes of the entry's allocation that are in use.
     pub fn used(self) -> usize {
         let parts = self.parts();
         match self.value() {
@@ -287,7 +287,8 @@ impl<'a> EntryRef<'a> {
             let clone = Box::into_raw(Box::new(object.clone_for_snapshot()));
             let place = at + self.parts().value_at;
             assert!(place + 8 <= out.len());
-            // SAFETY: eight bytes from `place` on were just appended: the copied pointer, replaced before anyone reads it.
+            // SAFETY: the eight bytes at `place` were just appended. They hold the copied object pointer, which is
+            // replaced here before it is read.
             unsafe { out.as_mut_ptr().add(place).cast::<*mut Object>().write_unaligned(clone) };
         } else if let Some(value) = self.compressed() {
             value.acquire();
@@ -303,7 +304,7 @@ impl<'a> EntryRef<'a> {
             // SAFETY: the copy owns the box, as the caller promises.
             drop(unsafe { Box::from_raw(self.object_ptr()) });
         } else if let Some(value) = self.compressed() {
-            // SAFETY: as above, for its reference to the dictionary.
+            // SAFETY: the copy owns one reference to the compression dictionary, as the caller guarantees.
             unsafe { value.release() };
         }
     }
@@ -422,7 +423,8 @@ impl<'a> EntryRef<'a> {
         None
     }
 
-    /// The length of a shared or compressed string, whose plain bytes are not part of a copy of the entry.
+    /// The uncompressed length of a shared or compressed string, whose plain bytes are not part of a copy of the entry.
+    /// Zero for other values.
     #[inline]
     pub fn shared_bytes(self) -> usize {
         if !matches!(self.encoding(), Encoding::Blob | Encoding::Compressed) {
@@ -549,8 +551,8 @@ impl<'a> EntryMut<'a> {
         unsafe { self.slot.as_ptr().add(at).cast::<i64>().write_unaligned(number) };
     }
 
-    /// Replaces type and value; key, expiry and access information stay. Returns a replaced object, so that
-    /// the caller decides which thread frees it.
+    /// Replaces the type and the value, and keeps the key, expiry and access bits. Returns the old value if it is an
+    /// object, so that the caller can decide which thread frees it.
     pub fn set_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
         let old = self.read();
         let at = old.parts().value_at;
@@ -558,7 +560,7 @@ impl<'a> EntryMut<'a> {
         // SAFETY: the object's box belongs to this entry, whose pointer to it is overwritten below.
         let object = old.encoding().is_object().then(|| unsafe { Box::from_raw(old.object_ptr()) });
         if let Some(value) = old.compressed() {
-            // SAFETY: as above, for its reference to the dictionary.
+            // SAFETY: the entry owns one reference to the compression dictionary, and its value is overwritten below.
             unsafe { value.release_for_entry() };
         }
         let kind = type_ as u8 | (value.encoding() as u8) << 4;
@@ -621,8 +623,8 @@ impl<'a> EntryMut<'a> {
         InlineRegion { slot: self.slot, len_at: at, long, len }
     }
 
-    /// Opens or closes a gap anywhere in the entry, moving it to another size class when needed. The caller must fix
-    /// the flags and lengths before the entry is read again.
+    /// Replaces `remove` bytes at offset `at` of the entry with a gap of `insert` bytes, and reallocates the entry if
+    /// its size class changes. The caller must update the flags and lengths before the entry is read again.
     fn splice_raw(&mut self, at: usize, remove: usize, insert: usize) {
         let used = self.read().used();
         splice_entry(self.slot, used, at, remove, insert);
@@ -658,7 +660,7 @@ fn splice_entry(slot: &mut RawEntry, used: usize, at: usize, remove: usize, inse
     *slot = entry;
 }
 
-/// The inline value of an entry, growing and shrinking in place or with its entry.
+/// A `ByteRegion` view of an entry's inline value. Resizing it may reallocate the entry.
 pub struct InlineRegion<'a> {
     slot: &'a mut RawEntry,
     len_at: usize,

@@ -1,4 +1,4 @@
-//! The expiry index: which keys are due, in order of time, at about eight bytes a key.
+//! The expiry index: the keys that have an expiry, ordered by expiry time, at about eight bytes per key.
 //!
 //! A record is a key's expiry and 40 bits of its hash, by which the table finds the entry again. Records are stored
 //! unsorted in leaves of up to 256; a leaf covers an interval of (expiry, hash bits) and packs a record into 64 bits,
@@ -46,7 +46,8 @@ impl ExpiryIndex {
         self.len == 0 && self.joined.is_empty()
     }
 
-    /// Adopts all records of another index without moving them. `merge` integrates them later.
+    /// Adopts all records of `other` without moving them. Later calls of `merge` move them into this index's own
+    /// leaves.
     pub fn join(&mut self, mut other: ExpiryIndex) {
         other.settle();
         self.joined.append(&mut other.joined);
@@ -60,7 +61,7 @@ impl ExpiryIndex {
         !self.joined.is_empty()
     }
 
-    /// Integrates one leaf of the records adopted by `join`.
+    /// Moves one leaf of the records adopted by `join` into this index's own leaves.
     pub fn merge(&mut self) {
         let Some(other) = self.joined.last_mut() else { return };
         let leaf = other.leaves.remove(FIRST);
@@ -72,7 +73,8 @@ impl ExpiryIndex {
         unpack_all(&leaf).for_each(|(at, hash)| self.insert(at, hash));
     }
 
-    /// The leaf to which a record belongs, and the record as that leaf packs it.
+    /// Returns the position of the leaf that covers the record (`at`, `hash`), and the record in that leaf's packed
+    /// form.
     #[inline]
     fn locate(&self, at: i64, hash: u64) -> Option<(Position, u64)> {
         self.pack(self.leaves.find((at, hash))?, at, hash)
@@ -246,7 +248,7 @@ impl ExpiryIndex {
 
     /// The first record.
     pub fn first(&self) -> Option<(i64, u64)> {
-        // The expiry time is in a record's highest bits.
+        // The expiry time is in a packed record's highest bits, so the smallest record of the first leaf expires first.
         let own = self.leaves.iter().next().and_then(|leaf| Some(unpack(*leaf.records.iter().min()?, leaf.key.0)));
         self.joined.iter().filter_map(ExpiryIndex::first).chain(own).min()
     }
@@ -264,7 +266,8 @@ impl ExpiryIndex {
         })
     }
 
-    /// Takes up to `limit` records due at or before `now` into `due`, earliest leaves first.
+    /// Removes up to `limit` records whose expiry is at or before `now`, earliest leaves first, and appends them to
+    /// `due`.
     pub fn pop_due(&mut self, now: i64, limit: usize, due: &mut Vec<(i64, u64)>) {
         let before = due.len();
         self.pop_own_due(now, limit, due);

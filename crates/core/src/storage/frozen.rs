@@ -1,4 +1,5 @@
-//! Frozen strings, whose pages the kernel may reference from socket buffers for an unknown time.
+//! Frozen strings: long strings that are sent without copying. The kernel may reference their pages from socket buffers
+//! for an unknown time.
 //!
 //! The invariant is that a frozen page is never written again. A frozen `Shared` is never unique, so a change copies the
 //! string. Its last owner unmaps the pages before it frees the allocation, so the allocator's next user gets new ones.
@@ -22,13 +23,15 @@ static PAGER: OnceLock<Pager> = OnceLock::new();
 pub struct Pager {
     /// The size of a page.
     pub page_bytes: usize,
-    /// Replaces whole pages with zeroed ones, and leaves the old ones unchanged. False if it fails.
+    /// Maps new, zeroed pages in place of the given whole pages, without writing to the old ones. Returns false on
+    /// failure.
     pub replace: fn(&mut [u8]) -> bool,
 }
 
 impl Pager {
-    /// Does `replace` have an effect? An emulator may report success and keep the pages, so that an unread reply would
-    /// show the allocation's next content. With locked memory it fails, and every frozen string would be leaked.
+    /// Tests whether `replace` works. An emulator may report success but keep the old pages, so an unread reply would
+    /// show whatever is next stored in the allocation. With locked memory, `replace` fails, so every frozen string
+    /// would be leaked.
     pub fn can_replace(&self) -> bool {
         let mut bytes = vec![1; FROZEN_BYTES_MIN + self.page_bytes];
         let range = whole_pages(&bytes, self.page_bytes);
@@ -37,7 +40,7 @@ impl Pager {
     }
 }
 
-/// Allows freezing. Only the first call has an effect.
+/// Enables the freezing of strings, using `pager`. Only the first call has an effect.
 pub fn install(pager: Pager) {
     PAGER.get_or_init(|| pager);
 }

@@ -1,6 +1,6 @@
-//! `Incoming`: the buffer into which a long argument is read, and which then becomes the stored value. A very long
-//! argument is allocated in full only after its first megabyte has arrived. Unfilled capacity is not resident yet, so
-//! it is excluded from `used_memory`.
+//! `Incoming`: the buffer into which a long argument is read, and which then becomes the stored value. The full buffer
+//! for a very long argument is allocated only after its first megabyte has arrived. Unfilled capacity is not resident
+//! yet, so it is excluded from `used_memory`.
 
 use super::{alloc, prefetch_spare_capacity};
 
@@ -31,7 +31,8 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Starts with the bytes received so far, which may exceed `total`. `total` includes the line terminator.
+    /// Starts with `beginning`, the bytes received so far, which may extend beyond the argument. `total` is the
+    /// argument's length including its CRLF.
     pub fn new(beginning: &[u8], total: usize) -> Incoming {
         let argument_len = total.saturating_sub(LINE_END);
         let (argument, trailer) = beginning.split_at(beginning.len().min(argument_len));
@@ -71,8 +72,8 @@ impl Incoming {
         std::mem::replace(self, placeholder)
     }
 
-    /// Lets `read` write the next bytes into a buffer, which is empty only if nothing is missing. Returns the result of `read`:
-    /// the number of bytes that it wrote.
+    /// Calls `read` with a buffer for the next bytes. That buffer is empty only if no bytes are missing. Returns the
+    /// result of `read`, which is the number of bytes that it wrote.
     pub fn read<E>(&mut self, read: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<usize, E> {
         let (filled, space) = (self.filled, self.reserve());
         let count = if space == 0 {
@@ -87,8 +88,9 @@ impl Incoming {
         Ok(count)
     }
 
-    /// Like `read`, without clearing memory first. `read` appends up to the given number of bytes to the vector, within
-    /// its capacity, writes any further ones to the slice, and returns the total.
+    /// Like the method `read`, without zeroing the buffer first. The callback receives the argument's vector, a byte
+    /// limit and a slice for the trailer. It appends up to the limit to the vector without reallocating it, writes any
+    /// further bytes to the slice, and returns the total.
     pub fn append<E>(
         &mut self,
         read: impl FnOnce(&mut Vec<u8>, usize, &mut [u8]) -> Result<usize, E>,
@@ -108,7 +110,7 @@ impl Incoming {
         Ok(count)
     }
 
-    /// Ensures capacity for the next read of the argument, and returns its size.
+    /// Ensures capacity for the next read of the argument, and returns the maximum size of that read.
     fn reserve(&mut self) -> usize {
         let missing = self.argument_len.saturating_sub(self.filled);
         // If the full size cannot be allocated, the buffer doubles instead: the remaining bytes may never arrive.

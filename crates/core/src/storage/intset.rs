@@ -125,7 +125,8 @@ pub fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> us
 /// Checks every byte of an intset from an untrusted source, and returns the number of its members.
 ///
 /// # Errors
-/// The location of the first error: an unknown width, a length that differs from the bytes, members out of order.
+/// The location of the first error: an unknown width, a member count that does not match the size, or members out of
+/// order.
 pub fn validate(bytes: &[u8]) -> Result<usize, Malformed> {
     let fail = |offset, what| Err(Malformed { offset, what });
     if bytes.len() < HEADER {

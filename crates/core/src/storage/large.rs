@@ -11,7 +11,7 @@ use super::shared::Shared;
 /// The size of a pointer to an out-of-line entry, as stored in a segment.
 pub const LARGE_POINTER_BYTES: usize = size_of::<NonNull<u8>>();
 
-/// A long entry: a field (or member) and its value, in one run of bytes.
+/// An out-of-line entry: a field (or member) and its value, stored consecutively in one buffer.
 #[derive(Clone)]
 pub struct LargeEntry {
     field_bytes: usize,
@@ -58,7 +58,7 @@ pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
 /// The bytes at the start of `at` were written by `put`, or moved from there by a byte copy, and their reference has
 /// not been released.
 pub unsafe fn at(at: &[u8]) -> &LargeEntry {
-    // SAFETY: the entry lives as long as the bytes that own its reference, and the result no longer than they.
+    // SAFETY: the entry lives as long as the bytes that own its reference, and the result borrows those bytes.
     unsafe { Shared::peek(pointer(at)) }
 }
 
@@ -70,9 +70,9 @@ pub unsafe fn at_mut(at: &mut [u8]) -> &mut LargeEntry {
     // SAFETY: guaranteed by the caller.
     let mut entry = unsafe { held(at) };
     let writable = std::ptr::from_mut(entry.make_mut());
-    // `make_mut` may have replaced the pointer.
+    // Store the pointer again, because `make_mut` may have replaced it.
     put(at, ManuallyDrop::into_inner(entry));
-    // SAFETY: the bytes alone hold the entry, and the result keeps them borrowed.
+    // SAFETY: after `make_mut`, `at` holds the only reference to the entry, and the result keeps `at` borrowed.
     unsafe { &mut *writable }
 }
 

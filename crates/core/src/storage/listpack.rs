@@ -73,7 +73,7 @@ impl<'a> Element<'a> {
     }
 }
 
-/// A text to compare elements with, parsed once.
+/// A search text, parsed once so that it can be compared with many elements.
 #[derive(Clone, Copy, Debug)]
 pub struct Needle<'a> {
     text: &'a [u8],
@@ -256,7 +256,7 @@ pub fn clear<R: ByteRegion>(region: &mut R) {
 pub fn insert_at<R: ByteRegion>(region: &mut R, at: usize, element: Element<'_>) {
     let bytes = entry_bytes(element);
     let len = region.bytes().len();
-    // An append grows the region at its very end and rewrites the end mark, rather than moving it.
+    // To append, grow the region after the end marker and rewrite the marker, which avoids moving it.
     let gap = if at + 1 == len { len } else { at };
     region.splice(gap, 0, bytes);
     let lp = region.bytes_mut();

@@ -34,7 +34,7 @@ pub struct Mover {
     pub stayed: u64,
     /// The number of keys with at least one moved allocation.
     pub keys_moved: u64,
-    /// The number of keys without a moved allocation.
+    /// The number of keys for which no allocation was moved.
     pub keys_stayed: u64,
 }
 
@@ -105,8 +105,8 @@ impl Mover {
         let mut old = ManuallyDrop::new(std::mem::take(vec));
         let (len, capacity) = (old.len(), old.capacity());
         let Ok(layout) = Layout::array::<T>(capacity) else { unreachable!("the vector has this layout") };
-        // SAFETY: a vector's memory has this layout and is its own; the items are moved by their bytes, and the old vector is
-        // neither used nor dropped.
+        // SAFETY: the vector owns its buffer, which has this layout. The items are moved bytewise, and the old vector
+        // is neither used nor dropped afterwards.
         *vec = unsafe {
             let new = self.relocate(NonNull::new_unchecked(old.as_mut_ptr()).cast(), layout);
             Vec::from_raw_parts(new.cast().as_ptr(), len, capacity)
@@ -124,8 +124,8 @@ impl Mover {
     pub(super) fn relocate_box<T>(&mut self, boxed: &mut Box<T>) {
         const { assert!(size_of::<T>() > 0 && align_of::<T>() <= 8) };
         let place = std::ptr::from_mut(boxed);
-        // SAFETY: the box is taken out and another put in its place, which owns the same value; nothing in between can fail. Boxes
-        // have this layout.
+        // SAFETY: the box is read out and replaced by a new box that owns the same value, and nothing in between can
+        // fail. A box's allocation has this layout.
         unsafe {
             let old = NonNull::new_unchecked(Box::into_raw(place.read()));
             place.write(Box::from_raw(self.relocate(old.cast(), Layout::new::<T>()).cast().as_ptr()));

@@ -81,7 +81,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        // A missing key must not cause a shared branch to be copied.
+        // Look the key up first, so that shared branches are not copied if it is missing.
         self.get(key)?;
         let mut node = self.root.as_mut()?;
         loop {
@@ -249,8 +249,8 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         }
     }
 
-    /// Defragments the nodes on this path that have not been visited yet. Passes up to `values` values of the leaf to
-    /// `value`, which defragments their allocations. Returns the path to the next values, if any.
+    /// Defragments the nodes on `path` that have not been visited yet. Calls the callback `value` for at most `values`
+    /// values of the leaf, to defragment their own allocations. Returns the path to the next values, if any.
     pub(super) fn move_nodes(
         &mut self,
         path: TreePath,

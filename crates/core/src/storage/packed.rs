@@ -107,7 +107,7 @@ impl<'a> From<Element<'a>> for Item<'a> {
     }
 }
 
-/// The number of items: groups times stride.
+/// The number of items, which is the number of groups times the stride.
 #[inline]
 pub fn count(packed: &[u8]) -> usize {
     let first = packed[0];
@@ -361,7 +361,7 @@ fn find_encoded(packed: &[u8], mut at: usize, stride: usize, head: &[u8], text: 
     None
 }
 
-/// The bytes of the long string at `at`.
+/// The encoded size of the long string at `at`, including its header.
 #[cold]
 fn wide_item_bytes(packed: &[u8], at: usize) -> usize {
     match packed[at] {

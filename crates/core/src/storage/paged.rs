@@ -1,9 +1,9 @@
 //! A zero-initialized byte array of fixed length that is cheap to snapshot, even under writes at random offsets.
 //!
-//! A large array consists of `Shared` extents. Plain copy-on-write would not help a filter: its writes are spread
-//! uniformly, so a few thousand of them would copy every extent. Instead, a write to an extent that a snapshot still holds
-//! is recorded as a four-byte *patch*. The first write after the snapshot has released the extent applies the patches. An
-//! extent is copied only when its patches reach a quarter of its size.
+//! A large array consists of `Shared` extents. Plain copy-on-write would not help a Bloom or cuckoo filter: its writes
+//! are spread uniformly, so a few thousand of them would copy every extent. Instead, a write to an extent that a
+//! snapshot still holds is recorded as a four-byte *patch*. The first write after the snapshot has released the extent
+//! applies the patches. An extent is copied only when its patches reach a quarter of its size.
 
 use std::alloc::{Layout, alloc_zeroed};
 
@@ -15,7 +15,7 @@ use super::prefetch::prefetch;
 pub const EXTENT_BYTES: usize = 1 << 20;
 /// An array of at most this size is one allocation, which a clone copies.
 const SMALL_BYTES_MAX: usize = 16 * 1024;
-/// The number of bytes that `from_chunks` requests and `chunks` yields at a time.
+/// The number of bytes that `from_chunks` requests, and that `chunks` yields, at a time.
 const CHUNK_BYTES: usize = 16 * 1024;
 /// The size of a page: the part of an extent that shares one list of patches.
 const PAGE_BYTES: usize = 4096;
@@ -76,7 +76,8 @@ impl PagedBytes {
         Ok(PagedBytes(Repr::Large(Box::new(large))))
     }
 
-    /// An array whose content `fill` supplies in order. Memory grows with the content, not with the announced length.
+    /// Creates an array of `len` bytes, whose content `fill` supplies chunk by chunk. Memory grows with the content
+    /// supplied, not with `len`.
     ///
     /// # Errors
     /// The error of `fill`, or `no_memory` if an allocation fails.
@@ -95,7 +96,7 @@ impl PagedBytes {
             for chunk in extent.chunks_mut(CHUNK_BYTES) {
                 let content = &mut buffer[..chunk.len()];
                 fill(content)?;
-                // Pages that stay untouched take no resident memory.
+                // Skip chunks of zeros: pages that are never written take no resident memory.
                 if !is_zero(content) {
                     chunk.copy_from_slice(content);
                 }

@@ -24,8 +24,8 @@ pub(super) fn prefetch_slice<T>(slice: &[T]) {
     (start.addr() & !63..end).step_by(64).for_each(|line| prefetch(start.with_addr(line)));
 }
 
-/// Prefetches the start of a buffer that is about to be filled into the L2 cache. A new allocation usually reuses cold
-/// memory, and the copy alone would keep fewer cache misses in flight.
+/// Prefetches the start of `buffer`'s spare capacity into the L2 cache before it is filled. A new allocation usually
+/// reuses uncached memory, and prefetching overlaps more cache misses than the copy alone would.
 #[inline]
 pub(crate) fn prefetch_spare_capacity(buffer: &Vec<u8>) {
     /// Prefetching more is useless: the lines would leave the cache before they are written.

@@ -15,7 +15,7 @@ pub trait ByteRegion {
     fn splice(&mut self, at: usize, remove: usize, insert: usize);
 }
 
-/// A region without its first bytes.
+/// A view of a region that skips its first `start` bytes.
 pub struct Behind<'r, R> {
     region: &'r mut R,
     start: usize,

@@ -19,7 +19,7 @@ impl Object {
     }
 }
 
-// The compiler cannot derive these through `dyn ModuleValue`.
+// These are implemented explicitly, because the compiler cannot derive them for a type that contains `dyn ModuleValue`.
 impl UnwindSafe for Object {}
 impl RefUnwindSafe for Object {}
 

@@ -97,7 +97,7 @@ pub fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
     let (start, mut places) = (bytes.as_ptr().addr(), Vec::new());
     L::for_each_large(bytes, |at| places.push(at.as_ptr().addr() - start));
     for place in places {
-        // SAFETY: such a pointer begins there, and this block alone holds the bytes.
+        // SAFETY: a pointer to an out-of-line element begins at `place`, and the block is unshared.
         unsafe { large::relocate(&mut bytes[place..], mover) };
     }
 }

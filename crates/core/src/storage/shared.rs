@@ -18,7 +18,8 @@ const OVERFLOW: u32 = 1 << 30;
 
 struct Inner<T> {
     refs: AtomicU32,
-    /// How often a string has been sent. The counter fits into the struct's padding.
+    /// How often a string has been sent to a socket, which decides when it is frozen (see `frozen`). The counter fits
+    /// into the struct's padding.
     sends: AtomicU8,
     value: T,
 }
@@ -78,7 +79,8 @@ impl<T> Shared<T> {
         if !self.is_unique() {
             return None;
         }
-        // SAFETY: the count is one and we hold it by `&mut`, so nobody else points to the allocation, which `new` made by a box.
+        // SAFETY: the count is one and `self` is borrowed mutably, so no other pointer to the allocation exists. `new`
+        // allocated it as a box.
         self.inner = unsafe { mover.relocate(self.inner.cast(), Layout::new::<Inner<T>>()) }.cast();
         self.get_mut()
     }

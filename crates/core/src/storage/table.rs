@@ -14,7 +14,7 @@
 //! ever larger than one segment (some 400 entries), no second table exists during growth, and memory grows smoothly.
 //!
 //! **An entry is displaced from its home bucket only while all buckets in between are full.** A deletion from a bucket
-//! that entries have overflowed moves one of them back, and repeats that for the new gap. So past deletions never
+//! that has overflowed moves one displaced entry back, and repeats that for the new gap. So past deletions never
 //! degrade the table.
 //!
 //! Deliberately absent: expiry (the keyspace checks it) and the bookkeeping of a snapshot beyond the bits of buckets
@@ -128,7 +128,8 @@ impl Table {
         prefetch(segment.bucket(home).cast());
     }
 
-    /// After `prefetch_bucket`, prefetches the entry of this hash, or else the counters that adding it would change.
+    /// Prefetches the entry of `hash`. If there is none, prefetches the counters that adding it would change. Call it
+    /// after `prefetch_bucket`.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) {
         if let Some(entry) = self.likely_entry(hash) {
@@ -143,7 +144,7 @@ impl Table {
         }
     }
 
-    /// The first entry in the home bucket of this hash that has its tag. It may belong to another key.
+    /// The first entry in the home bucket of `hash` whose tag matches. It may belong to another key.
     #[inline]
     fn likely_entry(&self, hash: u64) -> Option<RawEntry> {
         let (segment, home) = self.home_of(hash);
@@ -213,7 +214,7 @@ impl Table {
     }
 
     fn slot_at(&mut self, position: Position) -> &mut RawEntry {
-        // SAFETY: as in entry_at, and `&mut self` makes the borrow exclusive. Option<NonNull> is occupied.
+        // SAFETY: as in `entry_at`, the slot is occupied. `&mut self` makes the borrow exclusive.
         unsafe {
             let slot = &mut (*position.segment.bucket(position.bucket)).slots[position.slot];
             slot.as_mut().unwrap_unchecked()
@@ -261,10 +262,10 @@ impl Table {
         Lookup::Found(unsafe { EntryMut::from_slot(self.slot_at(position)) })
     }
 
-    /// The entry whose hash begins with these 40 bits (32 at the top, 8 for the tag) and that satisfies `is_it`.
+    /// Finds the entry whose hash has the 40-bit `prefix` (see `prefix_of_hash`) and that satisfies `is_it`.
     pub fn find_by_prefix(&self, prefix: u64, mut is_it: impl FnMut(EntryRef<'_>) -> bool) -> Option<EntryRef<'_>> {
-        // The hash bits between the prefix and the tag are unknown, so search all home buckets from the one for all
-        // zeros to the one for all ones. That is one or two buckets, or more in a slot with millions of keys.
+        // The hash bits between the top 32 and the tag are unknown, so search every home bucket that they could select.
+        // That is one or two buckets, or more in a slot with millions of keys.
         let mut is_it = |entry: EntryRef<'_>| {
             prefix_of_hash(self.hasher.hash_near(hash_of_prefix(prefix), entry.key())) == prefix && is_it(entry)
         };
@@ -342,8 +343,8 @@ impl Table {
         Some(raw)
     }
 
-    /// Fills this free slot with an entry that was displaced past it, and repeats that for each slot that becomes free.
-    /// `near` is the hash of any entry of the segment.
+    /// Fills the free slot `gap` with an entry that overflowed past its bucket, and repeats that for each slot that
+    /// becomes free. `near` is the hash of any entry of the segment.
     fn close_gap(&mut self, near: u64, mut gap: Position) {
         let segment = gap.segment;
         loop {
@@ -357,7 +358,7 @@ impl Table {
                 bucket.meta &= PARITY;
                 return;
             };
-            // SAFETY: as above; it is another bucket than the gap's.
+            // SAFETY: as above. `from` is in a different bucket than `gap`, so the two borrows do not overlap.
             let other = unsafe { &mut *segment.bucket(from.bucket) };
             bucket.slots[gap.slot] = other.slots[from.slot].take();
             bucket.tags[gap.slot] = std::mem::take(&mut other.tags[from.slot]);

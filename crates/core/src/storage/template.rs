@@ -16,7 +16,7 @@ const TEMPLATES_MAX: usize = 4096;
 const BYTES_MAX: usize = 16 << 20;
 /// How many loaded hashes must share their field names before those become a template.
 const SEEN_MIN: u32 = 64;
-/// The maximum number of candidate name sets that are counted.
+/// The maximum number of candidates: sets of field names whose occurrences are counted until they become a template.
 const CANDIDATES_MAX: usize = 4096;
 
 static TEMPLATES: [OnceLock<Template>; TEMPLATES_MAX] = [const { OnceLock::new() }; TEMPLATES_MAX];
@@ -29,7 +29,7 @@ pub struct Template {
     names: Vec<Box<[u8]>>,
 }
 
-/// The sets of names that have a template or may get one, by their hashes.
+/// The sets of field names that have a template or are candidates for one, indexed by the hash of the names.
 #[derive(Default)]
 struct Known {
     templates: BTreeMap<u64, u16>,

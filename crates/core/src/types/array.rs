@@ -25,7 +25,7 @@ pub fn new_value(array: Array) -> NewValue<'static> {
     NewValue::Object(Encoding::Array, Box::new(Object::Array(Box::new(array))))
 }
 
-/// Indexes that a slice of a new array covers.
+/// The number of indexes that each slice of a new array covers.
 pub fn slice_size(config: &Config) -> u32 {
     (config.array_slice_size.clamp(256, 1 << 16) as u32).next_power_of_two()
 }
@@ -101,7 +101,8 @@ mod tests {
         text
     }
 
-    /// Pushes eight elements into a ring of five (`fgcde`), removes the element at `gone`, and resizes it to `size`.
+    /// Pushes seven elements into a ring of five, which then holds `fgcde`. Removes the element at `gone`, resizes the
+    /// ring to `size`, and pushes `Z`. Returns the resulting elements and the index of `Z`.
     fn resized(gone: Option<u64>, size: u64) -> String {
         let mut array = Array::new(256);
         for letter in "abcdefg".bytes() {

@@ -67,7 +67,8 @@ fn grow(bytes: &mut Vec<u8>, len: usize) {
     bytes.resize(len, 0);
 }
 
-/// The bits between two bounds, each counted from the end if negative; None if there are none.
+/// The range of bit offsets from `start` to `end`, inclusive, in a string of `len_bytes` bytes. A negative bound counts
+/// from the end. None if the range is empty.
 pub fn bit_range(len_bytes: usize, start: i64, end: i64, unit: Unit) -> Option<Range<usize>> {
     let scale = if unit == Unit::Byte { 8 } else { 1 };
     let total = (len_bytes * 8 / scale) as i64;

@@ -1,8 +1,8 @@
 //! Which strings are compressed, with which dictionary, and when dictionaries are trained. Deliberately absent: keys in a
 //! database and their reads (`keyspace::compression`). Called by the event loop, the compression job and loaders.
 //!
-//! A value belongs to one of a few classes, by the prefix of its key and its first byte. Each class has a dictionary, and
-//! watches its own compression ratio.
+//! A value belongs to one of a few classes, by the prefix of its key and its first byte. Each class has its own
+//! dictionary, and monitors its compression ratio to decide when to retrain it.
 
 mod templates;
 
@@ -19,8 +19,9 @@ const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its dictionary.
 const DICTIONARIES_MAX: usize = 128;
 const OLDER_ENCODERS_MAX: usize = 16;
-/// The maximum size of a dictionary that is extended with templates. All such dictionaries together may use three times
-/// this size, plus 1/`EXTENDED_DIVISOR` of the memory that compression saves.
+/// The maximum size of an *extended* dictionary: one to which long, recurring passages of the samples have been
+/// appended (see `templates`). All extended dictionaries together may use three times this size, plus
+/// 1/`EXTENDED_DIVISOR` of the memory that compression saves.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
 const EXTENDED_DIVISOR: usize = 64;
 /// One sample in this many is held out of training, to evaluate the new dictionary.
@@ -30,7 +31,7 @@ const HELD_OUT: usize = 8;
 const WINDOWS_MIN: u32 = 8;
 const WINDOWS_MAX: u32 = 512;
 
-/// The thresholds of compression.
+/// The size thresholds that decide which strings are compressed, and when dictionaries are trained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Thresholds {
     #[default]
@@ -44,7 +45,8 @@ pub struct Codec {
     pub thresholds: Thresholds,
     totals: Arc<Totals>,
     ledger: Ledger,
-    /// Counts the dictionaries with templates, which zstd allocates outside the server's accounts.
+    /// Counts the memory of extended dictionaries (see `EXTENDED_BYTES_MAX`), which zstd allocates outside the server's
+    /// accounts.
     extended: Ledger,
     /// The state of each compression class; None until the class receives a value.
     classes: [Mutex<Option<Class>>; CLASSES],
@@ -67,10 +69,11 @@ struct Class {
     is_idle: bool,
 }
 
-/// Encoders for the older dictionaries that overwritten keys have needed.
+/// A cache of encoders for replaced dictionaries. They are tried when a key that was compressed with such a dictionary
+/// is overwritten.
 #[derive(Default)]
 struct OlderEncoders {
-    /// The least recently used one is first.
+    /// Ordered by last use, the least recently used first.
     encoders: Vec<Encoder>,
     /// The uncompressed bytes to process before an encoder may be replaced. This bounds the time spent building tables.
     replace_after_bytes: usize,
@@ -87,14 +90,15 @@ impl Thresholds {
     #[inline]
     pub fn admit(self, plain: &[u8]) -> bool {
         match self {
-            // A HyperLogLog is modified in place, but is not marked as such after loading.
+            // Exclude HyperLogLogs by their magic bytes. They are modified in place, but are not marked as such after
+            // loading.
             Thresholds::Normal if plain.starts_with(b"HYLL") => false,
             Thresholds::Normal => (100..=PLAIN_BYTES_MAX).contains(&plain.len()) && !looks_random(plain),
             Thresholds::Lowered => (1..=PLAIN_BYTES_MAX).contains(&plain.len()),
         }
     }
 
-    /// The bytes of samples for one dictionary.
+    /// The total size of the samples from which one dictionary is trained.
     fn training_bytes(self) -> usize {
         if self == Thresholds::Normal { 1 << 20 } else { 1 << 13 }
     }
@@ -125,7 +129,7 @@ impl Codec {
         &self.totals
     }
 
-    /// Compresses a string whose key has this `prefix_hash`. None unless that saves an eighth.
+    /// Compresses a string whose key has this `prefix_hash`. Returns None unless that saves an eighth of its size.
     ///
     /// If the string compresses worse than the value that it overwrote, that value's dictionary is tried too. At the
     /// limit on the number of dictionaries, the older dictionary is used only if it still achieves its previous ratio,
@@ -192,7 +196,8 @@ impl Codec {
             let Some(class) = &mut *lock(slot) else { continue };
             (class.window, class.trained_ratio, class.windows) = ((0, 0), None, 0);
             class.windows_max = (class.windows_max * 2).clamp(WINDOWS_MIN, WINDOWS_MAX);
-            // These samples may have missed some templates, so collect another batch.
+            // If the dictionary was extended, these samples may have missed other recurring passages, so collect
+            // another batch.
             if extended.is_some() && self.may_retrain() {
                 class.samples = Some(self.new_samples());
             }
@@ -249,7 +254,7 @@ impl Codec {
         let _content = self.ledger.charge(Account::Compression, predecessor.dictionary_bytes() / 4 * 5);
         let rebuilt = Encoder::rebuild(predecessor)?;
         let encoders = &mut lock(&self.older).encoders;
-        // Another thread may have rebuilt the same one.
+        // Another thread may have rebuilt an encoder for the same dictionary meanwhile, so remove any duplicate.
         encoders.retain(|encoder| !encoder.has_dictionary_of(predecessor));
         encoders.push(rebuilt.clone());
         encoders.drain(..encoders.len().saturating_sub(OLDER_ENCODERS_MAX));
@@ -269,11 +274,12 @@ impl Codec {
         Samples { bytes: Vec::new(), lengths: Vec::new(), charge: self.ledger.charge(Account::Compression, 0) }
     }
 
-    /// Takes a value as a sample, or counts it toward the ratio.
+    /// If the class is collecting training samples, adds `plain` to them. Otherwise counts it toward the class's
+    /// compression ratio, and starts collecting samples if retraining is due.
     fn observe(&self, class: &mut Class, plain: &[u8], stored_len: usize) {
         let training_bytes = self.thresholds.training_bytes();
         if let Some(samples) = &mut class.samples {
-            // A dictionary helps most at the start of a value.
+            // Sample only the start of the value, where a dictionary helps most.
             match plain.len().min(training_bytes / 128).min(training_bytes - samples.bytes.len()) {
                 0 => self.has_samples.store(true, Relaxed),
                 len => samples.push(&plain[..len]),
@@ -294,7 +300,8 @@ impl Codec {
         }
     }
 
-    /// A new encoder, if it beats the current one by 5 % on samples that it was not trained on.
+    /// Trains a new dictionary. Returns its encoder only if it compresses the held-out samples at least 5 % better than
+    /// `current`.
     fn train_better(&self, samples: &Samples, current: &Encoder) -> Option<Encoder> {
         let dictionary_bytes = samples.bytes.len() / 10;
         samples.charge.add(2 * dictionary_bytes);
@@ -338,7 +345,7 @@ impl Codec {
 
 impl Samples {
     fn push(&mut self, sample: &[u8]) {
-        // The memory is charged before it is allocated, or the event loop would count it as data.
+        // Charge the memory before allocating it, or the event loop would count it as data.
         let capacity = (self.bytes.len() + sample.len()).next_power_of_two();
         self.charge.set(capacity + (self.lengths.len() + 1).next_power_of_two() * size_of::<usize>());
         self.bytes.reserve_exact(capacity - self.bytes.len());
@@ -386,7 +393,7 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
 
-    /// Records whose field names follow from `schema`.
+    /// Generates test records whose field names are derived from the seed `schema`.
     fn records(schema: u64) -> impl Iterator<Item = String> {
         let mut rng = Rng::new(schema);
         let names: Vec<String> = (0..20).map(|_| rng.hex_digits(20)).collect();

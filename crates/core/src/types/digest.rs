@@ -39,7 +39,7 @@ impl Digest {
     }
 }
 
-/// Mixes type, value and whether it expires into a digest.
+/// Mixes an entry's type, its value, and whether it has an expiry into `digest`.
 pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
     digest.chain(&(entry.type_() as u32).to_be_bytes());
     match entry.type_() {

@@ -133,7 +133,8 @@ impl Filter {
 }
 
 impl Parser<'_> {
-    /// None on a syntax error. `left` is then empty if the error has no single position.
+    /// Parses the whole expression. Returns None on a syntax error. `left` is then the text from the error on, or empty
+    /// if the error has no single position.
     fn run(&mut self) -> Option<()> {
         loop {
             self.skip_space();
@@ -272,7 +273,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `[1, "a"]`.
+    /// Parses a list of literals, such as `[1, "a"]`.
     fn list(&mut self) -> Option<Value<'static>> {
         self.step_over(1);
         let mut items = Vec::new();
@@ -362,7 +363,7 @@ impl Operator {
     }
 }
 
-/// The number that a text begins with, and how many bytes it takes.
+/// Parses the number at the start of `text`. Returns its value and its length in bytes.
 fn number(text: &[u8]) -> Option<(f64, usize)> {
     let mut len = 0;
     while let Some(byte) = text.get(len) {
@@ -392,7 +393,8 @@ fn attribute<'a>(json: &'a [u8], name: &[u8]) -> Option<Value<'a>> {
     }
 }
 
-/// Splits a text after the string that it begins with. The string keeps its escapes and loses its quotes.
+/// Splits `text` into the JSON string at its start and the remaining text. The string is returned without its quotes,
+/// and is not unescaped.
 fn raw_string(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let text = text.strip_prefix(b"\"")?;
     let mut from = 0;
@@ -441,7 +443,7 @@ fn json_value(text: &[u8]) -> Option<Value<'_>> {
     let (mut left, mut items) = (text[1..].trim_ascii_start(), Vec::new());
     while left.first()? != &b']' {
         if left.first() == Some(&b'[') {
-            // A nested list never equals any value.
+            // A nested list never equals any value, so skip its content and store an empty placeholder.
             items.push(Value::List(Vec::new()));
             left = skip_value(left)?;
         } else {

@@ -15,7 +15,7 @@ const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// Half the Earth's circumference in the Mercator projection, in metres. This is the span of one cell in the coarsest
 /// grid.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
-/// Bits of a coordinate in a score.
+/// The number of bits per coordinate in a score.
 const STEP_MAX: u32 = 26;
 const HASH_ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 const HASH_CHARS: usize = 11;
@@ -127,7 +127,7 @@ impl Shape {
             Shape::Box(width, height) => (width / 2.0, height / 2.0),
         };
         let latitude = (half_height / EARTH_RADIUS_M).to_degrees();
-        // A degree of longitude is shortest at the end that is nearer to a pole.
+        // A degree of longitude is shortest at the edge of the shape that is nearer to a pole, so use that latitude.
         let nearest = if centre.latitude < 0.0 { centre.latitude - latitude } else { centre.latitude + latitude };
         let longitude = (half_width / EARTH_RADIUS_M / nearest.to_radians().cos()).to_degrees();
         (

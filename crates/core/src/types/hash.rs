@@ -1,6 +1,6 @@
-//! Hashes. Small ones are packed inline in the entry: pairs of field and value, or, once a field expires, triples of
-//! field, value and expiry in order of expiry (fields that do not expire last). Large ones are a `Dict`. A large hash
-//! is never packed again.
+//! Hashes. Small ones are packed inline in the entry, as pairs of field and value. Once a field has an expiry, they are
+//! packed as triples of field, value and expiry, sorted by expiry, with the non-expiring fields at the end. Large ones
+//! are a `Dict`. A large hash is never packed again.
 //!
 //! Small hashes with common field names may share them through a template (`storage/template.rs`). Such a hash gets its
 //! own copy of the names at the first change other than overwriting a value.
@@ -24,9 +24,9 @@ pub const EXPIRE_AT_MAX: i64 = (1 << 48) - 1;
 /// A read-only view of a hash.
 #[derive(Clone, Copy)]
 pub enum HashRef<'a> {
-    /// Pairs, or triples with an expiry each.
+    /// A small hash, packed as pairs or triples as `Stride` specifies.
     Packed(&'a [u8], Stride),
-    /// The values of a template's fields.
+    /// A small hash whose field names are in a shared template. The bytes hold the packed values.
     Template(&'static Template, &'a [u8]),
     /// A large hash.
     Dict(&'a Dict),
@@ -312,7 +312,8 @@ fn fits<R: ByteRegion>(region: &R, name: &[u8], value: &[u8]) -> bool {
     region.bytes().len() + name.len() + value.len() < PACKED_BYTES_MAX
 }
 
-/// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, and passes each to the callback.
+/// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, and passes the name of each to
+/// `visit`.
 pub fn pop_due(entry: &mut EntryMut<'_>, now: i64, limit: usize, mut visit: impl FnMut(&[u8])) {
     if entry.encoding() != Encoding::PackedEx {
         if let Some(Object::Dict(dict)) = entry.object_mut() {
@@ -336,8 +337,8 @@ pub fn pop_due(entry: &mut EntryMut<'_>, now: i64, limit: usize, mut visit: impl
     packed::remove(&mut region, start, count * Stride::Triple as usize);
 }
 
-/// Sets a field of a hash that is packed as (name, value, expiry) triples. Returns `None`, and changes nothing, if the
-/// field does not fit.
+/// Sets a field of a hash that is packed as (name, value, expiry) triples. Returns whether the field is new. Returns
+/// `None`, and changes nothing, if the field does not fit.
 fn set_triple<R: ByteRegion>(region: &mut R, name: &[u8], value: &[u8], ttl: FieldTtl, limits: Limits) -> Option<bool> {
     let stride = Stride::Triple as usize;
     let found = packed::find(region.bytes(), stride, name);
@@ -433,7 +434,7 @@ pub fn with_value<'p>(
     }
 }
 
-/// The bytes of a hash of this template.
+/// Encodes a hash that uses `template`: the template's number, followed by the packed `values`.
 pub fn template_value<'v>(template: &Template, values: impl Iterator<Item = &'v [u8]>) -> Vec<u8> {
     let mut bytes = template.number().to_le_bytes().to_vec();
     bytes.extend_from_slice(&packed::EMPTY);

@@ -160,7 +160,7 @@ pub fn to_dense(bytes: &mut Vec<u8>) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Raises a register of a dense HyperLogLog. True if it was lower.
+/// Raises register `index` of a dense HyperLogLog to at least `value`. Returns true if the register changed.
 pub fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
     let registers = &mut bytes[HEADER..];
     let raised = dense_get(registers, index) < value;
@@ -170,8 +170,8 @@ pub fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
     raised
 }
 
-/// Raises a register; a sparse HyperLogLog that would grow beyond `sparse_max` bytes, or cannot hold the value, becomes
-/// dense. True if it was lower.
+/// Raises register `index` to at least `value`. Returns true if the register changed. A sparse HyperLogLog becomes
+/// dense if it would exceed `sparse_max` bytes, or cannot represent `value`.
 ///
 /// # Errors
 /// If the register data is corrupt.

@@ -74,7 +74,7 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    /// The elements from index `index`, to the last or back to the first.
+    /// Iterates from element `index`, inclusive, in the direction `order`.
     pub fn iter_from(self, index: usize, order: Order) -> Elements<'a> {
         let lp = match self {
             ListRef::Quick(list) => return Elements::Quick(list.iter_from(index, order)),
@@ -148,8 +148,8 @@ pub fn push(entry: &mut EntryMut<'_>, end: End, value: &[u8], limits: NodeLimits
     }
 }
 
-/// Takes the element at an end and returns the result of `read` on it; None if there is none. The caller must call
-/// `shrink`.
+/// Removes the element at `end`, and returns the result of calling `read` on it. None if the list is empty. The caller
+/// must call `shrink` afterwards.
 #[inline]
 pub fn pop<R>(entry: &mut EntryMut<'_>, end: End, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
     if let Some(object) = entry.object_mut() {
@@ -231,7 +231,7 @@ pub fn trim(entry: &mut EntryMut<'_>, start: usize, count: usize, limits: NodeLi
     remove_range(entry, 0, start, limits);
 }
 
-/// Removes up to `count` elements that equal `value`, from the first or from the last on. Returns how many.
+/// Removes up to `count` elements that equal `value`, searching in the direction `order`. Returns the number removed.
 pub fn remove_values(entry: &mut EntryMut<'_>, value: &[u8], count: usize, order: Order, limits: NodeLimits) -> usize {
     let removed = match entry.object_mut() {
         Some(Object::List(list)) => list.remove_values(value, count, order, limits),

@@ -19,7 +19,7 @@ type Load = fn(&mut dyn FieldReader, u64, u64) -> Result<Box<dyn ModuleValue>, &
 
 /// How RDB files identify a module type, and how its values are loaded.
 pub struct ModuleType {
-    /// The module type's name, and its format version in the ten lowest bits.
+    /// The type's ID in RDB files. It encodes the type's name, and the format version in its ten lowest bits.
     pub rdb_id: u64,
     /// The newest version that `load` accepts. It may be newer than the one that is written.
     pub(crate) version_max: u64,

@@ -138,8 +138,8 @@ pub fn count_read(stream: &Stream, last: StreamId, entries_read: Option<u64>, id
     }
 }
 
-/// How many nodes a radix tree of these keys has, as Redis counts them: leaves are not separate nodes, and a path
-/// without branches is one node.
+/// The number of nodes that Redis would report for a radix tree of these keys. Leaves are not separate nodes, and a
+/// path without branches is one node.
 pub fn radix_nodes(mut keys: impl Iterator<Item = StreamId>) -> usize {
     const KEY_BYTES: usize = 16;
     let Some(first) = keys.next() else { return 1 };

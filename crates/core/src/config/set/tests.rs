@@ -149,7 +149,7 @@ fn what_get_shows_set_takes() {
             Ok(())
         });
         assert_eq!(result, Ok(()), "{}", directive.name());
-        // Setting the same value is applied only for volatile directives.
+        // If the value is unchanged, `apply` is called only for directives with the `VOLATILE` flag.
         assert_eq!(is_applied, directive.flags.contains(Flags::VOLATILE), "{}", directive.name());
     }
     assert_eq!(config, before);

@@ -10,7 +10,7 @@ use crate::config::rewrite::{Extent, Owned, SIGNATURE, lines_of};
 use crate::config::words::split_words;
 use crate::config::{Config, DIRECTIVES, Origin};
 
-/// The new content of the file whose content is `old` (empty if there is none).
+/// Returns the rewritten content of a TOML file. `old` is the current content, which is empty if there is no file.
 ///
 /// # Errors
 /// If the old content is not a valid configuration, or TOML cannot represent a value.
@@ -46,7 +46,7 @@ pub fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent)
     Ok(file.into_bytes())
 }
 
-/// Do these lines already express the current value?
+/// Whether the existing TOML `pairs` of `directive` already express its value in `config`.
 fn says(pairs: &[&Pair], directive: &Directive, config: &Config) -> bool {
     let mut said = Config::default();
     let mut origin = Origin::FirstLine;
@@ -63,13 +63,14 @@ fn says(pairs: &[&Pair], directive: &Directive, config: &Config) -> bool {
 
 struct OldFile<'a> {
     old: &'a [u8],
-    /// The pending replacements, whose ranges do not overlap.
+    /// The pending edits, each a byte range of the old content and its replacement. The ranges do not overlap.
     edits: Vec<(Range<usize>, String)>,
     appended: Vec<String>,
 }
 
 impl OldFile<'_> {
-    /// Writes a value at the key's first occurrence, or appends it. Removes the other occurrences.
+    /// Writes the value given by `lines` at the first occurrence of the key `name`, or appends the key if the file
+    /// lacks it. Removes the other occurrences. `pairs` are the existing occurrences.
     fn put(&mut self, name: &str, pairs: &[&Pair], lines: &[&[u8]]) -> Result<(), String> {
         if lines.is_empty() {
             pairs.iter().for_each(|pair| self.remove(pair));
@@ -86,7 +87,7 @@ impl OldFile<'_> {
         Ok(())
     }
 
-    /// Removes whole lines, including trailing comments.
+    /// Removes the lines of the document that hold `pair`, including a trailing comment.
     fn remove(&mut self, pair: &Pair) {
         let is_end = |byte: &u8| *byte == b'\n';
         let start = self.old[..pair.key_at.start].iter().rposition(is_end).map_or(0, |at| at + 1);

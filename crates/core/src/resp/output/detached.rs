@@ -65,7 +65,7 @@ impl Chunk {
         &source[self.range.clone()]
     }
 
-    /// The shared value that the bytes are a part of.
+    /// The shared value that this chunk is a part of, if any.
     pub fn blob(&self) -> Option<&Shared<Vec<u8>>> {
         if let Source::Blob(blob) = &self.source { Some(blob) } else { None }
     }
@@ -88,7 +88,7 @@ impl Chunk {
         Chunk { source: Source::Owned(Buffer::new(ledger, self.bytes(copied).to_vec())), range: 0..self.range.len() }
     }
 
-    /// The chunk's own buffer, for reuse.
+    /// Returns the chunk's buffer for reuse. None if the chunk does not own one.
     pub fn into_buffer(self) -> Option<Vec<u8>> {
         if let Source::Owned(mut buffer) = self.source { Some(std::mem::take(&mut buffer.bytes)) } else { None }
     }
@@ -96,7 +96,8 @@ impl Chunk {
 
 impl Output {
     /// Moves unsent bytes to `to`, counts them as sent, and returns their number. Moves at most `sendable` bytes. Stops
-    /// after the piece that reaches `enough` bytes, or at a long reply.
+    /// early once at least `enough` bytes have been moved, or at a piece that must first be generated or read from a
+    /// spill file.
     pub fn detach(&mut self, sendable: usize, enough: usize, to: &mut Detached) -> usize {
         let (mut total, first) = (0, to.chunks.len());
         while total < sendable.min(enough) && !self.awaits_writing() {

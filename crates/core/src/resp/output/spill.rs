@@ -1,5 +1,6 @@
-//! Moves unsent replies to unnamed temporary files when the process is near its memory limit. Neither pausing nor
-//! eviction can bound the reply of one command or transaction, or the replies that precede a pipelined write.
+//! Moves unsent replies to unnamed temporary files when the process is near its memory limit. This is needed because
+//! neither pausing clients nor evicting keys can bound the reply of one command or transaction, or the replies that
+//! precede a pipelined write.
 //!
 //! The event loop writes and reads the files itself, because it cannot yield within a command. Deliberately absent: the
 //! process's limit and the choice of clients (`service::memory`).
@@ -21,13 +22,14 @@ use crate::storage::alloc;
 pub const SPILLED_OUTPUT_MIN: usize = 256 * 1024;
 /// The most bytes that are read back at a time.
 const READ_BYTES_MAX: u64 = 128 * 1024;
-/// A file's space is freed only as a whole. With several files, one stalled client does not pin all of the space.
+/// The maximum number of spill files. A file's disk space is freed only when no output uses the file. With several
+/// files, one stalled client does not keep all of the space allocated.
 const FILES_MAX: usize = 4;
 
 /// The spill files that the clients of one server share. They are created on demand, and only appended to.
 #[derive(Default)]
 pub struct Spill {
-    /// The allocator's total above which a growing output is spilled.
+    /// The value of `alloc::used_memory` above which a growing output is spilled.
     threshold: AtomicUsize,
     state: Mutex<State>,
 }
@@ -37,7 +39,7 @@ pub struct SpillSettings {
     pub disk: Arc<dyn Disk>,
     /// The name under which each file is created in the working directory, and immediately unlinked.
     pub name: PathBuf,
-    /// The limit for all files together.
+    /// The maximum total size of all spill files, in bytes.
     pub bytes_max: u64,
     /// The disk space to leave for saves and the AOF.
     pub reserved_bytes: u64,
@@ -45,14 +47,15 @@ pub struct SpillSettings {
 
 #[derive(Default)]
 struct State {
-    /// None until the process's limit is known.
+    /// None until the process's memory limit is known. Nothing is spilled until then.
     settings: Option<SpillSettings>,
-    /// The oldest file first.
+    /// The open spill files, oldest first. Only the last is appended to.
     files: Vec<Arc<SpillFile>>,
-    /// The length of the last file. None if that file takes no more bytes, for example after a failed append.
+    /// The length of the last file, where the next bytes are appended. None if that file accepts no more bytes, for
+    /// example after a failed append.
     append_offset: Option<u64>,
     total_bytes: u64,
-    /// The result of the last append since `release_unused`.
+    /// Whether the last append succeeded. None if no append has been tried since the last call of `release_unused`.
     is_available: Option<bool>,
     has_logged_failure: bool,
 }
@@ -69,18 +72,20 @@ pub(super) struct Extent {
 }
 
 impl Spill {
-    /// Lets this output use the files.
+    /// Allows `out` to be spilled to these files.
     pub fn attach(self: &Arc<Spill>, out: &mut Output) {
         out.spill = Some(self.clone());
     }
 
-    /// Sets the allocator's total above which `spill_excess` acts. Without settings, nothing is spilled.
+    /// Sets the value of `alloc::used_memory` above which `spill_excess` spills output. If `settings` is None, nothing
+    /// is spilled.
     pub fn configure(&self, threshold: usize, settings: Option<SpillSettings>) {
         self.threshold.store(threshold, Relaxed);
         self.state().settings = settings;
     }
 
-    /// Can replies be spilled now? If no append has been tried recently, creates a file to find out.
+    /// Whether replies can be spilled now. If no append has been tried since `release_unused`, finds out with an empty
+    /// append, which may create a file.
     pub fn is_available(&self) -> bool {
         let mut state = self.state();
         state.is_available.unwrap_or_else(|| state.append(&[]).is_some())
@@ -96,7 +101,8 @@ impl Spill {
         self.state().files.iter().any(|file| file.is_unreadable.load(Relaxed))
     }
 
-    /// Returns the files that no output refers to; dropping them may take long. Also permits a retry after a failure.
+    /// Removes and returns the files that no output refers to. Dropping them may take a long time. Also allows appends
+    /// to be tried again after a failure.
     pub fn release_unused(&self) -> Vec<impl Send + use<>> {
         let mut state = self.state();
         let is_unused = |file: &Arc<SpillFile>| Arc::strong_count(file) == 1;
@@ -112,7 +118,8 @@ impl Spill {
     }
 }
 
-/// Spills as much of a large output as the process holds above the threshold. Call it between commands.
+/// If `out` is large, spills as many of its bytes as the process's memory usage exceeds the threshold. Call it between
+/// commands.
 #[cold]
 pub fn spill_excess(out: &mut Output) {
     if out.owned >= SPILLED_OUTPUT_MIN
@@ -123,8 +130,8 @@ pub fn spill_excess(out: &mut Output) {
     }
 }
 
-/// `spill_excess` for a handler that writes many values, before the one at `index`. The reply's header must already be
-/// written, because it cannot be inserted into spilled bytes.
+/// Calls `spill_excess` periodically while a handler writes many values. Call it before each value, with that value's
+/// `index`. The reply's header must already be written, because it cannot be inserted into spilled bytes.
 #[inline(always)]
 pub fn spill_excess_reply(reply: &mut Reply<'_>, index: usize) {
     const CHECK_PERIOD: usize = 64;
@@ -136,7 +143,7 @@ pub fn spill_excess_reply(reply: &mut Reply<'_>, index: usize) {
 /// Spills the oldest buffers of an output until `wanted_bytes` of memory are freed. Returns the freed bytes.
 pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
     let Some(spill) = &out.spill else { return 0 };
-    // A piece that is partly sent stays in memory.
+    // Skip the first piece if it is partly sent: it stays in memory.
     let mut index = out.unspilled_from.saturating_sub(out.first_piece).max(u64::from(out.sent > 0)) as usize;
     let mut freed = 0;
     while freed < wanted_bytes
@@ -162,7 +169,8 @@ pub fn spilled_bytes(out: &Output) -> usize {
 }
 
 impl Output {
-    /// Reads the start of the first piece back into memory. After a failure, the output makes no further progress.
+    /// Reads the start of the first piece back from its spill file into memory. If the read fails, the output makes no
+    /// further progress.
     #[cold]
     pub(super) fn read_back(&mut self) {
         let Some(Piece::Spilled(extent)) = self.pieces.front_mut() else { return };
@@ -182,7 +190,7 @@ impl Extent {
         (self.range.end - self.range.start) as usize
     }
 
-    /// The extent of the first `len` bytes.
+    /// Shortens this extent to its first `len` bytes.
     pub(super) fn prefix(self, len: usize) -> Extent {
         Extent { range: self.range.start..self.range.start + len as u64, ..self }
     }
@@ -274,7 +282,8 @@ mod tests {
     use crate::resp::output::Detached;
     use crate::storage::Shared;
 
-    /// An output whose spill file exists already, because a `MemoryDisk` would be refused.
+    /// Creates an output that can be spilled to `disk`. The first spill file is created here, because `Spill` refuses
+    /// to create one on an in-memory file system such as `MemoryDisk`.
     fn spilling_output(disk: &MemoryDisk) -> (Arc<Spill>, Output) {
         let (spill, mut out) = (Arc::<Spill>::default(), Output::default());
         let (disk, name) = (Arc::new(disk.clone()), PathBuf::from("replies"));
@@ -350,7 +359,8 @@ mod tests {
         let faults: [fn(&MemoryDisk, &Spill); 3] = [
             |disk, _| disk.set_room(1000),
             |disk, _| disk.report_free_bytes(1 << 19),
-            // The next file would be created in memory.
+            // The fault: the only spill file is released, and `Spill` refuses to create another on an in-memory file
+            // system such as `MemoryDisk`.
             |_, spill| assert_eq!(spill.release_unused().len(), 1),
         ];
         for fault in faults {

@@ -173,11 +173,11 @@ impl Cell {
     /// The length of a long text.
     fn long_len(&self) -> Option<usize> {
         let len = usize::from(self.head()?.len);
-        // SAFETY: the length of such a text follows its head.
+        // SAFETY: for a text of at least `LONG` bytes, a four-byte length follows the `Head`.
         Some(if len < LONG { len } else { unsafe { self.word.add(1).cast::<u32>().read() as usize } })
     }
 
-    /// The element.
+    /// Decodes the cell's element. None if the cell is empty.
     #[inline]
     pub fn read(&self) -> Option<Item<'_>> {
         let bits = self.word.addr();
@@ -198,7 +198,7 @@ impl Cell {
         })
     }
 
-    /// Bytes of the allocation, if there is one.
+    /// The size of the cell's heap allocation, if it has one.
     pub fn heap_bytes(&self) -> Option<usize> {
         self.long_len().map(|len| layout(len).size())
     }
@@ -216,7 +216,7 @@ impl Cell {
     }
 }
 
-/// Bytes before a text of `len` bytes.
+/// The size of the header that precedes a heap-allocated text of `len` bytes.
 fn head_bytes(len: usize) -> usize {
     size_of::<Head>() + if len < LONG { 0 } else { size_of::<u32>() }
 }

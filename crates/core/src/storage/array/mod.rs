@@ -60,7 +60,8 @@ pub struct Form {
 }
 
 impl Array {
-    /// An array without elements, whose slices cover `slice_size` indexes each, a power of two up to 65,536.
+    /// Creates an empty array. `slice_size` is the number of indexes per slice, and must be a power of two of at most
+    /// 65,536.
     pub fn new(slice_size: u32) -> Array {
         debug_assert!(slice_size.is_power_of_two() && slice_size <= 1 << 16);
         Array { slices: OrderedMap::default(), slice_size, count: 0, long: 0, long_bytes: 0, cursor: None }
@@ -82,7 +83,7 @@ impl Array {
         number * u64::from(self.slice_size) + slice.last().unwrap_or(0) as u64 + 1
     }
 
-    /// Indexes that a slice covers.
+    /// The number of indexes that each slice covers.
     pub fn slice_size(&self) -> u32 {
         self.slice_size
     }
@@ -126,7 +127,7 @@ impl Array {
         self.slices.get(&number)?.get(place)?.read()
     }
 
-    /// Puts an element at an index. True if there was none.
+    /// Stores `text` at `index`. Returns true if that index was empty.
     ///
     /// # Panics
     /// If the text is longer than `TEXT_BYTES_MAX`, or the index greater than `INDEX_MAX`.
@@ -210,7 +211,7 @@ impl Array {
         before - self.count
     }
 
-    /// Visits the elements of these indexes in this order, until `visit` breaks.
+    /// Visits the elements in the range `indexes`, in the direction `order`, until `visit` breaks.
     pub fn visit(
         &self,
         indexes: RangeInclusive<u64>,
@@ -227,7 +228,7 @@ impl Array {
         let mut show = |number: u64, (place, cell): (usize, &Cell)| {
             cell.read().map_or(ControlFlow::Continue(()), |item| visit(number * size + place as u64, item))
         };
-        // A break in one slice ends the whole visit.
+        // A break in one slice stops the whole iteration. The caller does not need the result.
         let _ = match order {
             Order::Forward => {
                 let slices = self.slices.iter_from(Bound::Included(&first)).take_while(|(number, _)| **number <= last);

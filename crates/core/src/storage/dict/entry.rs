@@ -50,7 +50,7 @@ impl Parts<'_> {
         }
     }
 
-    /// How many bytes it takes packed.
+    /// The size of the packed entry, in bytes.
     pub fn bytes(&self) -> usize {
         let head = 1 + if self.field.len() < 32 { 0 } else { leb_bytes(self.field.len() >> 5) };
         let value = leb_bytes(self.value.len()) + self.value.len();
@@ -131,7 +131,7 @@ pub(crate) unsafe fn unpack(entry: &[u8]) -> FieldRef<'_> {
     FieldRef { field, value, expire_at }
 }
 
-/// The field's length and where it begins.
+/// Returns the length of a packed entry's field, and the offset at which the field begins.
 #[inline]
 fn field_head(entry: &[u8]) -> (usize, usize) {
     let low = usize::from(entry[0] >> 2 & 31);
@@ -146,7 +146,7 @@ fn leb_bytes(n: usize) -> usize {
     1 + usize::from(n >= 1 << 7) + usize::from(n >= 1 << 14)
 }
 
-/// Writes `n`, below 2^21, and returns how many bytes it took.
+/// Writes `n`, which must be below 2^21, as LEB128. Returns the number of bytes written.
 fn put_leb(at: &mut [u8], n: usize) -> usize {
     debug_assert!(n < 1 << 21);
     let bytes = leb_bytes(n);

@@ -36,7 +36,7 @@ pub struct Dict {
 /// A position in the order of `Dict::iter`, valid while the dictionary does not change. The default is the start.
 #[derive(Clone, Copy, Default)]
 pub struct DictCursor {
-    /// The first hash of a segment, and an index in it.
+    /// The first hash of the current segment. `index` is the position within that segment.
     hash: u64,
     index: usize,
 }
@@ -250,7 +250,8 @@ impl Dict {
             let is_it =
                 |e: FieldRef<'_>| e.expire_at.is_some_and(|e| e as f64 == at) && self.seed.hash(e.field) == hash;
             let Some(index) = segment.iter().position(is_it) else {
-                // Two fields with the same hash and expiry share one index entry; the second takes this path.
+                // Two fields with the same hash and expiry share one record in `due`. No field matches this record any
+                // more, so remove it.
                 due.remove(at, &eight);
                 continue;
             };
@@ -261,7 +262,7 @@ impl Dict {
         popped
     }
 
-    /// Defragments some nodes, and returns the next cursor; none at the end.
+    /// Defragments a few nodes, starting at the cursor `place`. Returns the next cursor, or None at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = match (place.tree, &mut self.due) {
             (0, _) => self.directory.move_nodes(place.path, mover),
@@ -545,7 +546,8 @@ mod tests {
         let snapshot = dict.clone();
         let mut seen = BTreeSet::new();
         snapshot.consume(|field| {
-            // The root is shared only until the first change.
+            // The snapshot shares the root with `dict` only until the first change below. It must still yield the old
+            // values afterwards.
             assert_eq!(field.value, b"before");
             assert!(seen.insert(field.field.to_vec()));
             if seen.len() > len / 10 {

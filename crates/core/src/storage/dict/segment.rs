@@ -5,9 +5,9 @@
 //! ```
 //! `entry` describes the format of an entry.
 //!
-//! Tags are the low byte of the hash and are compared sixteen at a time. Entries lie in the order of their offsets
-//! and without gaps, so an entry ends where the next begins. `large` counts the entries of kind 3, so that
-//! segments without any are copied and freed without being looked at.
+//! Tags are the low byte of the hash and are compared sixteen at a time. Entries lie in the order of their offsets and
+//! without gaps, so an entry ends where the next begins. `large` counts the entries of kind 3, so that a segment
+//! without any can be copied and freed without scanning its entries.
 
 use super::entry::{FieldRef, KIND_EXPIRING, KIND_FIELD, KIND_LARGE, NEVER, Parts, unpack, unpack_field};
 use crate::base::hash::HashSeed;
@@ -148,8 +148,8 @@ impl DictSegment {
         (0..self.count()).map(|index| self.entry(index))
     }
 
-    /// Inserts the field, or replaces its value and expiry. A segment at the maximum depth (`deepest`) cannot be split,
-    /// so it accepts more entries than usual.
+    /// Inserts the field, or replaces its value and expiry. `deepest` is true if the segment has the maximum depth. It
+    /// then cannot be split, so it accepts more entries than usual.
     pub fn upsert(&mut self, hash: u64, field: &[u8], value: &[u8], expire_at: Option<i64>, deepest: bool) -> Upsert {
         let is_large = deepest || field.len() + value.len() > INLINE_MAX;
         let new = Parts { field, value, expire_at, is_large };
@@ -370,7 +370,7 @@ impl DictSegment {
         self.become_moved(new);
     }
 
-    /// Replaces `self` with `new`, which has already taken over its references.
+    /// Replaces `self` with `new`, which has already taken over this segment's references to out-of-line entries.
     fn become_moved(&mut self, new: DictSegment) {
         set_large(self.block.bytes_mut(), 0);
         *self = new;
@@ -488,7 +488,7 @@ fn matches_of(tags: &[u8], tag: u8) -> u32 {
     {
         use std::arch::x86_64::{_mm_cmpeq_epi8, _mm_loadu_si128, _mm_movemask_epi8, _mm_set1_epi8};
         let tags = &tags[..16];
-        // SAFETY: sixteen bytes are readable by the line above; SSE2 is part of x86-64.
+        // SAFETY: `tags` has at least sixteen readable bytes, as the slicing above checks. SSE2 is part of x86-64.
         unsafe {
             let tags = _mm_loadu_si128(tags.as_ptr().cast());
             _mm_movemask_epi8(_mm_cmpeq_epi8(tags, _mm_set1_epi8(tag as i8))) as u32

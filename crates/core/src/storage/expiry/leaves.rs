@@ -45,7 +45,7 @@ impl Leaves {
     #[inline]
     pub(super) fn find(&self, key: Key) -> Option<Position> {
         let last = self.groups.last()?;
-        // With one TTL for all keys, new records belong to the last leaf.
+        // Check the last leaf first: if all keys have the same TTL, every new record belongs there.
         if last.last()?.key <= key {
             return Some(Position(self.groups.len() - 1, last.len() - 1));
         }
@@ -54,7 +54,8 @@ impl Leaves {
         Some(self.find_in(group, key))
     }
 
-    /// As `find` for up to `BATCH_MAX` keys, whose cache misses overlap. `found` can prefetch a part of each leaf.
+    /// Like `find`, for up to `BATCH_MAX` keys at once, so that their cache misses overlap. `found` receives the
+    /// records of each leaf found, and can prefetch them.
     pub(super) fn find_all(&self, keys: &[Key], found: impl Fn(&[u64])) -> [Option<Position>; BATCH_MAX] {
         // Each step of a binary search depends on the previous load, so the searches are interleaved to overlap their
         // cache misses.
@@ -136,7 +137,7 @@ impl Leaves {
     }
 }
 
-/// A key as one integer, which is compared without a branch.
+/// Combines both parts of a key into one integer, so that keys can be compared without a branch.
 fn wide((at, hash): Key) -> i128 {
     i128::from(at) << 64 | i128::from(hash)
 }

@@ -80,7 +80,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-/// The elements of `lp` from index `offset`, to the last or back to the first.
+/// Iterates over `lp`, starting at the element with index `offset`, in the direction `order`.
 pub(super) fn part(lp: &[u8], offset: usize, order: Order) -> listpack::Iter<'_> {
     let end = listpack::end(lp);
     let at = listpack::seek(lp, offset).unwrap_or(end);

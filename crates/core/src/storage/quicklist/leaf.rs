@@ -1,5 +1,6 @@
-//! Changes within one leaf of a quicklist's spine: a run of nodes that are split, merged and replaced together. The
-//! spine recounts and rebalances afterwards. Nodes are merged with neighbours of their own leaf only.
+//! Changes within one leaf of a quicklist's spine (its B+tree). A leaf is a sequence of nodes, which these functions
+//! split, merge and replace. The spine updates its counts and rebalances afterwards. A node is merged only with
+//! neighbours in the same leaf.
 
 use super::NodeLimits;
 use super::node::Node;
@@ -7,7 +8,8 @@ use super::spine::Slot;
 use crate::storage::listpack::{Needle, Order};
 use crate::storage::shared::Shared;
 
-/// Inserts `value` before element number `offset` of the node at `at` (or behind its last).
+/// Inserts `value` before element number `offset` of the node `slots[at]`. If `offset` is the node's element count,
+/// `value` goes after its last element.
 pub(super) fn insert(slots: &mut Vec<Slot>, at: usize, offset: usize, value: &[u8], limits: NodeLimits) {
     let count = slots[at].count as usize;
     if slots[at].node.accepts(value.len(), limits) {

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The first and the last node are kept outside the tree, so that pushing and popping touch no branch; a node that
-//! fills up moves into the spine, one that runs empty is replaced from it. Cloning copies three pointers, whatever the
-//! length; a later writer copies the node that it changes and the branches above it.
+//! fills up moves into the spine, and a node that becomes empty is replaced by one from the spine. Cloning copies three
+//! pointers, whatever the length; a later writer copies the node that it changes and the branches above it.
 //!
 //! Elements are addressed by zero-based index. Deliberately absent: negative indexes, replies, the choice between this
 //! and a lone listpack (`types` makes it).
@@ -38,7 +38,7 @@ pub struct NodeLimits {
 }
 
 impl NodeLimits {
-    /// The limits of `list-max-listpack-size fill`.
+    /// The limits for a `list-max-listpack-size` of `fill`.
     pub const fn new(fill: i32) -> NodeLimits {
         NodeLimits { fill, packed_threshold: None }
     }
@@ -65,7 +65,7 @@ impl NodeLimits {
             ..=-5 => 64 << 10,
             -4 => 32 << 10,
             -3 => 16 << 10,
-            // The size for `fill` -2. It also bounds nodes that are limited by their element count.
+            // 8 KiB is the limit for a `fill` of -2. It also applies to nodes that are limited by their element count.
             _ => 8 << 10,
         }
     }
@@ -137,7 +137,7 @@ impl Quicklist {
         Quicklist::default()
     }
 
-    /// The list of the elements of a valid listpack, in one node whatever its size.
+    /// Creates a list whose only node is the valid listpack `lp`, regardless of its size.
     pub fn from_listpack(lp: Vec<u8>) -> Quicklist {
         let mut list = Quicklist::new();
         list.push_listpack(lp);
@@ -179,7 +179,7 @@ impl Quicklist {
         self.iter_from(0, Order::Forward)
     }
 
-    /// The elements from index `index`, itself included, to the last or back to the first. None if there is no such
+    /// Iterates from element `index`, inclusive, in the direction `order`. The iterator is empty if there is no such
     /// element.
     pub fn iter_from(&self, index: usize, order: Order) -> Iter<'_> {
         Iter::new(self, index, order)
@@ -335,7 +335,8 @@ impl Quicklist {
                 Order::Backward => self.len - 1 - passed,
             };
             let (node, offset) = self.locate(index);
-            // After a merge, a node may include elements that were already visited. That part contains no more matches.
+            // After a merge, a node may include elements that were already visited and contain no more matches. `ahead`
+            // counts only the unvisited elements.
             let ahead = match order {
                 Order::Forward => node.count() - offset,
                 Order::Backward => offset + 1,
@@ -356,7 +357,7 @@ impl Quicklist {
         removed
     }
 
-    /// Defragments some nodes, and returns the next cursor; none at the end.
+    /// Defragments a few nodes, starting at the cursor `place`. Returns the next cursor, or None at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         if place == NodePlace::default() {
             let ends = [&mut self.head, &mut self.tail];

@@ -112,7 +112,7 @@ impl Node {
         *count += 1;
     }
 
-    /// Overwrites element number `offset` if the node stays within its limits; else changes nothing.
+    /// Overwrites element number `offset`. Returns false, and changes nothing, if the node would exceed its limits.
     pub(super) fn replace(&mut self, offset: usize, value: &[u8], limits: NodeLimits) -> bool {
         let Node::Packed { bytes, count } = self else {
             return false;
@@ -168,7 +168,8 @@ impl Node {
         }
     }
 
-    /// Keeps the first `offset` elements and returns the others, of which there is at least one.
+    /// Keeps the first `offset` elements, and returns a new node with the others. At least one element must follow
+    /// `offset`.
     pub(super) fn split_off(&mut self, offset: usize) -> Node {
         let Node::Packed { bytes, count } = self else { unreachable!("a plain node has nothing to split") };
         let lp = bytes.bytes();

@@ -83,9 +83,9 @@ impl Spine {
         }
     }
 
-    /// Passes the leaf that holds element number `index` to `change`, with the slot's index in it and the element's
-    /// number within its node. `change` may alter and remove slots and add up to three; it must not leave an empty
-    /// slot.
+    /// Calls `change` with the leaf that holds element number `index`, the index of the element's slot in that leaf,
+    /// and the element's index within its node. `change` may modify and remove slots, and add up to three. It must not
+    /// leave an empty slot.
     pub(super) fn edit<R>(&mut self, index: usize, change: impl FnOnce(&mut Vec<Slot>, usize, usize) -> R) -> R {
         let root = self.root.as_mut().expect("an index within the spine");
         let (result, sibling) = root.branch.make_mut().edit(index, change);
@@ -277,8 +277,8 @@ fn position<T>(items: &[T], index: usize, elements: impl Fn(&T) -> usize) -> (us
     panic!("an index within the spine");
 }
 
-/// Splits `items` if they exceed one branch. A branch that grew at an end is split there, so that pushes produce full
-/// branches; one that grew in the middle is halved.
+/// Splits `items` if they exceed the capacity of a branch, and returns the new right sibling. A branch that grew at an
+/// end is split there, so that pushes produce full branches; one that grew in the middle is halved.
 fn overflow<T>(items: &mut Vec<T>, grown_at: usize, branch: fn(Vec<T>) -> Branch) -> Option<Child> {
     let len = items.len();
     assert!(len <= FANOUT + EDIT_GROWTH_MAX);

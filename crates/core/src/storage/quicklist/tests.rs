@@ -78,7 +78,7 @@ fn agrees_with_a_deque_and_clones_do_not_change() {
     }
 }
 
-/// One random change other than growth.
+/// Applies one random operation that adds no element to both the list and the model.
 fn change(list: &mut Quicklist, model: &mut Model, rng: &mut Rng, limits: NodeLimits) {
     let index = rng.below(model.len() as u64 + 1) as usize;
     let value = random_value(rng);

@@ -18,7 +18,7 @@ pub struct Additions {
     /// The number of duplicates detected.
     pub duplicates: u64,
     producers: OrderedMap<Name, Shared<Producer>>,
-    /// The producer that was swept last.
+    /// The producer that `sweep` visited last. The next sweep continues after it.
     swept: Option<Name>,
 }
 
@@ -45,7 +45,7 @@ impl Producer {
         true
     }
 
-    /// Drops up to `max` records whose entry is older than `since`.
+    /// Drops up to `max` records whose entry ID has a time before `since`, in milliseconds.
     fn drop_before(&mut self, since: u64, max: usize) {
         let mut left = max;
         while left > 0 && self.in_order.first().is_some_and(|(_, (_, entry))| entry.ms < since) {
@@ -62,7 +62,8 @@ impl Additions {
         (entry.ms >= since).then_some(*entry)
     }
 
-    /// Records an addition. Drops the producer's oldest records beyond `max`, and some that are older than `since`.
+    /// Records that `producer` added `entry` with the idempotency ID `id`. Keeps at most `max` records of that
+    /// producer, and drops some that are older than `since`.
     pub fn remember(&mut self, producer: &[u8], id: &[u8], entry: StreamId, since: u64, max: usize) {
         if !self.producers.contains(producer) {
             self.producers.insert(Name::new(producer), Shared::default());
@@ -102,7 +103,8 @@ impl Additions {
         *self = Additions { added: self.added, duplicates: self.duplicates, ..Additions::default() };
     }
 
-    /// The producers, with the additions of each that are not older than `since`, the oldest first.
+    /// Iterates over the producers. Each comes with its records that are not older than `since`, as pairs of
+    /// idempotency ID and entry ID, oldest first.
     pub fn producers(
         &self,
         since: u64,
@@ -127,7 +129,7 @@ impl Additions {
         size_of::<Additions>() + self.producers.memory_bytes() + producers.sum::<usize>()
     }
 
-    /// Asserts that both views of each producer agree.
+    /// Asserts that each producer's `by_id` and `in_order` hold the same records.
     pub fn check_invariants(&self) {
         self.producers.check_invariants();
         for (_, producer) in self.producers.iter() {

@@ -15,7 +15,7 @@ use crate::storage::shared::Shared;
 /// A group is defragmented in one step. It is skipped if `free_effort` estimates more allocations than this.
 const MOVED_EFFORT_MAX: usize = 250;
 
-/// The name of a group or consumer, shared by all that mention it.
+/// The name of a group or consumer. It is reference-counted, so that pending entries can share it.
 #[derive(Clone, Debug)]
 pub struct Name(Shared<Box<[u8]>>);
 
@@ -258,7 +258,7 @@ impl ConsumerGroup {
         own + self.consumers.memory_bytes() + consumers.sum::<usize>()
     }
 
-    /// Asserts that the views of pending entries agree.
+    /// Asserts that the three indexes of pending entries agree.
     pub fn check_invariants(&self) {
         self.pending.check_invariants();
         self.by_time.check_invariants();

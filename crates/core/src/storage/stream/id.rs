@@ -1,4 +1,4 @@
-//! The ID of an entry of a stream: a time in milliseconds and a number within it.
+//! The ID of a stream entry: a time in milliseconds, and a sequence number within that millisecond.
 
 use std::fmt;
 

@@ -46,7 +46,7 @@ pub struct Stream {
     groups: OrderedMap<Name, Shared<ConsumerGroup>>,
 }
 
-/// How far a stream is trimmed.
+/// The point at which trimming stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threshold {
     /// Trims to this number of entries.
@@ -123,7 +123,7 @@ impl Stream {
         self.range(id, id).next()
     }
 
-    /// Defragments some nodes, and returns the next cursor; none at the end.
+    /// Defragments a few nodes, starting at the cursor `place`. Returns the next cursor, or None at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = match place.tree {
             0 => self.nodes.move_nodes(place.path, NODES_MOVED, mover, Node::relocate),
@@ -146,7 +146,7 @@ impl Stream {
         self.nodes.len()
     }
 
-    /// Adds an entry. Its ID is greater than the last. `pairs` are its alternating fields and values.
+    /// Appends an entry, whose `id` must be greater than `last_id`. `pairs` holds its alternating fields and values.
     pub fn push(&mut self, id: StreamId, pairs: &[&[u8]], limits: NodeLimits) {
         debug_assert!(id > self.last_id);
         let bytes: usize = pairs.iter().map(|text| text.len()).sum();
@@ -200,7 +200,7 @@ impl Stream {
         Deletion::Deleted
     }
 
-    /// Has a group not read this entry, or not acknowledged it?
+    /// Whether any group has not read the entry `id` yet, or has not acknowledged it.
     pub fn is_referenced(&self, id: StreamId) -> bool {
         self.groups.iter().any(|(_, group)| group.last_id < id || group.pending().contains(&id))
     }
@@ -236,8 +236,8 @@ impl Stream {
                 Threshold::MinId(id) if first >= id => break,
                 Threshold::MinId(id) => node.entries(first).next_back().is_none_or(|last| last.id < id),
             };
-            // If references from pending entries matter, each entry is examined individually anyway. Approximate
-            // trimming then differs from exact trimming only by its limit.
+            // Unless `references` is `Keep`, each entry must be examined individually anyway. Approximate trimming then
+            // differs from exact trimming only by its limit.
             if let Some(limit) = trim.approximate
                 && ((!goes_whole && trim.references == References::Keep) || (limit > 0 && trimmed + count > limit))
             {
@@ -293,7 +293,7 @@ impl Stream {
         self.len -= places.len() as u64;
     }
 
-    /// The groups by name.
+    /// Iterates over the groups in order of their names.
     pub fn groups(&self) -> impl Iterator<Item = (&Name, &ConsumerGroup)> {
         self.groups.iter().map(|(name, group)| (name, &**group))
     }

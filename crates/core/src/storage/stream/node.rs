@@ -58,7 +58,8 @@ struct Head {
 }
 
 impl Node {
-    /// A node of one entry, whose ID becomes the node's. `pairs` are its alternating fields and values.
+    /// Creates a node with one entry, whose ID becomes the node's ID. `pairs` holds the entry's alternating fields and
+    /// values.
     pub(super) fn new(pairs: &[&[u8]]) -> Node {
         let fields = pairs.len() / 2;
         let names = pairs.iter().step_by(2).map(|name| Element::from_text(name));

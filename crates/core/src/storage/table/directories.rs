@@ -19,8 +19,8 @@ pub(super) enum Directories {
     BySlot(Slots),
 }
 
-/// The segments of all hashes that share their first `common` bits, which are either none or the slot bits. Every
-/// caller passes a constant for `common`.
+/// The directory for all hashes that share their first `common` bits. `common` is zero for a whole table, or the number
+/// of slot bits for one slot. Every caller passes it as a constant.
 pub(super) struct Directory {
     segments: Vec<SegmentPtr>,
     /// The depth of each directory entry's segment, stored here so that a lookup need not load the segment's header.
@@ -76,7 +76,8 @@ impl Directories {
         }
     }
 
-    /// Ensures that each half of this hash's segment has its own directory entries, in preparation for a split.
+    /// Ensures that each half of the segment that covers `hash` has its own directory entries, so that the segment can
+    /// be split.
     pub(super) fn part(&mut self, hash: u64) {
         let (segment, depth) = self.find(hash);
         match self {
@@ -119,7 +120,8 @@ impl Directories {
         }
     }
 
-    /// Subtracts removed keys from the counts. Returns true if the slot has become empty.
+    /// Subtracts `keys` removed keys from the count of the slot of `hash`. Returns true if that slot has become empty.
+    /// Does nothing unless the table is ordered by slot.
     #[inline]
     pub(super) fn count_out(&mut self, hash: u64, keys: usize) -> bool {
         let Directories::BySlot(slots) = self else { return false };
@@ -355,7 +357,7 @@ impl Slots {
         let mut nth = rng.below(self.block_counts.iter().sum::<usize>() as u64) as usize;
         let mut choose = |counts: &[usize]| {
             let mut chosen = 0;
-            // Skipping eight at a time shortens the chain of dependent subtractions.
+            // Skip eight counts at a time, which shortens the chain of dependent subtractions.
             for sum in counts.as_chunks::<8>().0.iter().map(|chunk| chunk.iter().sum::<usize>()) {
                 if nth < sum {
                     break;
@@ -386,7 +388,7 @@ impl Directory {
 
     #[inline]
     fn index<const COMMON: u32>(&self, hash: u64) -> usize {
-        // Two shifts, because a shift by 64 is not defined when there are no bits.
+        // Use two shifts: a directory with a single entry would need a shift by 64, which is undefined.
         ((hash << COMMON) >> 1).wrapping_shr(self.shift) as usize
     }
 

@@ -26,7 +26,8 @@ impl Table {
             SIZES.iter().copied().find(is_enough).unwrap_or(SIZES[SIZES.len() - 1])
         };
         if let Directories::BySlot(slots) = &mut self.directories {
-            // The slots that will have keys are unknown, so each is allocated with its first key.
+            // It is not known which slots will have keys, so only record the size. Each slot allocates its segment when
+            // it gets its first key.
             return slots.set_first_buckets(size_for_mean(count / HASH_SLOTS));
         }
         let depth = count.div_ceil(RESERVE_PER_SEGMENT).next_power_of_two().ilog2().min(RESERVE_DEPTH_MAX);
@@ -106,7 +107,8 @@ impl Table {
                 // SAFETY: entries in slots are live.
                 let hash = self.hasher.hash_near(near, unsafe { EntryRef::from_raw(*raw) }.key());
                 let new = target(hash);
-                // SAFETY: the target is a live segment of this table, not yet or exclusively reachable.
+                // SAFETY: the target is a live segment of this table. It is either not in the directory yet, or
+                // exclusively held by the caller.
                 let header = unsafe { new.header().as_mut() };
                 header.count += 1;
                 put(new, header.depth, hash, *raw);
@@ -120,7 +122,8 @@ impl Table {
         assert!(depth < DEPTH_MAX, "the hash spreads keys over segments");
         self.directories.part(hash);
         let bit = 63 - depth;
-        // Keys that arrive in hash order, as from a file or a scan, all land in one half of the split.
+        // Count the entries of each half instead of assuming an even split. Keys that arrive in hash order, as from a
+        // file or a scan, all fall into one half.
         let mut counts = [0; 2];
         for index in 0..usize::from(old.buckets()) {
             // SAFETY: the segment is live, and `&mut self` makes the access exclusive.
@@ -142,7 +145,8 @@ impl Table {
         old.free();
     }
 
-    /// Lets a sparse segment shrink or merge with its neighbour. Bounded by one segment's entries.
+    /// Shrinks the segment that covers `hash`, or merges it with its neighbour, if it is sparse. The work is bounded by
+    /// the entries of one segment.
     pub(super) fn shrink(&mut self, hash: u64) {
         let (segment, depth) = self.directories.find(hash);
         // SAFETY: the segment is live.

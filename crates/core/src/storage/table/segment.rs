@@ -51,7 +51,7 @@ impl SegmentPtr {
         // SAFETY: the layout's size is positive. Zeroed memory is a valid header and valid empty buckets.
         let raw = unsafe { std::alloc::alloc_zeroed(layout) }.cast::<Header>();
         let Some(header) = NonNull::new(raw) else { std::alloc::handle_alloc_error(layout) };
-        // SAFETY: freshly allocated, exclusively ours.
+        // SAFETY: the segment was just allocated, so no other reference to it exists.
         unsafe { (*header.as_ptr()).depth = depth };
         SegmentPtr(header.map_addr(|address| address | usize::from(buckets)))
     }
@@ -59,13 +59,13 @@ impl SegmentPtr {
     /// An empty segment that counts as full, so that an insertion allocates a real segment first.
     pub(super) fn vacant() -> SegmentPtr {
         let segment = SegmentPtr::allocate(SIZES[0], SLOT_BITS);
-        // SAFETY: freshly allocated, exclusively ours.
+        // SAFETY: the segment was just allocated, so no other reference to it exists.
         unsafe { segment.header().as_mut() }.count = segment.capacity() as u32;
         segment
     }
 
     pub(super) fn layout(buckets: u8) -> Layout {
-        // SAFETY: at most 64 lines of 64 bytes.
+        // SAFETY: the alignment is a power of two, and the size is at most 64 cache lines of 64 bytes.
         unsafe { Layout::from_size_align_unchecked((usize::from(buckets) + 1) * 64, 64) }
     }
 
@@ -118,17 +118,17 @@ fn tags_of(bucket: &Bucket) -> u64 {
     u64::from_le(unsafe { *tags_and_meta.add(SLOTS) }) & !(0xff << 56)
 }
 
-/// Bit i*8+7 is set where the entry in slot i belongs in an earlier bucket.
+/// Returns a mask in which bit i*8+7 is set if the entry in slot i has overflowed from an earlier bucket.
 #[inline]
 pub(super) fn match_away(bucket: &Bucket) -> u64 {
     tags_of(bucket) & (u64::from(AWAY) * 0x0101_0101_0101_0101)
 }
 
-/// Bit i*8+7 is set where tag i equals `tag`.
+/// Returns a mask in which bit i*8+7 is set if the tag of slot i equals `tag`.
 #[inline]
 pub(super) fn match_tags(bucket: &Bucket, tag: u8) -> u64 {
     let word = tags_of(bucket);
-    // The eighth byte, cleared, never matches a tag that is at least one.
+    // `tags_of` clears the eighth byte, so that byte never matches an entry's tag, which is at least 1.
     let x = word ^ (u64::from(tag) * 0x0101_0101_0101_0101);
     // Exact zero-byte test (no false positives across byte borders).
     !(((x & 0x7f7f_7f7f_7f7f_7f7f).wrapping_add(0x7f7f_7f7f_7f7f_7f7f)) | x | 0x7f7f_7f7f_7f7f_7f7f)

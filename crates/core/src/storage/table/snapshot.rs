@@ -1,8 +1,8 @@
-//! Tracks which entries of a table a snapshot has taken. A snapshot flips the table's parity; a segment whose buckets'
-//! parity bits differ from it has not been scanned yet. In such a segment, an entry that is about to change is taken
-//! individually and marked, and new entries are inserted marked. The scan takes a whole segment, skips marked entries
-//! and clears their marks. Each entry is thus visited exactly once, as it was when the snapshot began, and no mark
-//! outlives the snapshot.
+//! Tracks which entries of a table a snapshot has *taken* (copied). Starting a snapshot flips the table's parity bit. A
+//! segment whose buckets have the other parity has not been scanned yet. In such a segment, an entry that is about to
+//! change is taken individually and marked, and new entries are inserted marked. The scan takes a whole segment, skips
+//! marked entries and clears their marks. Each entry is thus visited exactly once, as it was when the snapshot began,
+//! and no mark outlives the snapshot.
 //!
 //! Marks move with their entries, so a segment may be rebuilt or split before it is scanned; the new segments inherit
 //! its parity bit.
@@ -43,6 +43,7 @@ impl Table {
         self.end_snapshot();
     }
 
+    /// Marks a bucket as scanned, visits its entries that are not taken yet, and clears the marks of the others.
     /// Returns the bytes of the visited entries, including long strings that a copy shares.
     fn walk_bucket(&mut self, segment: SegmentPtr, index: usize, visit: &mut impl FnMut(EntryRef<'_>)) -> usize {
         let mut shown = 0;
@@ -136,7 +137,8 @@ impl Table {
             let hash = cursor << 16;
             let (segment, depth) = self.directories.find(hash);
             let buckets = usize::from(segment.buckets());
-            // SAFETY: as in walk_bucket. A segment has a bucket at least, and all have the same parity bit.
+            // SAFETY: as in walk_bucket. A segment has at least one bucket, and all its buckets have the same parity
+            // bit.
             if unsafe { (*segment.bucket(0)).meta } & PARITY != self.parity {
                 for index in 0..buckets + AHEAD {
                     if index < buckets {
@@ -159,8 +161,8 @@ impl Table {
                         has_long_entries |= bytes > super::SLOTS * 64;
                         if shown >= STEP_BYTES && behind + 1 < buckets {
                             self.walk_back(segment, behind + 1);
-                            // Zero means finished, so set the lowest bit. The cursor stays in the same segment, which
-                            // spans many cursor values.
+                            // A cursor of zero means that the scan is finished, so set the lowest bit. The cursor stays
+                            // in the same segment, which spans many cursor values.
                             return cursor | 1;
                         }
                     }

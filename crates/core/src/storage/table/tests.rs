@@ -12,7 +12,7 @@ fn table(seed: u64, order: KeyOrder) -> Table {
     Table::new(KeyHasher::new(HashSeed::new(seed), order))
 }
 
-/// Key names. Every second one has the same slot.
+/// The name of key number `n`. All odd-numbered keys share one hash tag, and therefore one slot.
 fn name(n: u64) -> Vec<u8> {
     if n.is_multiple_of(2) { format!("key:{n}") } else { format!("{{tag}}:{n}") }.into_bytes()
 }
@@ -105,7 +105,7 @@ fn a_scan_returns_all_that_stays_whatever_happens_between() {
                 break;
             }
             if rng.below(100) < 5 {
-                // Grow or shrink the rest by a lot.
+                // Add or remove thousands of extra keys, so that the table grows or shrinks during the scan.
                 if extra == 0 {
                     extra = rng.below(6000) as i64;
                     (0..extra).for_each(|n| add(&mut table, &[b"extra:".as_slice(), &name(n as u64)].concat(), -1));

@@ -26,7 +26,7 @@ impl Table {
         }
     }
 
-    /// The hashes that share a segment with `hash`.
+    /// The range of hashes that the segment of `hash` covers.
     pub fn segment_hashes(&self, hash: u64) -> RangeInclusive<u64> {
         let low_bits = u64::MAX >> self.directories.find(hash).1;
         hash & !low_bits..=hash | low_bits
@@ -34,10 +34,10 @@ impl Table {
 
     /// Visits the entries in the segment of `hash`, in no order. Returns the first hash of the next segment, if any.
     pub fn for_each_in_segment(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) -> Option<u64> {
-        /// How many entries ahead are prefetched.
+        /// The prefetch distance, in entries.
         const AHEAD: usize = 24;
         let (segment, depth) = self.directories.find(hash);
-        // Compacting without branches avoids a misprediction at each empty slot.
+        // Collect the occupied slots without branching, which avoids a misprediction at each empty slot.
         let (mut entries, mut count) = ([None; 64 * SLOTS], 0);
         for index in 0..usize::from(segment.buckets()) {
             // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.
@@ -94,7 +94,8 @@ impl Table {
     /// The cursor of the bucket after `home` in the segment that covers `hash`, or 0 at the end of the table.
     pub(super) fn cursor_behind(&self, hash: u64, segment: SegmentPtr, depth: u32, home: usize) -> u64 {
         let buckets = usize::from(segment.buckets());
-        // The first hash of the next bucket: home + 1 buckets into the segment's interval, rounded up.
+        // Compute the first hash of the next bucket. It lies (`home` + 1) / `buckets` of the way into the segment's
+        // hash range, rounded up.
         let prefix = if depth == 0 { 0 } else { (hash >> (64 - depth)) << (64 - depth) };
         let into = if home + 1 == buckets {
             1u128 << (64 - depth)
@@ -123,8 +124,8 @@ impl Table {
         let area = self.directories.random_area(rng);
         loop {
             let (segment, depth) = self.directories.find(area.random_hash(rng));
-            // A segment is picked with probability 2^-depth, and one of its slots in proportion to 1/buckets. Rejection
-            // sampling corrects both.
+            // A segment is picked with probability 2^-depth, and each of its slots with a probability proportional to
+            // 1/`buckets`. Rejection sampling corrects both biases.
             let buckets = u64::from(segment.buckets());
             let chance = (1u64 << 40 >> (area.depth_max - depth).min(40)) / area.buckets_max * buckets;
             if rng.below(1 << 40) >= chance {
@@ -273,7 +274,7 @@ impl Table {
     }
 }
 
-/// The first hash after the segment of this hash, which has this depth; none after the last.
+/// The first hash after the segment that covers `hash`, whose depth is `depth`. None if that segment is the last.
 #[inline]
 pub(super) fn hash_after(hash: u64, depth: u32) -> Option<u64> {
     let next = (u128::from(hash >> (63 - depth) >> 1) + 1) << (64 - depth);

@@ -26,10 +26,12 @@ pub(super) type GroupProduct = fn(&[u8], &[&[Half]; GROUP]) -> [f32; GROUP];
 /// first vector.
 pub(super) const GROUP: usize = 4;
 
-/// Whether a product of floats reads the lower halves of the second vector.
+/// Values of the `IS_EXACT` parameter, which selects whether a distance function reads the lower 16 bits of the second
+/// vector's floats.
 const EXACT: bool = true;
 const ROUGH: bool = false;
-/// Whether a function of floats sums squared differences or products.
+/// Values of the `IS_SQUARES` parameter, which selects whether a distance function sums squared differences or
+/// products.
 const SQUARES: bool = true;
 const PRODUCTS: bool = false;
 
@@ -196,7 +198,8 @@ mod avx2 {
             }
         }
         let mut done = a_uppers.len() - a_uppers.len() % STEP;
-        // The exact dot product skips this loop, because the scores of vector sets depend on its order of additions.
+        // The exact dot product skips this loop, which would change the order of its additions, and with it the
+        // rounding of vector set scores.
         while (IS_SQUARES || !IS_EXACT) && done + 8 <= a_uppers.len() {
             let load = |halves: &[[u8; 2]]| {
                 // SAFETY: eight halves have 16 bytes.

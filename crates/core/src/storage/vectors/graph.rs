@@ -1,4 +1,5 @@
-//! The graph of a vector set: a hierarchical navigable small world (Malkov and Yashunin, <https://arxiv.org/abs/1603.09320>).
+//! The graph of a vector set: a hierarchical navigable small world (HNSW; Malkov and Yashunin,
+//! <https://arxiv.org/abs/1603.09320>).
 //!
 //! Links are bidirectional, so removing an element touches only its neighbours. When a new element links to an element
 //! `s` that has no free link, `s` drops a redundant link: one to an element `x` that is nearer to the new element than
@@ -56,7 +57,7 @@ pub struct Site {
     pub(super) vector: Stored,
     /// The highest level on which the element is inserted.
     pub(super) level: usize,
-    /// The candidates for its neighbours on each level that has elements, the lowest first.
+    /// The candidates for the new element's neighbours on each non-empty level, starting with the lowest level.
     near: Vec<Vec<Near>>,
     numbering: (u64, u64),
     /// The number of elements that the set had when this site was found.
@@ -79,7 +80,7 @@ impl Visited {
         let mut count = 0;
         for &id in links.iter().take_while(|&&id| id != NONE) {
             let (word, bit) = (&mut self.0[id as usize / 64], 1 << (id % 64));
-            // A branch here would be unpredictable.
+            // Always write `id`, and advance only if it was unvisited. A branch here would be unpredictable.
             unvisited[count] = id;
             count += usize::from(*word & bit == 0);
             *word |= bit;
@@ -122,7 +123,8 @@ impl VectorSet {
         self.items.get(id)[0].upper.as_ref().map_or(0, |upper| upper.len() / self.m)
     }
 
-    /// The elements nearest to a vector among those that can be reached from `from`, in order: about `ef` of them.
+    /// Searches one `level` of the graph, starting at the elements in `from`. Returns about `ef` of the elements
+    /// nearest to `vector`, nearest first.
     pub(super) fn search_level(
         &self,
         vector: &Stored,
@@ -209,7 +211,8 @@ impl VectorSet {
         vec![nearest]
     }
 
-    /// Chooses the level of a new element, and finds about `ef` elements near to it on each level up to that.
+    /// Finds the insertion point for `vector`: chooses a random highest level, and finds about `ef` nearby elements on
+    /// that level and on each level below it.
     pub fn find_site(&self, vector: Stored, ef: usize, rng: &mut Rng) -> Site {
         // Each level contains 1/m of the elements of the level below.
         let level = ((-(1.0 - rng.unit()).ln() / (self.m as f64).ln()) as usize).min(LEVEL_MAX);
@@ -233,7 +236,8 @@ impl VectorSet {
             && site.near.iter().enumerate().all(|(level, near)| near.iter().all(|near| is_there(near, level)))
     }
 
-    /// Changes whenever elements may have been renumbered.
+    /// Returns a value that changes whenever elements may have been renumbered: the set's `uid`, and the number of
+    /// removals.
     fn numbering(&self) -> (u64, u64) {
         (self.uid, self.added.wrapping_sub(self.len() as u64))
     }
@@ -245,7 +249,8 @@ impl VectorSet {
 
     /// Links a new element, which has no links yet, to its nearest neighbours.
     pub(super) fn connect(&mut self, id: u32, site: &Site) {
-        // Elements added since the site was found often come from the same batch, and are the most similar.
+        // Also consider the elements added since the site was found. They often come from the same batch, and are then
+        // the most similar.
         let newer = (site.len as u32..id).rev().take(CHOICES);
         for (level, near) in site.near.iter().enumerate() {
             let newer = newer.clone().filter(|&other| self.level(other) >= level);
@@ -305,8 +310,8 @@ impl VectorSet {
         links
     }
 
-    /// Links a new element to an existing one. False if the existing element needs all its current links, or if the
-    /// budget of distance computations is exhausted.
+    /// Links the new element `id` to the existing element `to`. `left` is the remaining budget of distance
+    /// computations. Returns false if `to` needs all its current links, or if the budget is exhausted.
     fn make_link(&mut self, id: u32, to: Near, level: usize, left: &mut usize) -> bool {
         if self.neighbours(id, level).contains(&to.id()) {
             return true;

@@ -6,7 +6,7 @@ use super::{Quantization, Shape, Stored, VectorSet, halves};
 /// The highest level that is accepted from a file.
 pub const LOADED_LEVEL_MAX: usize = 16;
 
-/// A vector set that is being loaded. Until `finish`, its links hold the element IDs of the file.
+/// A vector set that is being loaded. Until `finish` is called, its links hold the element IDs that the file uses.
 pub struct Loader {
     set: VectorSet,
     /// The file's ID of the first loaded element.
@@ -57,8 +57,9 @@ impl Loader {
         true
     }
 
-    /// Returns the loaded set, or None if two elements have the same ID. The salt must be secret, or a crafted file
-    /// could make unpaired links cancel out in the symmetry check.
+    /// Returns the loaded set, or None if two elements have the same ID. `salt` seeds the link hashes that verify that
+    /// each link has its reverse (see `mix`). It must be secret, or a crafted file could make the hashes of unpaired
+    /// links cancel out.
     pub fn finish(mut self, salt: u64) -> Option<VectorSet> {
         self.numbers.sort_unstable();
         if self.numbers.windows(2).any(|pair| pair[0].0 == pair[1].0) {

@@ -1,4 +1,5 @@
-//! Distances between vectors of floats under a metric, and the test that rejects a far vector by its upper halves alone.
+//! Distances between vectors of floats under a metric, and a fast test that rejects a distant vector by reading only
+//! the upper 16 bits of its components (see `halves`).
 
 use super::Stored;
 use super::distance::{self, FloatProduct, GROUP, GroupProduct};
@@ -42,7 +43,7 @@ impl Measure {
         let product = (self.exact)(vector, other);
         match self.metric {
             Metric::Cosine => clamp_cosine(1.0 - product),
-            // A sum that overflows in both directions is NaN, which `min` replaces.
+            // A sum that overflows in both directions is NaN. `min` replaces NaN with infinity.
             Metric::InnerProduct => (1.0 - product).min(f32::INFINITY),
             Metric::L2 => product,
         }
@@ -51,11 +52,11 @@ impl Measure {
     /// Do the upper halves of a stored vector prove that it is farther from `vector` than `distance`?
     #[inline]
     pub fn is_farther(&self, vector: &Stored, uppers: &[Half], distance: f32) -> bool {
-        // The rough function ignores the values of the lower halves.
+        // The approximate function never reads the lower halves, so `uppers` is passed as a placeholder for them.
         self.proves_farther(vector, (self.rough)(&vector.bytes, (uppers, uppers)), distance)
     }
 
-    /// Like `is_farther`, with one bit for each vector of a group.
+    /// Like `is_farther`, for a group of vectors. Bit i of the result is set if vector i is provably farther.
     #[inline]
     pub fn are_farther(&self, vector: &Stored, group: &[&[Half]; GROUP], distance: f32) -> u64 {
         let products = (self.rough_group)(&vector.bytes, group);

@@ -1,8 +1,8 @@
 //! Vector sets: named elements with one vector each, and a graph for approximate nearest-neighbour search.
 //!
 //! Elements are numbered from 0 without gaps: when an element is removed, the last element takes its number. Vectors,
-//! links and the rest are in separate arrays (`records`), so that a write during a snapshot copies links, but no
-//! vectors.
+//! links and the other fields of the elements are in separate arrays (`records`), so that a write during a snapshot
+//! copies links, but no vectors.
 //!
 //! Search indexes use the same graph through `UnnamedSet`, which adds other metrics.
 
@@ -65,12 +65,12 @@ pub struct Stored {
     length: f32,
 }
 
-/// Everything about an element but its vector and its links on the lowest level.
+/// An element's fields other than its vector and its links on the lowest level.
 #[derive(Clone)]
 struct Item {
     name: Name,
     attributes: Option<Name>,
-    /// Links on the levels above the lowest, `Shape::m` for each.
+    /// The element's links on the levels above the lowest. Each level has `Shape::m` slots.
     upper: Option<Shared<Vec<u32>>>,
     length: f32,
 }
@@ -145,7 +145,7 @@ impl VectorSet {
         self.len() == RECORDS_MAX
     }
 
-    /// Elements that have attributes.
+    /// The number of elements that have attributes.
     pub fn with_attributes(&self) -> usize {
         self.with_attributes
     }

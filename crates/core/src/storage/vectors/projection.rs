@@ -72,7 +72,7 @@ impl Projection {
         sums
     }
 
-    /// Bytes of the matrix, if it is kept.
+    /// The size of the matrix in bytes, or zero if it is not stored.
     pub fn memory_bytes(&self) -> usize {
         self.other.as_ref().map_or(0, |matrix| matrix.len() * 4)
     }

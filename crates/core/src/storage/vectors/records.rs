@@ -46,7 +46,7 @@ impl<T: Clone> Block<T> {
 pub(super) struct Records<T> {
     chunks: Vec<Shared<Vec<Block<T>>>>,
     stride: usize,
-    /// Records in a full block.
+    /// The number of records in a full block.
     per_block: usize,
     /// 2^`RECIPROCAL_SHIFT` / `per_block`, rounded up: a division by `per_block` is a multiplication by this.
     reciprocal: u64,
@@ -66,7 +66,8 @@ impl<T: Clone> Records<T> {
         self.len
     }
 
-    /// The block of a record, and where the record begins in it.
+    /// Returns the number of the block that holds record `index`, and the offset of the record's first item in that
+    /// block.
     #[inline]
     fn place(&self, index: u32) -> (usize, usize) {
         let block = ((u128::from(index) * u128::from(self.reciprocal)) >> RECIPROCAL_SHIFT) as usize;
@@ -80,8 +81,8 @@ impl<T: Clone> Records<T> {
         let (block, at) = self.place(index);
         let block = &self.chunks[block >> CHUNK_SHIFT][block % CHUNK_BLOCKS];
         debug_assert_eq!(block.start, block.items.as_ptr());
-        // SAFETY: `start` is the buffer of `items` (`Block::make_mut`), which holds every record below `len` that
-        // `place` assigns to the block (`push`, `pop`). A shared buffer is never changed.
+        // SAFETY: `Block::make_mut` keeps `start` pointing to the buffer of `items`. `push` and `pop` ensure that this
+        // buffer holds every record below `len` that `place` assigns to the block. A shared buffer is never changed.
         unsafe { std::slice::from_raw_parts(block.start.add(at), self.stride) }
     }
 
@@ -104,7 +105,8 @@ impl<T: Clone> Records<T> {
         }
         let block = &mut self.chunks[block >> CHUNK_SHIFT].make_mut()[block % CHUNK_BLOCKS];
         let is_full = block.make_mut(0).capacity() < at + self.stride;
-        // Small arrays stay small, and no block has capacity that it never uses.
+        // Double the capacity, up to the size of a full block. Small arrays then stay small, and no block has capacity
+        // that it never uses.
         let items = block.make_mut(if is_full { (at * 2).clamp(self.stride, self.per_block * self.stride) } else { 0 });
         items.extend(record.into_iter().take(self.stride));
         assert_eq!(items.len(), at + self.stride);

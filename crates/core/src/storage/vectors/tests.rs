@@ -102,7 +102,7 @@ fn a_search_finds_most_of_what_a_scan_finds() {
             let farthest = set.scan(&query, 10, None).last().map_or(0.0, |near| near.distance());
             let near = set.search(&query, 10, 60, None);
             assert!(near.len() == 10 && near.is_sorted());
-            // Binary quantization makes many distances equal.
+            // Compare distances instead of IDs, because binary quantization makes many distances equal.
             found += near.iter().filter(|near| near.distance() <= farthest).count();
         }
         assert!(found >= 450, "{quantization:?}: {found} of 500");

@@ -1,4 +1,6 @@
-//! The vectors of a search index: without names, with a choice of metric, and with or without a vector set's graph.
+//! `UnnamedSet`: the vector storage of a search index. Unlike a `VectorSet`, it identifies elements only by number, not
+//! by name, and supports several distance metrics. Its vectors are either linked in an HNSW graph for approximate
+//! search, or stored flat for exhaustive scans.
 
 use super::distance::{FloatProduct, GROUP, squared_differences};
 use super::halves::{self, Half, Halves};
@@ -21,18 +23,18 @@ pub struct UnnamedSet {
 enum Elements {
     Graph {
         set: Box<VectorSet>,
-        /// The number of candidates for a new element's neighbours.
+        /// The number of candidates from which a new element's neighbours are chosen (HNSW's `EF_CONSTRUCTION`).
         ef_construction: usize,
-        /// The name that all elements share.
+        /// A placeholder name that all elements share, because `VectorSet` stores a name for each element.
         blank: Name,
     },
-    /// A set without a graph. The upper and lower halves are in separate arrays, so that the CPU does not prefetch the
-    /// lower halves during a scan.
+    /// A set without a graph. The upper and lower halves are in separate arrays, so that the hardware prefetcher does
+    /// not load the lower halves during a scan.
     Flat { uppers: Records<Half>, lowers: Records<Half> },
 }
 
 impl UnnamedSet {
-    /// An empty set whose elements form a graph, with `m` links per level.
+    /// Creates an empty set whose elements form an HNSW graph, with `m` links per level.
     pub fn linked(dim: usize, metric: Metric, m: usize, ef_construction: usize) -> UnnamedSet {
         let set =
             Box::new(VectorSet::new(Shape { dim, quantization: Quantization::F32, m: m.max(2), projection: None }));
@@ -40,7 +42,7 @@ impl UnnamedSet {
         UnnamedSet::new(dim, metric, Elements::Graph { set, ef_construction, blank: Name::new(b"") })
     }
 
-    /// An empty set without a graph: `search` finds nothing.
+    /// Creates an empty set without a graph. The caller must scan it, because `search` returns nothing.
     pub fn unlinked(dim: usize, metric: Metric) -> UnnamedSet {
         UnnamedSet::new(dim, metric, Elements::Flat { uppers: Records::new(dim), lowers: Records::new(dim) })
     }
@@ -123,8 +125,8 @@ impl UnnamedSet {
         distance
     }
 
-    /// Sets a bit for each of these elements that may be within `limit`, judging by the upper halves. Numbers that
-    /// belong to no element are ignored.
+    /// Returns a mask in which bit i is set if element `ids[i]` may be within the distance `limit` of `vector`, judging
+    /// by the upper 16 bits of its components. IDs that belong to no element are ignored.
     pub fn may_be_within(&self, vector: &Stored, ids: &[u32; 64], limit: f32) -> u64 {
         let (len, own) = (self.len(), halves::of(&vector.bytes).0);
         let (mut rows, mut present) = ([own; 64], 0);
@@ -142,7 +144,8 @@ impl UnnamedSet {
         present & !farther
     }
 
-    /// The distance, if it is at most `limit`. Only the upper halves of most farther elements are read.
+    /// The distance from `vector` to element `id`, or None if it exceeds `limit`. Most farther elements are rejected
+    /// after reading only the upper 16 bits of their components.
     #[inline]
     pub fn distance_within(&self, vector: &Stored, id: u32, limit: f32) -> Option<f32> {
         if limit < f32::INFINITY && self.measure.is_farther(vector, self.uppers(id), limit) {

@@ -35,8 +35,8 @@ impl ZsetBuilder {
         ZsetBuilder { seed, order: None, leaves, pending: Texts::default(), last, entries }
     }
 
-    /// Adds the next member of an ascending or descending run. False if the member does not continue the run or the
-    /// builder is full: the caller then finishes the set and inserts the rest.
+    /// Adds the next member of an ascending or descending sequence. Returns false if the member is out of order or the
+    /// builder is full. The caller must then call `finish`, and insert this member and the later ones into the result.
     pub fn push(&mut self, score: f64, member: &[u8]) -> bool {
         if let Some(&(_, last_score)) = self.entries.last() {
             let order = compare((last_score, &self.last), (score, member));
@@ -53,7 +53,7 @@ impl ZsetBuilder {
         true
     }
 
-    /// The set; none if a member occurs twice.
+    /// Returns the completed set, or None if a member occurs twice.
     pub fn finish(mut self) -> Option<Zset> {
         self.pack_pending();
         if self.is_descending() {

@@ -131,7 +131,7 @@ impl Zset {
         let (mut position, mut target) = (Some(cursor as u32), count.max(1));
         while let Some(from) = position {
             position = self.gather(from, target, &mut wanted);
-            // Adding zero makes -0 equal to 0 for `total_cmp`, too.
+            // Adding zero converts -0 to 0, so that `total_cmp` treats the two as equal.
             wanted.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then(a.0.cmp(&b.0)));
             let effort: u64 = groups(&wanted).map(|group| self.ranks_of(group[0].1)).map(|r| r.end - r.start).sum();
             target = (effort / SCAN_EFFORT) as usize;
@@ -173,7 +173,7 @@ impl Zset {
         self.tree.score_range(Bound::Included(score), Bound::Included(score))
     }
 
-    /// Defragments some nodes, and returns the next cursor; none at the end.
+    /// Defragments a few nodes, starting at the cursor `place`. Returns the next cursor, or None at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = match place.tree {
             0 => self.tree.move_nodes(place.path, mover),

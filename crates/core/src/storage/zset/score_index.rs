@@ -62,7 +62,7 @@ impl ScoreIndex {
         self.len() == 0
     }
 
-    /// The scores that a member of this hash may have.
+    /// The candidate scores for a member with this hash: those of all entries with the same fingerprint.
     #[inline]
     pub fn candidates(&self, hash: u64) -> impl Iterator<Item = f64> {
         let segment = self.directory.segment(hash);
@@ -203,7 +203,7 @@ impl IndexSegment {
         score_at(bytes, scores_at(bytes) + width * index, width)
     }
 
-    /// The first entry of this hash's fingerprint at `from` or after.
+    /// The index of the first entry at or after `from` that has the fingerprint of `hash`.
     #[inline]
     fn find(&self, hash: u64, from: usize) -> Option<usize> {
         self.block.prefetch(HEAD + 4 * ENTRIES_MAX);
@@ -232,7 +232,8 @@ impl IndexSegment {
         None
     }
 
-    /// Returns false, and changes nothing, if the segment must be split first.
+    /// Adds an entry. Returns false, and changes nothing, if the segment must be split first. `deepest` is true if the
+    /// segment cannot be split, in which case it accepts more entries than usual.
     fn insert(&mut self, hash: u64, score: f64, deepest: bool) -> bool {
         let count = self.count();
         if count >= ENTRIES_MAX && !deepest {

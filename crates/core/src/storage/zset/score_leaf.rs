@@ -155,7 +155,7 @@ impl ScoreLeaf {
         low
     }
 
-    /// Where the member is, or where it would be inserted.
+    /// Returns `Ok` with the member's index, or `Err` with the index at which it would be inserted.
     #[inline]
     pub fn search(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
         let view = self.view();
@@ -292,13 +292,13 @@ impl ScoreLeaf {
         count <= MEMBERS_MAX * 3 / 4 && HEAD + 10 * count + a.end() + b.end() <= BYTES_MAX * 3 / 4
     }
 
-    /// Replaces `self` with `new`, which has already taken over its references.
+    /// Replaces `self` with `new`, which has already taken over this leaf's references to out-of-line members.
     fn become_moved(&mut self, new: ScoreLeaf) {
         self.block.bytes_mut()[7] = 0;
         *self = new;
     }
 
-    /// Panics unless the packed bytes are sound and in order.
+    /// Panics unless the packed bytes are valid and the members are in order.
     pub fn check_invariants(&self) {
         let view = self.view();
         assert!(view.count() <= view.slots() && matches!(view.width(), 4 | 8));

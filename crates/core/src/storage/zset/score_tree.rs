@@ -424,7 +424,8 @@ impl Node {
             Node::Inner(inner) => inner,
         };
         for index in (0..inner.children.len()).rev() {
-            // The node may have become unique, if its other owner has copied it meanwhile.
+            // Check the ownership for each child: the node becomes unshared if its other owner copies it meanwhile.
+            // Children of an unshared node are moved out, so that they can be freed early.
             let child = match inner.get_mut() {
                 Some(inner) => {
                     inner.children.truncate(index + 1);
@@ -528,7 +529,7 @@ impl Inner {
         low
     }
 
-    /// The child that holds the member of this rank, and the member's rank in there.
+    /// Returns the index of the child that holds the member with this `rank`, and the member's rank within that child.
     fn child_at(&self, mut rank: u64) -> (usize, u64) {
         let last = self.counts.len() - 1;
         let mut child = 0;

@@ -13,8 +13,8 @@ pub(super) const MEMORY_BYTES: usize = 2 << (HASH_BITS - 3);
 /// A set of passages, with a few false positives.
 struct Passages(Vec<u8>);
 
-/// Returns one sample for each template that the dictionary lacks, and the other samples that nearly duplicate them.
-/// None unless the duplicated passages exceed an eighth of all passages that the dictionary lacks.
+/// Returns two lists: one sample for each template that `dictionary` lacks, and the other samples that nearly duplicate
+/// those. None unless the duplicated passages exceed an eighth of all passages that the dictionary lacks.
 pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<[Vec<&'a [u8]>; 2]> {
     let (mut known, mut added) = (Passages::new(), Passages::new());
     known.add(dictionary);
@@ -52,7 +52,8 @@ impl Passages {
     }
 }
 
-/// The hash itself selects the passages, so equal text yields equal hashes at any offset.
+/// The rolling hashes of the sampled passages of `text`. The hash value decides which passages are sampled, so equal
+/// text yields equal hashes at any offset.
 fn hashes(text: &[u8]) -> impl Iterator<Item = usize> {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut rolling = 0u64;

@@ -22,13 +22,13 @@ pub(super) struct Builder {
 /// An open container.
 pub(super) struct Open {
     kind: Kind,
-    /// The offsets of its header and of the current item.
+    /// The offsets in `Builder::bytes` of the container's header and of its current item.
     start: usize,
     item_start: usize,
     len: usize,
-    /// Items that have been moved out of `bytes`.
+    /// The container's items that have been moved out of `Builder::bytes`, as leaves of a tree.
     leaves: Vec<Child>,
-    /// A bitmap of the hashes of the names.
+    /// A bitmap of the hashes of the member names so far, for detecting possible duplicates.
     name_bits: [u64; 4],
     may_repeat_name: bool,
 }
@@ -117,7 +117,7 @@ impl Builder {
         if is_valid { self.large = Some(container) } else { self.add_without_repeats(&container) }
     }
 
-    /// Adds an object in which a repeated name has its first position and its last value.
+    /// Adds `object` with its duplicate names removed. A repeated name keeps its first position and its last value.
     #[cold]
     fn add_without_repeats(&mut self, object: &Document) {
         let mut last: BTreeMap<&[u8], usize> = object.container().items().map(|(name, _)| name).zip(0..).collect();

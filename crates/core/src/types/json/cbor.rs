@@ -8,7 +8,7 @@ use super::{Document, Kind, Number, Value};
 
 const BYTES: u8 = 2;
 const TEXT: u8 = 3;
-/// The additional information of a container that ends with `BREAK`.
+/// The CBOR "additional information" value that marks a container of indefinite length, which ends with `BREAK`.
 const INDEFINITE: u8 = 31;
 const BREAK: u8 = 0xff;
 /// Redis's tag for an array of bfloat16.

@@ -22,7 +22,8 @@ pub(super) enum Node {
 /// The location of a value to change, and an index by which the caller identifies it.
 pub(super) type Target = (Location, usize);
 
-/// Receives a value, the number of its target, and the kind of its container.
+/// A callback that changes a value. It receives the value, the index from its `Target`, and the kind of its container,
+/// which is None for the root.
 type Change<'a> = &'a mut dyn FnMut(&mut Document, usize, Option<Kind>);
 
 impl Document {
@@ -137,7 +138,7 @@ impl Document {
         self.edit_below(targets, 0, None, change);
     }
 
-    /// The first `depth` positions of every target lead to this value.
+    /// Like `edit_each`, for a nested value. The first `depth` positions of every target must lead to this value.
     fn edit_below(&mut self, targets: &[Target], depth: usize, parent: Option<Kind>, change: Change<'_>) {
         let (own, mut inner) = targets.split_at(targets.partition_point(|(location, _)| location.len() == depth));
         while let [(location, _), ..] = inner {
@@ -208,7 +209,8 @@ impl Document {
         Document(Node::Tree(Arc::new(tree)))
     }
 
-    /// The thresholds are far below those for becoming a tree, so that a value does not alternate between the forms.
+    /// Converts a tree back to the packed form if it has become small. The thresholds are far below those for becoming
+    /// a tree, so that a value does not alternate between the forms.
     fn pack_if_small(&mut self) {
         if self.size() <= packed::BYTES_MAX / 4 && self.container().len() <= packed::ITEMS_MAX / 2 {
             *self = Builder::copy_of(self.value());

@@ -13,7 +13,7 @@ pub struct Style<'a> {
     pub space: &'a [u8],
 }
 
-/// Writes values, and containers of values that exist only in a reply.
+/// Writes JSON text: stored values, and arrays and objects that are assembled only for a reply.
 pub struct Formatter<'a> {
     out: Vec<u8>,
     /// The whitespace options. None for compact text, and after the whitespace has exceeded its limit.
@@ -143,7 +143,7 @@ fn write_number(out: &mut Vec<u8>, number: Number) {
 fn write_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.reserve(bytes.len() + 2);
     out.push(b'"');
-    // Without an early exit, the compiler vectorizes the test.
+    // Test all bytes without an early exit, so that the compiler vectorizes the loop.
     if bytes.iter().fold(false, |found, byte| found | needs_escape(*byte)) {
         write_escaped(out, bytes);
     } else {

@@ -23,7 +23,8 @@ const STEPS_PER_INPUT_BYTE: usize = 16;
 /// The number of bytes of a reply or of a copy that count as one step.
 const BYTES_PER_STEP: usize = 2;
 
-/// The remaining work budget of a command, and whether it follows the current or the legacy rules.
+/// The remaining work budget of a command. It also selects the rules that the command follows: the current ones, or the
+/// *legacy* ones from before Redis 8 (see `choose`).
 #[derive(Clone, Debug)]
 pub struct Budget {
     steps: usize,
@@ -36,14 +37,14 @@ pub struct Budget {
     pub is_ambiguous: bool,
 }
 
-/// Why a path is refused, or an operation has failed and changed nothing.
+/// Why a path was rejected or an operation failed. A failed operation changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
     /// The complete description of a malformed path.
     PathSyntax(String),
     PathTooLong,
     PathTooDeep,
-    /// The path computes values where locations are required.
+    /// The path is a projection, which computes new values, but the operation needs locations in the document.
     Projection,
     RegexTooLarge,
     TooDeep,

@@ -35,7 +35,7 @@ const OBJECT: u8 = 204;
 
 const _: () = assert!(ITEMS_MAX <= BYTES_MAX && BYTES_MAX <= u16::MAX as usize);
 
-/// Removes the first value from `bytes`.
+/// Decodes the first value in `bytes`, and advances `bytes` past it.
 #[inline]
 pub(super) fn take_value<'a>(bytes: &mut &'a [u8]) -> Value<'a> {
     let int = |value| Value::Number(Number::Int(value));
@@ -69,13 +69,13 @@ pub(super) fn take_value<'a>(bytes: &mut &'a [u8]) -> Value<'a> {
     }
 }
 
-/// Removes the first item from `bytes`.
+/// Decodes the name and value of the first item in `bytes`, and advances `bytes` past them.
 #[inline]
 pub(super) fn take_item<'a>(kind: Kind, bytes: &mut &'a [u8]) -> (&'a [u8], Value<'a>) {
     (take_name(kind, bytes), take_value(bytes))
 }
 
-/// Removes the name of the first item from `bytes`.
+/// Decodes the name of the first item in `bytes`, and advances `bytes` past it. An array element has an empty name.
 #[inline]
 pub(super) fn take_name<'a>(kind: Kind, bytes: &mut &'a [u8]) -> &'a [u8] {
     match (kind, *bytes) {
@@ -100,7 +100,7 @@ pub(super) fn skip(kind: Kind, mut items: &[u8], count: usize) -> &[u8] {
     items
 }
 
-/// The items before `position`, and those that follow `count` items later.
+/// Omits the `count` items that start at `position`. Returns the items before them and the items after them.
 pub(super) fn split_around(kind: Kind, items: &[u8], position: usize, count: usize) -> (&[u8], &[u8]) {
     let rest = skip(kind, items, position);
     (&items[..items.len() - rest.len()], skip(kind, rest, count))
@@ -154,7 +154,7 @@ pub(super) fn fits(len: usize, items_bytes: usize) -> bool {
     len <= ITEMS_MAX && items_bytes <= BYTES_MAX - HEADER_BYTES
 }
 
-/// The encoding of a number, and its length.
+/// Encodes a number. Returns a buffer and the number of bytes used in it.
 #[inline]
 pub(super) fn encode_number(number: Number) -> ([u8; 9], usize) {
     let (tag, bits, len) = match number {

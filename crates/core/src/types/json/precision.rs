@@ -13,7 +13,8 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// A copy in which every array of numbers that contains a float is rounded. None if a number is out of range.
+    /// Returns a copy of `value` in which every array of numbers that contains a float is rounded to this format. None
+    /// if a number is out of range.
     pub fn round_arrays(self, value: Value<'_>) -> Option<Document> {
         self.round_arrays_with(value, &mut Budget::for_input(0))
     }
@@ -57,12 +58,13 @@ impl Precision {
         })
     }
 
-    /// The double with the shortest text that rounds to `value`, a number of this format.
+    /// Returns the double with the shortest decimal text that rounds to `value` in this format. `value` must be
+    /// representable in this format.
     pub(super) fn shortest(self, value: f64) -> f64 {
         match self {
             Precision::Fp64 => value,
             Precision::Fp32 => widen(value as f32),
-            // Five digits distinguish all numbers of 16 bits.
+            // Five significant digits are enough to distinguish all 16-bit floats.
             Precision::Fp16 | Precision::Bf16 => (0..5)
                 .filter_map(|decimals| format!("{value:.decimals$e}").parse().ok())
                 .find(|candidate| self.nearest(*candidate) == value)

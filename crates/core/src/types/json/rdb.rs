@@ -37,7 +37,7 @@ pub(super) fn load(fields: &mut dyn FieldReader, version: u64) -> Result<Documen
         2 | TEXT_VERSION => {
             let document = Document::parse(fields.string(&mut buffer)?)
                 .map_err(|error| if error.to_string().starts_with("recursion") { TOO_DEEP } else { MALFORMED })?;
-            // Version 2 may name a search index and one of its fields.
+            // A version 2 value may be followed by the names of a search index and of one of its fields. Skip them.
             if version == 2 && fields.number()? != 0 {
                 fields.string(&mut buffer)?;
                 fields.string(&mut buffer)?;
@@ -49,7 +49,7 @@ pub(super) fn load(fields: &mut dyn FieldReader, version: u64) -> Result<Documen
     }
 }
 
-/// Loads a node of version 0 that `depth` containers enclose.
+/// Loads one node in encoding version 0. `depth` is the number of containers that enclose it.
 fn load_node(
     fields: &mut dyn FieldReader,
     builder: &mut Builder,

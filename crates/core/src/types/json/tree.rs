@@ -44,7 +44,7 @@ pub(super) enum Child {
 }
 
 impl Tree {
-    /// The tree of these leaves. It must not be used unless `has_unique_names`.
+    /// Builds a tree from `leaves`. The result must not be used unless `has_unique_names` returns true.
     pub(super) fn new(kind: Kind, leaves: Vec<Child>) -> Tree {
         let names = if kind == Kind::Object { index_names(&leaves) } else { Branch::default() };
         Tree { kind, items: Branch::of_leaves(leaves), names }
@@ -67,8 +67,8 @@ impl Tree {
         ARC_BYTES + size_of::<Tree>() + self.items.size + self.names.size
     }
 
-    /// Returns the item at a position, the packed items that follow it in its leaf, and the total number of these
-    /// items.
+    /// Returns the item at `position`, the packed items that follow it in its leaf, and the number of all these items,
+    /// including the first.
     pub(super) fn read_from(&self, position: usize) -> Option<(ItemRef<'_>, &[u8], usize)> {
         match self.items.leaf(position)? {
             (Child::Run { len, items }, offset) => {
@@ -155,7 +155,8 @@ impl Branch {
             self.children.capacity() * size_of::<Child>() + self.children.iter().map(Child::size).sum::<usize>();
     }
 
-    /// The index of the child that holds a position, and the position in that child. The end belongs to the last child.
+    /// Returns the index of the child that holds `position`, and the position within that child. The position after the
+    /// last item belongs to the last child.
     fn locate(&self, mut position: usize) -> (usize, usize) {
         let mut index = 0;
         while index + 1 < self.children.len() && position >= self.children[index].len() {
@@ -297,7 +298,7 @@ impl Child {
         }
     }
 
-    /// Appends the content of the right neighbour, if both are small.
+    /// Appends the content of the neighbour `right`, if both are small. Returns whether it did.
     fn absorb(&mut self, right: &Child) -> bool {
         match (self, right) {
             (Child::Run { len, items }, Child::Run { len: right_len, items: right_items })
@@ -354,9 +355,9 @@ fn splice_run(kind: Kind, items: &[u8], offset: usize, count: usize, item: Optio
     leaves
 }
 
-/// Changes the items of a packed run, starting at `position`; the run itself begins at position `first`. Stops once the
-/// run has overflowed, so that only a few leaves replace it. Returns those leaves, and the packed items that follow
-/// them.
+/// Applies `change` to the items of a packed run, starting at `position`. `first` is the position of the run's first
+/// item. Stops once the run has overflowed, so that only a few leaves replace it. Returns those leaves, and the packed
+/// items that follow them.
 pub(super) fn edit_run(
     kind: Kind,
     mut items: &[u8],

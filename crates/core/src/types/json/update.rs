@@ -34,12 +34,13 @@ pub enum Write {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Growth {
     pub bytes: usize,
-    /// The nesting that the matched value may reach.
+    /// The maximum nesting depth of the matched value after the change.
     pub depth: usize,
 }
 
 impl Document {
-    /// Writes a value at every match, or else adds it as the member that the path names. False if nothing was written.
+    /// Writes `value` at every match of `path`. If there is no match, adds it as the member that the path names.
+    /// Returns false if nothing was written.
     ///
     /// # Errors
     /// If a limit is exceeded, or the path matches nothing and cannot name a new member.
@@ -124,8 +125,8 @@ impl Document {
         Ok(targets.len())
     }
 
-    /// Calls `change` for each match that it `applies` to, and returns a result per match, in the order of the matches.
-    /// `change` must preserve the value's type, and must not modify the value if it fails.
+    /// Calls `change` for each match for which `applies` is true, and returns a result per match, in the order of the
+    /// matches. `change` must preserve the value's type, and must not modify the value if it fails.
     ///
     /// # Errors
     /// If a limit is exceeded or `change` fails.
@@ -222,7 +223,7 @@ fn locations(document: &Document, path: &Path, budget: &mut Budget) -> Result<Ve
     Ok(path.locate(document.value(), budget)?.into_iter().map(|(location, _)| location).collect())
 }
 
-/// Sorted targets, each with the index of its location.
+/// Pairs each location with its index in `locations`, and sorts the pairs by location.
 fn numbered(locations: impl IntoIterator<Item = Location>) -> SmallVec<[Target; 1]> {
     let mut targets: SmallVec<_> = locations.into_iter().zip(0..).collect();
     targets.sort_unstable();

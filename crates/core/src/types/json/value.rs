@@ -38,7 +38,7 @@ pub(super) enum Form<'a> {
 #[derive(Clone)]
 pub struct Items<'a> {
     kind: Kind,
-    /// The rest of the current run.
+    /// The remaining items of the current packed run.
     run: &'a [u8],
     /// The tree that holds further items, and the position of the first item after the run.
     tree: Option<(&'a Tree, usize)>,

@@ -15,9 +15,9 @@ use crate::storage::paged::PagedBytes;
 
 use super::{Budget, CreateError, DEFRAGMENTED_LAYERS_MAX, HeaderReader, Layered, Sketch, push};
 
-/// The size of a layer is not rounded up to a power of two.
+/// An option flag: the size of a layer is not rounded up to a power of two.
 const NO_ROUNDING: u32 = 1;
-/// Items are hashed to 64 bits instead of 32.
+/// An option flag: items are hashed to 64 bits instead of 32.
 const HASH_64: u32 = 4;
 const NON_SCALING: u32 = 8;
 const OPTIONS_ALL: u64 = 15;
@@ -40,7 +40,7 @@ const MALFORMED: &str = "a Bloom filter with invalid parameters";
 pub struct Bloom {
     options: u32,
     expansion: u32,
-    /// Never empty.
+    /// The layers, oldest first. There is always at least one.
     layers: Box<[Layer]>,
 }
 
@@ -72,14 +72,16 @@ struct Layer {
     shape: Shape,
 }
 
-/// A layer without its bitmap. It is compact because a server may hold millions of small filters.
+/// The parameters and item count of a layer, without its bitmap. The struct is kept small because a server may hold
+/// millions of small filters.
 #[derive(Clone, Copy)]
 struct Shape {
     capacity: u64,
     items: u64,
     error_rate: f64,
     bits_per_item: f64,
-    /// `u64::MAX` divided by the number of addressed bits, which replaces a division per probe by two multiplications.
+    /// `u64::MAX` divided by the number of addressed bits. With it, each probe needs two multiplications instead of a
+    /// division.
     reciprocal: u64,
     hashes: u16,
     /// If nonzero, only the first 2^`log2_bits` bits of the layer are used.
@@ -156,7 +158,8 @@ impl Bloom {
         self.layers.iter().rev().any(|layer| layer.contains(hash))
     }
 
-    /// Adds an item. False if the filter already reports it. `budget` is called only if a layer is needed.
+    /// Adds an item. Returns false if `contains` is already true for it. `budget` is called only if a new layer is
+    /// needed.
     ///
     /// # Errors
     /// If the filter is full and cannot grow. It is unchanged then.
@@ -249,7 +252,7 @@ impl Layer {
         self.probes(hash).all(|(offset, mask)| self.bitmap.get(offset) & mask != 0)
     }
 
-    /// Sets the item's bits. False if all were set.
+    /// Sets the item's bits. Returns false if all of them were already set.
     #[inline]
     fn add(&mut self, hash: ItemHash) -> bool {
         self.prefetch(hash);
@@ -265,7 +268,7 @@ impl Layer {
         is_new
     }
 
-    /// Lets the cache misses of all probes overlap.
+    /// Prefetches the bytes of all the item's probes, so that their cache misses overlap.
     #[inline]
     fn prefetch(&self, hash: ItemHash) {
         if self.bitmap.wants_prefetch() {

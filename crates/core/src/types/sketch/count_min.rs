@@ -14,7 +14,7 @@ use super::{Budget, CreateError, Sketch};
 
 /// The maximum number of rows. Each row costs one hash per item.
 pub const DEPTH_MAX: u64 = 65_535;
-/// Counters that a merge sums at a time.
+/// The number of counters that a merge sums at a time.
 const MERGE_COUNTERS: usize = 1024;
 
 /// A count-min sketch.
@@ -41,8 +41,8 @@ impl CountMin {
         Ok(CountMin { width, depth: depth as u32, total: 0, counters })
     }
 
-    /// The width and depth at which an estimate exceeds the true count by more than `error` times the total with at most
-    /// this probability. RedisBloom computes the depth in single precision.
+    /// Returns the width and depth for the given error bounds: an estimate then exceeds the true count by more than
+    /// `error` times the total with at most this `probability`. RedisBloom computes the depth in single precision.
     pub fn dimensions_for(error: f64, probability: f64) -> (u64, u64) {
         ((2.0 / error).ceil() as u64, ((probability as f32).log10() / 0.5f32.log10()).ceil() as u64)
     }
@@ -76,7 +76,8 @@ impl CountMin {
         least
     }
 
-    /// Replaces the counters by the weighted sums of its own and those of `others`, which have the same dimensions.
+    /// Replaces each counter by a weighted sum of this sketch's counter and those of `others`. All sketches must have
+    /// the same dimensions.
     ///
     /// # Errors
     /// If a sum is out of range. The sketch is unchanged then.

@@ -33,7 +33,7 @@ pub struct Cuckoo {
     items: u64,
     /// Deletions since the last compaction.
     deletes: u64,
-    /// Never empty.
+    /// The layers, oldest first. There is always at least one.
     layers: Vec<Layer>,
 }
 
@@ -245,7 +245,7 @@ impl CuckooParameters {
         self.buckets.is_power_of_two() && self.bucket_size > 0 && self.max_iterations > 0 && is_expansion_valid
     }
 
-    /// The buckets of the layer with this index. None if there can be no such layer.
+    /// The number of buckets in the layer with this `index`. None if there can be no such layer.
     fn buckets_of(&self, index: u64) -> Option<u64> {
         let buckets = u64::from(self.expansion).checked_pow(index.try_into().ok()?)?.checked_mul(self.buckets)?;
         (1..=LAYER_BYTES_MAX / u64::from(self.bucket_size)).contains(&buckets).then_some(buckets)
@@ -281,7 +281,7 @@ impl Layer {
         self.slots_of(size, probe).find(|&slot| self.slots.get(slot) == byte)
     }
 
-    /// Stores the fingerprint in a free slot of its buckets, if there is one.
+    /// Stores the probe's fingerprint in a free slot of its two buckets. Returns false if both are full.
     fn place(&mut self, size: usize, probe: Probe) -> bool {
         self.find(size, probe, 0).map(|slot| self.slots.set(slot, [probe.fingerprint])).is_some()
     }
@@ -305,7 +305,7 @@ impl Layer {
         false
     }
 
-    /// Removes the fingerprints that `place` accepts. True if none is left.
+    /// Offers each fingerprint to `place`, and removes those that it accepts. Returns true if the layer is then empty.
     fn move_out(&mut self, size: usize, mut place: impl FnMut(Probe) -> bool) -> bool {
         let (mut is_empty, mut buffer) = (true, [0; 1024]);
         for start in (0..self.slots.len()).step_by(buffer.len()) {
@@ -449,7 +449,7 @@ mod tests {
         }
     }
 
-    /// A search of all older layers for each fingerprint would take billions of steps here.
+    /// This test would take billions of steps if compaction searched all older layers for each fingerprint.
     #[test]
     fn the_most_layers_are_compacted_explicitly_and_by_a_deletion() {
         let fingerprint = Probe::of(b"item").fingerprint;

@@ -20,8 +20,8 @@ use super::module::{self, ModuleType};
 /// The maximum size of a SCANDUMP chunk.
 pub const SCANDUMP_BYTES_MAX: usize = EXTENT_BYTES;
 
-/// A value of one of the five types. It is stored as `Shared<Self>`: a snapshot takes a reference, and the next write
-/// clones the value, whose large arrays stay shared.
+/// A value of one of the five probabilistic types. It is stored as `Shared<Self>`: a snapshot takes a reference, and
+/// the next write clones the value, whose large arrays stay shared.
 pub trait Sketch: Clone + Send + Sync + 'static {
     const TYPE: Type;
     /// The current encoding version. Older ones are loaded too.
@@ -50,7 +50,7 @@ pub trait Sketch: Clone + Send + Sync + 'static {
 
 /// A filter that SCANDUMP and LOADCHUNK transfer as a header, followed by the bytes of its layers.
 pub trait Layered {
-    /// The first chunk.
+    /// The header, which is the first SCANDUMP chunk.
     fn header(&self) -> Vec<u8>;
 
     /// The layers, oldest first.
@@ -157,7 +157,7 @@ impl<T: Sketch> ModuleValue for Shared<T> {
         2 * size_of::<usize>() + size_of::<T>() + self.heap_bytes()
     }
 
-    /// Unmapping a KiB takes about as long as freeing a small allocation.
+    /// Count one unit per KiB, because unmapping a KiB takes about as long as freeing a small allocation.
     fn free_effort(&self) -> usize {
         self.heap_bytes() / 1024
     }

@@ -35,14 +35,15 @@ pub struct TDigest {
     merged_weight: f64,
     unmerged_weight: f64,
     merges: u64,
-    /// The merged copy of `nodes`, until the next write.
+    /// A cached, merged copy of `nodes` for queries. The next write clears it.
     centroids: OnceLock<Box<[Centroid]>>,
 }
 
 /// A view of a digest that answers each query by binary search.
 pub struct Distribution<'a> {
     centroids: &'a [Centroid],
-    /// For each centroid the weight of those before it, then the total weight.
+    /// The cumulative weights: for each centroid, the weight of all centroids before it. The last element is the total
+    /// weight.
     weights_below: Vec<f64>,
     min: f64,
     max: f64,
@@ -81,7 +82,7 @@ impl TDigest {
     /// Adds finite observations.
     ///
     /// # Errors
-    /// If there would be too many. The digest is unchanged then.
+    /// If there would be too many observations. The digest is unchanged then.
     pub fn add(&mut self, values: &[f64]) -> Result<(), WeightOverflow> {
         self.check_weight(values.len() as f64)?;
         values.iter().for_each(|&mean| self.push(Centroid { mean, weight: 1.0 }));
@@ -91,7 +92,7 @@ impl TDigest {
     /// Adds the observations of another digest to one that is being built by TDIGEST.MERGE.
     ///
     /// # Errors
-    /// If there would be too many. The digest is unchanged then.
+    /// If there would be too many observations. The digest is unchanged then.
     pub fn absorb(&mut self, other: &TDigest) -> Result<(), WeightOverflow> {
         self.check_weight(other.weight())?;
         if self.nodes.len() > self.merged_nodes {
@@ -209,14 +210,16 @@ impl TDigest {
         self.centroids.get_or_init(|| self.merged())
     }
 
-    /// The sort is stable, so sorting earlier does not change the result of a later merge.
+    /// Returns the nodes sorted by mean. The sort is stable, so sorting earlier does not change the result of a later
+    /// merge.
     fn sorted(&self) -> Vec<Centroid> {
         let mut nodes = self.nodes.clone();
         nodes.sort_by(|a, b| a.mean.total_cmp(&b.mean));
         nodes
     }
 
-    /// Joins neighbours as long as a centroid stays within the size limit at both of its edges.
+    /// Returns the merged centroids. Adjacent centroids are combined as long as the result satisfies the scale
+    /// function's weight limit at the quantiles of both its edges.
     fn merged(&self) -> Box<[Centroid]> {
         let (mut nodes, total) = (self.sorted(), self.weight());
         let mut scale = f64::from(self.compression) / (2.0 * std::f64::consts::PI * total * total.ln());
@@ -420,7 +423,7 @@ impl Sketch for TDigest {
 mod tests {
     use super::*;
 
-    /// A pass over the centroids for each query would take billions of steps here.
+    /// This test would take billions of steps if each query scanned all centroids.
     #[test]
     fn many_centroids_answer_as_many_queries() {
         const COUNT: u32 = 1 << 16;

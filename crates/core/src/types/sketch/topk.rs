@@ -37,11 +37,11 @@ const MALFORMED: &str = "a top-k list with invalid parameters";
 pub struct TopK {
     parameters: TopKParameters,
     cells: PagedBytes,
-    /// Exactly k entries, the least count first.
+    /// The min-heap of the leading items, ordered by count. It has exactly k entries.
     heap: Box<[HeapEntry]>,
     /// The sum of the lengths of the names in the heap.
     name_bytes: usize,
-    /// Random numbers drawn so far, which wraps around.
+    /// The number of random numbers drawn so far. It wraps around.
     draws: u32,
 }
 
@@ -54,7 +54,7 @@ pub struct TopKParameters {
     pub width: u32,
     /// The number of rows.
     pub depth: u32,
-    /// A collision decrements a cell with this probability, raised to the cell's count.
+    /// A collision decrements a cell with probability `decay` to the power of the cell's count.
     pub decay: f64,
 }
 
@@ -84,7 +84,7 @@ impl TopK {
         self.parameters
     }
 
-    /// Counts an item `increment` times. Returns the item that it expels from the list, if any.
+    /// Counts an item `increment` times. Returns the item that it displaces from the top-k list, if any.
     pub fn add(&mut self, item: &[u8], increment: u32) -> Option<Arc<[u8]>> {
         let (fingerprint, mut count) = (murmur32(item, FINGERPRINT_SEED), 0);
         for row in 0..self.parameters.depth {
@@ -212,7 +212,8 @@ impl TopKParameters {
     }
 }
 
-/// Unlike `powi` and `powf`, repeated squaring gives the same result on every platform.
+/// Raises `base` to `exponent` by repeated squaring. Unlike `powi` and `powf`, this gives the same result on every
+/// platform.
 fn power(mut base: f64, mut exponent: u32) -> f64 {
     let mut result = 1.0;
     while exponent > 0 {

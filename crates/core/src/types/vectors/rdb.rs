@@ -18,7 +18,8 @@ use super::{DIM_MAX, M_MAX, M_MIN};
 
 const IS_PROJECTED: u64 = 1;
 const HAS_ATTRIBUTES: u64 = 2;
-/// A flag set by Redis: each list of links is followed by its worst link.
+/// A flag that Redis sets in an element's level field. It means that each list of links is followed by its worst
+/// (farthest) link.
 const TELLS_WORST: u64 = 1 << 24;
 
 pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {

@@ -77,7 +77,7 @@ impl<'a> Evaluator<'a, '_> {
         })
     }
 
-    /// A relation holds for a list if it holds for any of its values.
+    /// Whether `relation` holds between two terms. It holds for a list if it holds for any of the list's values.
     fn relate(&mut self, relation: Relation, left: &Term<'_>, right: &Term<'_>) -> Result<bool, Error> {
         if matches!(left, Term::Nothing) || matches!(right, Term::Nothing) {
             return Ok(false);

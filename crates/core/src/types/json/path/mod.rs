@@ -23,7 +23,7 @@ pub struct Path {
     is_legacy: bool,
 }
 
-/// The positions that lead from the root to a value.
+/// The location of a value in a document: the position of an item at each level, starting at the root.
 pub type Location = SmallVec<[usize; 4]>;
 
 /// A result of a path.
@@ -34,7 +34,7 @@ pub enum Item<'a> {
     Owned(Document),
 }
 
-/// The state of the value that a path of plain names and indexes leads to.
+/// Whether the value named by a path of plain names and indexes exists, and if not, whether it can be added.
 pub(super) enum LastStep<'p> {
     Exists,
     /// The object at this location lacks a member of this name.
@@ -158,7 +158,7 @@ impl Path {
         Ok(Evaluator::new(root, budget).evaluate(&self.expression, root)?.into_items())
     }
 
-    /// The matching values with their locations. Also charges the budget for one change at each.
+    /// Returns the matching values with their locations. Also charges the budget for changing each of them once.
     pub(super) fn locate<'a>(
         &'a self,
         root: Value<'a>,

@@ -337,7 +337,7 @@ impl Parser<'_> {
     }
 }
 
-/// Tokens. Each skips leading whitespace, and consumes nothing else unless it succeeds.
+/// Parsing of tokens. Each method skips leading whitespace, and consumes nothing else unless it succeeds.
 impl<'a> Parser<'a> {
     fn rest(&self) -> &'a [u8] {
         &self.text[self.offset..]

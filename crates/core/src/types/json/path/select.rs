@@ -10,7 +10,7 @@ use super::{Location, Segment, Selector};
 
 /// The cost of visiting a value.
 const VISIT_STEPS: usize = 2;
-/// The cost of remembering a value.
+/// The cost of recording a value as a match.
 pub(super) const MATCH_STEPS: usize = 6;
 /// The cost of changing a value, for each container that encloses it.
 const CHANGE_STEPS: usize = 32;
@@ -185,7 +185,8 @@ impl<'a> Selection<'a, '_> {
     }
 }
 
-/// The position of an index, from 0 to the length. As in RedisJSON, an index before the start selects the first element.
+/// Converts `index`, which counts from the end if negative, to a position from 0 to the array's length. As in
+/// RedisJSON, an index before the start selects the first element.
 fn clamp(index: i64, array: Container<'_>) -> usize {
     let len = array.len() as i64;
     (if index < 0 { len + index } else { index }).clamp(0, len) as usize
