@@ -1,4 +1,4 @@
-//! Operations for the other crates that are not part of the `russet` library.
+//! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
 use crate::base::account::Ledger;
 use crate::persistence::aof::loader::AofSource;

@@ -16,7 +16,8 @@ pub(super) struct Walk {
 }
 
 impl Keyspace {
-    /// Changes the meaning of the access bits. All keys have correct bits once `renew_access` returns false.
+    /// Sets the policy that interprets the access bits. Existing keys are converted by `renew_access`, and all have
+    /// valid bits once it returns false.
     pub fn set_access(&mut self, access: AccessPolicy) {
         let before = std::mem::replace(&mut self.policy.access, access);
         self.renew_access_since(before);
@@ -26,7 +27,8 @@ impl Keyspace {
         }
     }
 
-    /// Handles existing keys whose access bits were written under the policy `before`.
+    /// Starts resetting the access bits of existing keys, unless bits written under the policy `before` have the same
+    /// meaning under the current policy.
     pub fn renew_access_since(&mut self, before: AccessPolicy) {
         let is_time = |access| matches!(access, AccessPolicy::Lru | AccessPolicy::Lrm);
         if before != self.policy.access && !(is_time(before) && is_time(self.policy.access)) {
@@ -61,8 +63,8 @@ impl Keyspace {
         true
     }
 
-    /// Rewinds the scan after SWAPDB to the lower-numbered of the two databases, because it may have visited only one
-    /// of them.
+    /// After SWAPDB, rewinds the scan to the lower-numbered of `a` and `b`, because the scan may have visited only one
+    /// of the two databases.
     pub(super) fn restart_access_walk(&mut self, a: DbIndex, b: DbIndex) {
         if let Some(walk) = &mut self.access_walk {
             let first = usize::from(a.0.min(b.0));

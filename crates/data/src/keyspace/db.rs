@@ -32,7 +32,7 @@ pub enum OnDue {
     Delete,
     /// The key is treated as absent. The master will delete it.
     Hide,
-    /// The key is treated as if it had no expiry: for commands of the master, loading, DEBUG.
+    /// The key is treated as if it had no expiry. This applies to commands from the master, to loading, and to DEBUG.
     Ignore,
 }
 
@@ -46,7 +46,7 @@ pub enum Freeing {
 }
 
 /// Why a key is looked up. This decides whether the lookup is counted as a hit or miss, announced to subscribers, and
-/// noted as an access.
+/// recorded as an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     /// A lookup to change the key. It counts as neither a hit nor a miss.
@@ -105,20 +105,20 @@ impl Db<'_> {
         self.find(hash, key, Purpose::Read).map(|found| found.entry.into_ref())
     }
 
-    /// As `lookup_read` for a command that will remove or change the key: neither a hit nor a miss.
+    /// Like `lookup_read`, for a command that will remove or change the key. It counts as neither a hit nor a miss.
     #[inline]
     pub fn lookup_before_write(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Prepare).map(|found| found.entry.into_ref())
     }
 
-    /// As `lookup_read` without noting the access: EXISTS, TYPE, TTL.
+    /// Like `lookup_read`, without updating the access bits. Used by EXISTS, TYPE and TTL.
     pub fn lookup_untouched(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Look).map(|found| found.entry.into_ref())
     }
 
-    /// As `lookup_untouched`, but a miss is not announced to subscribers: OBJECT.
+    /// Like `lookup_untouched`, but a miss emits no keyspace notification. Used by OBJECT.
     pub fn lookup_object(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Inspect).map(|found| found.entry.into_ref())
@@ -468,7 +468,8 @@ impl Db<'_> {
         self.state().keys().insert_owned(hash, Expiries::of(entry.read()), entry);
     }
 
-    /// Notifies WATCH and tracking clients that a key changed (Redis: signalModifiedKey), and counts one change.
+    /// Reports that `key` changed to clients that WATCH or track it, like Redis's `signalModifiedKey`, and counts one
+    /// change.
     #[inline]
     pub fn modified(&mut self, key: &[u8]) {
         self.modified_times(key, 1);
@@ -497,14 +498,14 @@ impl Db<'_> {
         });
     }
 
-    /// Counts changes that are not announced to watchers and tracking clients: changes of consumer groups, which leave
-    /// their stream as it is.
+    /// Counts changes without reporting them to clients that WATCH or track the key. Used for changes of consumer
+    /// groups, which leave the stream's entries unchanged.
     #[inline]
     pub fn count_changes(&mut self, changes: u64) {
         self.keyspace.dirty += changes;
     }
 
-    /// Announces an event of this class to subscribers.
+    /// Queues the keyspace notification `event`, of this `class`, for `key`.
     #[inline]
     pub fn notify(&mut self, class: Notify, event: &'static str, key: &[u8]) {
         self.keyspace.events.notify(class, event, key, self.index);
@@ -557,7 +558,8 @@ impl Db<'_> {
             if self.keyspace.policy.on_due == OnDue::Delete {
                 self.expire(&key);
             } else if self.keyspace.dbs[index].table().len() == self.keyspace.dbs[index].expiring() {
-                // Every key may have expired, and expired keys cannot be deleted here, so return this key anyway.
+                // Every key has an expiry, so all of them may have expired. Expired keys cannot be deleted here, so
+                // return this key instead of retrying.
                 return Some(key);
             }
         }
@@ -588,7 +590,7 @@ pub fn is_due(expire: Option<i64>, now: i64) -> bool {
     expire.is_some_and(|at| now > at)
 }
 
-/// Counts a miss, and announces it to subscribers unless the purpose is `Inspect`.
+/// Counts a miss, and queues its keyspace notification unless `purpose` is `Inspect`.
 #[inline]
 fn count_miss(stats: &mut KeyspaceStats, events: &mut super::Events, index: DbIndex, key: &[u8], purpose: Purpose) {
     stats.keyspace_misses += 1;
@@ -597,7 +599,7 @@ fn count_miss(stats: &mut KeyspaceStats, events: &mut super::Events, index: DbIn
     }
 }
 
-/// Counts and announces an expired key.
+/// Counts an expired key, and queues the events for its deletion.
 fn announce_expired(stats: &mut KeyspaceStats, events: &mut super::Events, index: DbIndex, key: &[u8]) {
     stats.expired_keys += 1;
     events.vanished(index, key, Vanished::Expired);
@@ -605,7 +607,8 @@ fn announce_expired(stats: &mut KeyspaceStats, events: &mut super::Events, index
     events.touched_by_nobody(index, key);
 }
 
-/// Announces a new key.
+/// Queues the events for a new key: the `new` notification, and a signal to blocked clients if they can wait for its
+/// type.
 fn announce_new(events: &mut super::Events, index: DbIndex, key: &[u8], type_: Type) {
     events.notify(Notify::NEW, "new", key, index);
     if is_waited_for(type_) {

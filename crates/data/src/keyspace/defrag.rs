@@ -34,8 +34,8 @@ pub struct Defrag {
 }
 
 impl Keyspace {
-    /// Runs up to `steps` steps, each over one bucket or a few nodes of a large value. Stops early after `CALL_BYTES`.
-    /// True at the end of all databases; the next call starts over.
+    /// Runs up to `steps` steps, each over one bucket or a few nodes of a large value. Stops early after moving
+    /// `CALL_BYTES`. Returns true after the last database; the next call then starts at the first.
     pub fn move_entries(&mut self, steps: usize) -> bool {
         let Defrag { mover, db, cursor, unfinished, unfinished_db, .. } = &mut self.defrag;
         let bytes_max = mover.moved_bytes + CALL_BYTES;

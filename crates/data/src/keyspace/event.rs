@@ -43,8 +43,8 @@ pub struct Touched {
     pub db: DbIndex,
     /// The key.
     pub key: Vec<u8>,
-    /// Did a client change the key? False if the server deleted it by itself (expiry, eviction), even while a command
-    /// of a client looked it up.
+    /// Whether a client changed the key. False if the server expired or evicted it, even if a client's lookup triggered
+    /// that.
     pub by_client: bool,
 }
 
@@ -63,7 +63,8 @@ pub struct Events {
     pub touched_told: usize,
     /// Databases that were emptied, for WATCH and waiting clients.
     pub flushed: Vec<DbIndex>,
-    /// Positions in `touched` at which databases were emptied, for client-side caching.
+    /// The length of `touched` at each moment when databases were flushed. Client-side caching uses this to order
+    /// flushes among the invalidations.
     pub flushed_at: Vec<usize>,
     /// Databases that SWAPDB exchanged.
     pub swapped: Vec<(DbIndex, DbIndex)>,
@@ -71,7 +72,7 @@ pub struct Events {
     pub notifications: Vec<Notification>,
     /// Keys that were created or have grown, and may unblock a waiting client.
     pub ready_keys: Vec<(DbIndex, Vec<u8>)>,
-    /// Keys that the server deleted by itself, to be propagated as DEL, or as UNLINK where their values are freed
+    /// Keys that the server deleted by itself. They are propagated as DEL, or as UNLINK if their values are freed
     /// lazily.
     pub vanished: Vec<(DbIndex, Vec<u8>, Vanished)>,
     /// Must deleted keys be queued in `vanished`?

@@ -11,8 +11,8 @@ use crate::base::time::UnixMillis;
 use crate::storage::{EntryRef, Table};
 
 const POOL_SIZE: usize = 32;
-/// One batch of samples serves this many evictions. The sampled keys are adjacent in the table and may share a hash
-/// tag, so the pool must hold the candidates of several batches.
+/// The number of evictions that one batch of samples serves. The sampled keys are adjacent in the table and may share a
+/// hash tag, so the pool must hold the candidates of several batches.
 pub(super) const VICTIMS_PER_BATCH: usize = 4;
 /// Scanning this many records of the expiry index costs about as much as one batch of samples from the table.
 const RECORDS_PER_BATCH: usize = 8192;
@@ -48,7 +48,7 @@ pub(super) struct Candidate {
     /// A greater score is evicted sooner.
     pub score: u64,
     pub db: DbIndex,
-    /// The hash of the candidate's key, with which its entry is looked up again.
+    /// The hash of the candidate's key, used to look its entry up again.
     pub hash: u64,
 }
 
@@ -188,7 +188,7 @@ impl Keyspace {
             any = true;
             let pool = &mut self.evict_pool;
             let (wanted, mut seen) = (policy.samples * VICTIMS_PER_BATCH, 0);
-            // The size of a batch varies around `wanted`.
+            // The size of a batch varies around `wanted`, so accept two thirds of it as enough.
             let enough = (wanted * 2 / 3).min(eligible);
             for _ in 0..table_attempts(db, eligible) {
                 db.table().sample_batch(db.table().random_place(&mut self.rng), wanted, |near, entry| {
@@ -232,7 +232,7 @@ impl Keyspace {
         false
     }
 
-    /// Evicts the key that the pool's buffer holds.
+    /// Evicts the victim whose key `Pool::hold_key` stored. Returns false if that key does not exist.
     pub(super) fn evict_chosen(&mut self, db: DbIndex) -> bool {
         let key = std::mem::take(&mut self.evict_pool.key);
         let is_gone = self.db(db).evict(&key);
@@ -240,7 +240,7 @@ impl Keyspace {
         is_gone
     }
 
-    /// Sets the databases whose keys are never evicted, and forgets all candidates.
+    /// Sets the databases whose keys are never evicted, and clears the eviction pool.
     pub fn exempt_from_eviction(&mut self, dbs: impl Iterator<Item = DbIndex>) {
         self.exempt = dbs.collect();
         if let Some(adaptive) = &mut self.adaptive {

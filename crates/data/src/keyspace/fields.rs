@@ -1,5 +1,6 @@
-//! Expiring fields of hashes. An index of hashes by their earliest field expiry is kept by `change_hash` and by every
-//! function of `Db` that adds or removes an entry. Expired fields are deleted when a command finds them, or in slices.
+//! Expiring fields of hashes. An index orders hashes by their earliest field expiry. `change_hash` maintains it, as
+//! does every function of `Db` that adds or removes an entry. Expired fields are deleted when a command finds them, or
+//! incrementally by active expiry.
 
 use crate::base::time::UnixMillis;
 use crate::storage::{EntryMut, Type};
@@ -11,7 +12,8 @@ use super::event::Vanished;
 use super::{Db, DbIndex, Keyspace, Notify, OnDue};
 
 impl Db<'_> {
-    /// Changes the hash of a key. None if the key does not exist.
+    /// Calls `change` on the hash value stored at `key`, and updates the index of field expiries. Returns None if the
+    /// key does not exist.
     #[inline]
     pub fn change_hash<R>(&mut self, key: &[u8], change: impl FnOnce(&mut EntryMut<'_>) -> R) -> Option<R> {
         self.find_to_change(key).map(|mut found| found.change(change))

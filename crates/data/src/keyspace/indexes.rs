@@ -1,7 +1,8 @@
 //! Keeps the search indexes in sync with the keys of database 0.
 //!
-//! A change of a covered key is queued before it happens, and indexed when its command has ended. Keys that appear
-//! without such a change (at FT.CREATE, SWAPDB or a slot migration) are indexed by a backfill, which scans in steps.
+//! A key that matches an index's prefix is queued before it changes, and is indexed after the command has ended. Keys
+//! that appear without such a change (at FT.CREATE, SWAPDB or a slot migration) are indexed by a backfill, which scans
+//! in steps.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -43,7 +44,7 @@ pub struct Indexes {
     pub is_disabled: bool,
 }
 
-/// An index, and the keys that it has yet to scan.
+/// A search index, and the ranges of the keyspace that its backfill has yet to scan.
 pub struct LiveIndex {
     pub index: Index,
     /// Changes when the index is emptied or replaced by another of the same name, which invalidates its cursors.
@@ -57,12 +58,12 @@ pub struct LiveIndex {
     is_new: bool,
 }
 
-/// Why a catalog replaces the current one.
+/// The source of a catalog that replaces the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Origin {
     /// A command that is running now.
     Command,
-    /// A command in the AOF.
+    /// A command that is replayed from the AOF.
     Log,
     /// The catalog comes from a file or another node, where its indexes were already serving queries.
     Copy,
@@ -219,7 +220,7 @@ impl Keyspace {
         }
     }
 
-    /// Indexes queued keys for about `budget`.
+    /// Indexes queued keys until `budget` is spent or the queue is empty.
     pub fn index_some_changed_keys(&mut self, budget: &mut Budget) {
         let Indexes { all, by_prefix, prefix_lens, occupied_slots, .. } = &mut self.indexes;
         while !budget.is_spent()
@@ -233,7 +234,7 @@ impl Keyspace {
         }
     }
 
-    /// Continues the backfill of the named index, or else of any, for about `budget`.
+    /// Continues the backfill of the index `name`, or of any index if `name` is None, for about `budget`.
     pub fn backfill(&mut self, name: Option<&[u8]>, budget: &mut Budget) {
         let Indexes { catalog, all, occupied_slots, .. } = &mut self.indexes;
         let position = match name {
@@ -260,7 +261,7 @@ impl Keyspace {
         }
     }
 
-    /// May an index have documents outside these slots, given as a bitmap?
+    /// Whether any index may have documents in a hash slot that is not set in the bitmap `slots`.
     pub fn has_documents_outside(&mut self, slots: &[u8]) -> bool {
         for (byte, (occupied, inside)) in self.indexes.occupied_slots.iter_mut().zip(slots).enumerate() {
             while *occupied & !inside != 0 {
@@ -311,7 +312,7 @@ impl Keyspace {
     }
 }
 
-/// The positions of the indexes that cover a key. An index with several matching prefixes is repeated.
+/// The positions of the indexes that cover a key. An index appears once for each of its prefixes that matches.
 fn covering<'a>(
     by_prefix: &'a BTreeMap<Vec<u8>, Vec<usize>>,
     prefix_lens: &'a [usize],

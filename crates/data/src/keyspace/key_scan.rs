@@ -1,4 +1,5 @@
-//! KEYS in steps: the names that matched a pattern at one instant, collected while commands continue.
+//! An incremental KEYS. It collects the key names that matched a pattern at one instant, while other commands continue
+//! to run.
 //!
 //! A scan visits the table in hash order. Before a command changes a key that the scan has not reached, the scan
 //! examines that key and records its hash, which it later skips. It marks nothing in the table, so it is independent of
@@ -26,7 +27,7 @@ const STEP_KEYS: usize = 512;
 /// A batch of names is full at this many bytes.
 const BATCH_BYTES: usize = 16 * 1024;
 
-/// A scan. After dropping it, call `Keyspace::remove_dropped_key_scans`.
+/// A running KEYS scan. After dropping it, call `Keyspace::remove_dropped_key_scans`.
 pub struct KeyScan(Rc<RefCell<State>>);
 
 /// The running scans.
@@ -68,7 +69,7 @@ impl Keyspace {
     /// Visits the keys in the bucket of `hash`, including expired keys, for a scan that needs only the guarantee of
     /// `Table::scan`. Returns the first hash of the next bucket, if any.
     pub fn visit_bucket(&self, db: DbIndex, hash: u64, mut visit: impl FnMut(&[u8])) -> Option<u64> {
-        /// A cursor lacks the low bits of a hash.
+        /// A table cursor is a hash without its lowest 16 bits.
         const SHIFT: u32 = 16;
         let cursor = self.dbs[usize::from(db.0)].table().scan(hash >> SHIFT, |entry| visit(entry.key()));
         (cursor != 0).then_some(cursor << SHIFT)
@@ -83,7 +84,7 @@ impl Keyspace {
         }
     }
 
-    /// Completes the scans of one database, or of all.
+    /// Runs the scans of the database `which` to completion, or those of all databases if it is None.
     pub(super) fn complete_key_scans(&mut self, which: Option<DbIndex>) {
         let Some(snapshot) = self.snapshot.as_ref().filter(|snapshot| snapshot.within.is_none()) else { return };
         snapshot.key_scans.for_each(|scan| {
@@ -95,7 +96,7 @@ impl Keyspace {
 }
 
 impl KeyScan {
-    /// The next names, possibly none. Returns `None` at the end.
+    /// Advances the scan, and returns the next batch of matching names, which may be empty. Returns `None` at the end.
     pub fn next_batch(&self, keyspace: &Keyspace) -> Option<Texts> {
         let scan = &mut *self.0.borrow_mut();
         if scan.matches.batches.len() <= 1 {

@@ -31,7 +31,8 @@ pub enum Waste {
     Other(Box<dyn Send>, u64),
 }
 
-/// Collects copies of entries that outlive their command. A dropped copy is moved here, to be freed later.
+/// Collects copies of entries that outlive their command. When a `KeptEntry` is dropped, its copy is moved here to be
+/// freed later.
 #[derive(Clone, Default)]
 pub struct Bin(Rc<RefCell<Vec<OwnedEntry>>>);
 
@@ -42,7 +43,8 @@ impl Bin {
     }
 }
 
-/// A copy of an entry. Dropping it may free large nodes, so the lazy-free thread does it.
+/// A copy of an entry. Freeing it may be slow, so dropping this wrapper passes the copy to the lazy-free thread through
+/// its `Bin`.
 pub struct KeptEntry {
     /// Always `Some` until `drop` takes it.
     entry: Option<OwnedEntry>,
@@ -113,7 +115,7 @@ impl Garbage {
         self.done_before = self.done();
     }
 
-    /// The counter for `Waste::free`.
+    /// The shared counter of freed keys, which the lazy-free thread passes to `Waste::free`.
     pub fn counter(&self) -> Arc<AtomicU64> {
         self.done.clone()
     }
@@ -136,8 +138,9 @@ impl Garbage {
         }
     }
 
-    /// Records the removal of a value. If the lazy-free thread should free it, returns its bytes that are not already
-    /// charged to a snapshot or reply.
+    /// Records the removal of a value. Returns None if the value is small enough to free immediately. Otherwise the
+    /// lazy-free thread should free it, and the result is the number of bytes to charge, which is zero if a snapshot or
+    /// reply is already charged for them.
     #[inline]
     fn note_removal(&mut self, key: &[u8], object: &Object, lazy: bool) -> Option<usize> {
         let is_charged = self.retention.note_removal(key, object);

@@ -20,7 +20,7 @@ const RECORD_BYTES: usize = 160;
 /// The number of records evicted before an insertion into a full table. It is more than one, so that an oversized table
 /// shrinks to its limit.
 const EVICTIONS_PER_INSERT: usize = 2;
-/// Digits of the run id in a token: 96 random bits.
+/// The number of hexadecimal digits of the run ID that a lease token includes, which gives 96 random bits.
 const TOKEN_PREFIX_LEN: usize = 24;
 
 /// The records of all databases.
@@ -31,13 +31,13 @@ pub struct LeaseTable {
     /// The slots that have migrated, each with the last serial number issued before the migration. The slot's records
     /// up to that number are invalid immediately, and are removed incrementally.
     migrated: BTreeMap<Slot, u64>,
-    /// The last serial number of a record or a lease.
+    /// The last serial number that was assigned to a record or a lease.
     serial: u64,
     /// Distinguishes this process's tokens from those of all others.
     token_prefix: String,
     /// The limit of `evictable_bytes`.
     pub bytes_max: usize,
-    /// The counters for INFO stats.
+    /// The lease counters for INFO stats.
     pub stats: LeaseStats,
 }
 
@@ -99,7 +99,7 @@ struct Lease {
 
 enum State {
     Missing,
-    /// The key exists. When it expires, its entry moves into the record and is served until `until`.
+    /// The key exists. When it expires, its entry moves into the record and is served as a stale copy until `until`.
     Fresh {
         stale_ms: u64,
         until: MonoTime,
@@ -120,7 +120,7 @@ impl LeaseTable {
         !self.dbs.is_empty()
     }
 
-    /// Derives tokens from the random id of this process.
+    /// Sets the prefix of lease tokens from `run_id`, the random ID of this process.
     pub fn set_run_id(&mut self, run_id: &str) {
         let start = run_id.len().saturating_sub(TOKEN_PREFIX_LEN);
         self.token_prefix = run_id.get(start..).unwrap_or(run_id).to_owned();
@@ -194,8 +194,8 @@ impl LeaseTable {
         }
     }
 
-    /// Keeps the entry of an expired key if the key has a stale period, and otherwise returns the entry. A lease stays
-    /// valid, because expiry does not mean that the origin's value has changed.
+    /// If an expired key has a stale period, keeps its `entry` as the stale copy and returns None. Otherwise returns
+    /// the entry to the caller. A lease stays valid, because expiry does not mean that the origin's value has changed.
     #[inline(never)]
     pub(super) fn keep_expired(
         &mut self,
@@ -324,7 +324,8 @@ impl LeaseTable {
         true
     }
 
-    /// Removes one lease, stale copy or absent marker that has expired or exceeds the limit. False if there is none.
+    /// Removes one lease, stale copy or absent marker that has expired or exceeds the table's memory limit. Returns
+    /// false if there is none.
     fn expire_one(&mut self, events: &mut Events, now: MonoTime) -> bool {
         if let Some((_, db, hash)) = self.first_lease().filter(|&(at, ..)| at <= now) {
             self.stats.expired += 1;
@@ -400,8 +401,8 @@ impl Keyspace {
 }
 
 impl Db<'_> {
-    /// Invalidates the lease, stale copy and absent marker of a key. For deletions of missing keys, and for
-    /// conditional writes that skip the key; changes of existing keys need no call.
+    /// Invalidates the lease, stale copy and absent marker of a key. Call it for a deletion of a missing key, and for a
+    /// conditional write that skips the key. A change of an existing key invalidates them automatically.
     #[inline]
     pub fn invalidate_missing(&mut self, key: &[u8]) {
         if self.keyspace.leases.is_active() {
@@ -410,8 +411,8 @@ impl Db<'_> {
         }
     }
 
-    /// Examines up to `limit` records from the hash `from` on, and drops those of this kind whose key has the prefix.
-    /// Returns the hash of the next record, if any.
+    /// Examines up to `limit` records, starting at the hash `from`, and drops those of this `kind` whose key starts
+    /// with `prefix`. Returns the hash of the next record, if any.
     pub fn drop_records(&mut self, prefix: &[u8], kind: RecordKind, from: u64, limit: usize) -> Option<u64> {
         let Keyspace { leases, events, .. } = &mut *self.keyspace;
         let mut records = leases.dbs.get(&self.index)?.by_hash.range(from..);
@@ -427,7 +428,8 @@ impl Db<'_> {
     /// The stale value or absent marker of a key whose lookup has just missed.
     pub fn fallback(&self, key: &[u8], now: MonoTime) -> Option<Fallback<'_>> {
         match &self.record(key)?.state {
-            // While writes are paused, an expired key is hidden instead of deleted.
+            // The key has expired but still has its entry, because an expired key is hidden instead of deleted while
+            // writes are paused.
             State::Fresh { until, .. } if now < *until => self.keyspace.inspect(self.index, key).map(Fallback::Stale),
             State::Stale { entry, until } if now < *until => Some(Fallback::Stale(entry.read())),
             State::Absent { until } if now < *until => Some(Fallback::Absent),

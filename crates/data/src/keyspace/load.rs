@@ -133,7 +133,7 @@ impl Keyspace {
         let hash = self.hash_in(db, hash);
         self.note_type(&entry);
         if let Some(state) = self.arrivals.db_for(hash, db) {
-            // The key's slot is being imported.
+            // The key's slot is being imported, so the key goes into the import's separate database.
             if state.table().get(hash, entry.read().key()).is_some() {
                 return Err(entry.read().key().to_vec());
             }

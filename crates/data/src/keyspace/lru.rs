@@ -54,12 +54,12 @@ fn minutes(now: UnixMillis) -> u32 {
     (now.0 / 60_000) as u32 & MINUTES_MAX
 }
 
-/// The bits of a key with this frequency counter that is accessed now.
+/// The LFU access bits of a key that has this frequency `counter` and is accessed now.
 pub fn lfu_of_counter(counter: u8, now: UnixMillis) -> u32 {
     minutes(now) << 8 | u32::from(counter)
 }
 
-/// The frequency counter after its decay until now.
+/// The frequency counter in the access bits `lru`, reduced by its decay since the last access.
 pub fn lfu_counter(lru: u32, policy: &KeyspacePolicy, now: UnixMillis) -> u8 {
     let counter = lru & 255;
     if policy.lfu_decay_time == 0 {
@@ -79,7 +79,7 @@ pub fn initial(policy: &KeyspacePolicy, now: UnixMillis) -> u32 {
     }
 }
 
-/// The access information of a key in a file or a request.
+/// A key's idle time or access frequency, as given in an RDB file or a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AccessNotes {
     /// Seconds since the last access.

@@ -75,7 +75,8 @@ pub struct KeyspaceStats {
     pub expired_time_cap_reached_count: u64,
 }
 
-/// Settings of the server that decide how keys are kept. Set by `CONFIG`, read on every access.
+/// The server settings that control expiry, freeing and access tracking. They are set by `CONFIG`, and read on every
+/// access.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyspacePolicy {
     pub access: AccessPolicy,
@@ -87,7 +88,8 @@ pub struct KeyspacePolicy {
     pub lazyfree_lazy_user_del: bool,
     /// What happens to an expired key when a command finds it.
     pub on_due: OnDue,
-    /// Do replayed JSON writes come from Redis 8? Otherwise they follow the legacy rules.
+    /// Whether replayed JSON writes come from Redis 8. Otherwise they follow the rules from before Redis 8 (see
+    /// `json::Budget::choose`).
     pub replays_redis_8_json: bool,
 }
 
@@ -147,7 +149,7 @@ pub struct Keyspace {
     pub has_stream_extras: bool,
     /// Whether the keyspace has ever held an array, which older RDB versions cannot represent.
     pub has_arrays: bool,
-    /// The warnings so far about JSON writes that were replayed by the legacy rules.
+    /// The number of warnings so far about JSON writes that were replayed under the rules from before Redis 8.
     pub legacy_json_warnings: u64,
     /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
     pub system_memory: usize,
@@ -164,17 +166,18 @@ pub struct Keyspace {
     /// The source of random choices.
     pub rng: Rng,
     pub(crate) evict_pool: evict::Pool,
-    /// `maxmemory-exempt-databases`.
+    /// The databases whose keys are never evicted (`maxmemory-exempt-databases`).
     exempt: Vec<DbIndex>,
     queues: s3fifo::Queues,
-    /// Present under `allkeys-adaptive`.
+    /// The state of the `allkeys-adaptive` policy; None under other policies.
     adaptive: Option<Box<adaptive::Adaptive>>,
     cache_stats: cache_stats::CacheStats,
     /// The progress of active defragmentation.
     pub defrag: defrag::Defrag,
     /// The queues and dictionaries of `value-compression`.
     pub compression: compression::Compression,
-    /// The running snapshot, slot walk and key scans. Boxed, so that each change tests only one word.
+    /// The state of the running snapshot, slot scan and KEYS scans, if any. It is boxed, so that each change of a key
+    /// tests only one word.
     snapshot: Option<Box<snapshot::SnapshotState>>,
     /// The memory of the completed snapshot pieces that the writer has not dropped yet.
     snapshot_in_flight: Arc<piece::InFlight>,
@@ -188,7 +191,7 @@ pub struct Keyspace {
     hasher: KeyHasher,
     pinned: PinnedDatabases,
     known: KnownKey,
-    /// The running walk that resets access bits, if any.
+    /// The position of the running scan that resets access bits after a policy change, if any.
     access_walk: Option<access::Walk>,
     /// Number of calls of `before_change`. A test compares it with the number of changes, to find any that bypass it.
     changes_announced: u64,
@@ -338,8 +341,8 @@ impl Keyspace {
     }
 
     /// Must be called before every change of a key. A running snapshot copies the entry of `hash` in database `db`
-    /// here, unless it already has. The key's record in the lease table is dropped, and the key is queued for search
-    /// indexing.
+    /// here, unless it has already copied it. The key's record in the lease table is dropped, and the key is queued for
+    /// search indexing.
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.occupied.insert(db);
@@ -361,7 +364,7 @@ impl Keyspace {
         }
     }
 
-    /// Number of announced changes, for tests.
+    /// The number of calls of `before_change`, for tests.
     pub fn changes_announced(&self) -> u64 {
         self.changes_announced
     }
@@ -374,7 +377,8 @@ impl Keyspace {
         let (mut removed, total_keys) = (0, self.total_keys());
         self.flushes += 1;
         if which.is_none() {
-            // No keys are left to convert: new keys get access bits of the current policy.
+            // No keys are left whose access bits need resetting, so stop that scan. New keys get the bits of the
+            // current policy.
             self.access_walk = None;
             self.cache_stats.note_flush_all();
             if let Some(adaptive) = &mut self.adaptive {
@@ -387,12 +391,12 @@ impl Keyspace {
                 continue;
             }
             let db = DbIndex(index as u16);
-            // An empty database is replaced too: its table may still have the size for earlier keys.
+            // Replace the database even if it is empty, because its table may still be sized for earlier keys.
             let old = std::mem::replace(&mut self.dbs[index], DbState::new(self.hasher, self.pinned.slot(db.0)));
             self.dbs[index].set_resizing(old.table().resizing);
             let keys = old.table().len();
-            // Reported even if the database was empty, like `flushing` above: tracking clients are notified of every
-            // flush.
+            // Report the flush even if the database was empty, as `flushing` does above: tracking clients are notified
+            // of every flush.
             self.events.flushed(db);
             self.cache_stats.note_flush(db, keys, total_keys);
             if keys > 0 {
@@ -446,7 +450,8 @@ impl Keyspace {
         tables + self.adaptive.as_ref().map_or(0, |adaptive| adaptive.memory_bytes())
     }
 
-    /// Slots and bytes of one database's table, and bytes of its expiry index.
+    /// For one database, returns the table's capacity in entries, the table's size in bytes, and the expiry index's
+    /// size in bytes.
     pub fn db_overhead(&self, index: DbIndex) -> (usize, usize, usize) {
         let db = &self.dbs[usize::from(index.0)];
         let (slots, bytes) = db.table().capacity();

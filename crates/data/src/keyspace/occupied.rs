@@ -1,4 +1,5 @@
-//! The databases that may hold keys, so that the cost of expiry and eviction does not grow with empty ones.
+//! Tracks the databases that may hold keys, so that the cost of expiry and eviction does not grow with the number of
+//! empty databases.
 
 use super::{DbIndex, DbState, Keyspace};
 

@@ -1,5 +1,5 @@
-//! The entries that a snapshot has captured, in pieces that another thread writes. A piece carries the charge for its
-//! copies and for the values that only it retains.
+//! The entries that a snapshot has copied, grouped into *pieces* that another thread writes. A piece is charged for its
+//! copies, and for the values that only the piece keeps alive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ const FIXED_BYTES: usize = 512;
 
 /// Some entries of a snapshot, in runs of one database each.
 pub struct SnapshotPiece {
-    /// Runs of consecutive entries of the same database: its number and the number of entries.
+    /// Runs of consecutive entries of the same database, each as the database's number and the number of entries.
     runs: Vec<(DbIndex, usize)>,
     entries: EntryCopies,
     /// Bytes of the values that the piece shares with their keys, and the plain length of compressed ones.
@@ -30,7 +30,7 @@ pub struct SnapshotPiece {
     /// The charge for the piece's memory. It is declared after `entries`, so that the memory is freed before the charge
     /// is released.
     hold: Hold,
-    /// Set once the piece is complete.
+    /// The piece's contribution to the `InFlight` totals. It is set once the piece is complete.
     queued: Option<Queued>,
 }
 
@@ -87,7 +87,7 @@ impl SnapshotPiece {
         (self.shared < SHARED_MAX).then_some((db, self.entries.bytes() + self.shared))
     }
 
-    /// Takes the content, and leaves an empty piece.
+    /// Moves the content into a new piece, and leaves this piece empty.
     pub(crate) fn take(&mut self) -> SnapshotPiece {
         let (entries, hold) = (EntryCopies::default(), self.hold.clone());
         std::mem::replace(self, SnapshotPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None })
@@ -168,7 +168,7 @@ impl Pieces {
         (self.filling, self.full) = (None, Vec::new());
     }
 
-    /// Bytes of copies and of shared values in the piece that is being filled.
+    /// For the piece that is being filled, returns the bytes of its copied entries and the bytes of its shared values.
     pub(super) fn filling_bytes(&self) -> (usize, usize) {
         self.filling.as_ref().map_or((0, 0), |piece| (piece.entries.bytes(), piece.shared))
     }

@@ -1,5 +1,6 @@
-//! Pinned databases. A key's slot is the top of its hash, so pinning replaces those bits. Requests are hashed before
-//! their database is known, and the bits are therefore replaced at each lookup.
+//! Pinned databases, whose keys all belong to one slot. The leading bits of a key's hash hold its slot, so pinning
+//! replaces those bits. They are replaced at each lookup, because a request's key is hashed before its database is
+//! known.
 
 use super::{DbIndex, DbState, Keyspace};
 use crate::base::hash::{KeyHasher, KeyOrder};
@@ -37,8 +38,8 @@ impl Keyspace {
         self.pinned.slot_in(db.0, key)
     }
 
-    /// A database with keys that would belong to other slots under the setting `other`. Keys that are being imported
-    /// count too.
+    /// Finds a database whose keys would belong to different slots if `other` were the set of pinned databases. Keys
+    /// that are being imported count too.
     pub fn conflicting_database(&self, other: PinnedDatabases) -> Option<DbIndex> {
         if self.hasher.order() == KeyOrder::ByHash {
             return None;

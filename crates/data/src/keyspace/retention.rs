@@ -16,16 +16,16 @@ use crate::base::account::{Account, Charge, Ledger};
 use crate::base::hash::HashSeed;
 use crate::storage::{Object, Shared, alloc};
 
-/// The minimum number of tracked keys before those whose holds have been dropped are pruned.
+/// Keys whose holds have all been dropped are pruned only once at least this many keys are tracked.
 const PRUNED_MIN: usize = 128;
 /// The base number of queued strings that one sweep examines. It examines two more for each string added since the last
 /// sweep.
 const SWEPT_MIN: usize = 64;
 
-/// The size of a changing value is estimated again after commands have allocated or freed this much.
+/// The size of a changing value is estimated again after commands have allocated or freed this many bytes for it.
 const ESTIMATE_STEP_BYTES: u64 = 16 * 1024;
 
-/// The memory that one holder keeps alive.
+/// The charge for the memory that one holder (a snapshot, reply or query) keeps alive.
 pub type Hold = Arc<Charge>;
 
 /// The holds of all keys, and the strings that only replies and pushes refer to.
@@ -38,7 +38,7 @@ pub struct Retention {
     prune_at: usize,
     strings: VecDeque<(Shared<Vec<u8>>, Charge)>,
     strings_added: usize,
-    /// The memory of `strings` itself.
+    /// The charge for the memory of the `strings` queue itself.
     queue: Charge,
 }
 
@@ -81,7 +81,7 @@ impl Retention {
         !self.holds.is_empty()
     }
 
-    /// Notes that the owner of `hold` shares the current value of `key`, which has about `bytes`.
+    /// Records that the owner of `hold` shares the current value of `key`, whose size is about `bytes`.
     pub fn hold(&mut self, key: &[u8], bytes: usize, hold: &Hold) {
         if self.holds.len() >= self.prune_at {
             self.prune();
@@ -91,7 +91,7 @@ impl Retention {
         held.holders.push(Holder { hold: Arc::downgrade(hold), bytes, charged: 0, allocated: 0, estimate: (0, 0) });
     }
 
-    /// Notes that the value of `old` now belongs to `new`.
+    /// Records that the value of the key `old` now belongs to the key `new`.
     #[cold]
     pub(super) fn rename(&mut self, old: &[u8], new: &[u8]) {
         if let Some(held) = self.holds.remove(&self.seed.hash(old)) {
@@ -135,7 +135,8 @@ impl Retention {
         }
     }
 
-    /// Notes that the keyspace is about to drop the value of `key`. Returns whether its memory has been charged.
+    /// Records that the keyspace is about to drop the value of `key`. Returns true if a snapshot or reply still shares
+    /// the value, and has now been charged for its memory.
     #[inline]
     pub(super) fn note_removal(&mut self, key: &[u8], object: &Object) -> bool {
         match object {
@@ -231,7 +232,7 @@ impl Holder {
         self.hold.strong_count() > 0
     }
 
-    /// Sets the charge for the value, at most to its whole size.
+    /// Sets this holder's charge for the value to `bytes`, limited to the value's size.
     fn charge(&mut self, bytes: usize) {
         let (Some(hold), bytes) = (self.hold.upgrade(), bytes.min(self.bytes)) else { return };
         hold.add(bytes);

@@ -1,8 +1,9 @@
 //! `allkeys-s3fifo`: S3-FIFO eviction (Yang et al., 2023), by sampling instead of linked queues.
 //!
 //! A new key enters the small queue, a tenth of all keys, and is evicted from there unless it is accessed. An accessed
-//! key moves to the main queue, where each access grants it another round. A key that returns soon after its eviction
-//! enters the main queue directly. Scans and keys that are used once therefore displace no others.
+//! key moves to the main queue, where each access lets it be reinserted once more instead of evicted. A key that
+//! returns soon after its eviction enters the main queue directly. Scans and keys that are used once therefore displace
+//! no others.
 //!
 //! A key's queue, entry time and access count are in its 24 access bits. The victim is the oldest sampled key of its
 //! queue. The ghost queue keeps 16 hash bits per evicted key.
@@ -23,10 +24,10 @@ const TICKS: u32 = (1 << 21) - 1;
 const TICKS_A_TURN: usize = 1024;
 /// The small queue's share of all keys, in 65,536ths.
 const SMALL_SHARE: u32 = 65_536 / 10;
-/// The window of the share's moving average, in samples.
+/// The window of the moving average in `Queues::small_share`, in samples.
 const WEIGHT: u32 = 256;
-/// The maximum number of keys that get another round in one eviction. The next key is evicted regardless of its use
-/// count.
+/// The maximum number of keys that are reinserted instead of evicted during one eviction. The next key is evicted
+/// regardless of its use count.
 pub(super) const GRANTS_MAX: usize = 20;
 const ROUNDS_MAX: usize = 64;
 
@@ -60,11 +61,11 @@ pub(super) struct Oldest {
     is_small: bool,
 }
 
-/// What happens to the oldest key.
+/// The eviction decision for the oldest sampled key.
 pub(super) enum Verdict {
     /// The key has re-entered a queue since it was sampled.
     Outdated,
-    /// The key is granted another round, with these bits.
+    /// The key is reinserted into a queue instead of evicted, with these new access bits.
     Keep(u32),
     Evict,
 }
@@ -101,7 +102,8 @@ impl Queues {
         if policy.access == AccessPolicy::Queues { self.enter(hash) } else { lru::initial(policy, now) }
     }
 
-    /// The access bits of a new key.
+    /// Enqueues a new key, and returns its access bits. The key enters the main queue if it is in the ghost queue, and
+    /// the small queue otherwise.
     fn enter(&mut self, hash: u64) -> u32 {
         if self.is_remembered(hash) { self.enter_main(0) } else { self.small.enter(self.tick_keys) }
     }
@@ -231,7 +233,8 @@ mod tests {
 
     const POLICY: EvictionPolicy = EvictionPolicy { order: VictimOrder::Queues, volatile_only: false, samples: 5 };
 
-    /// Reads a key, or writes it and evicts down to `room` keys.
+    /// Reads `key`. After a miss, writes it and evicts until at most `room` keys remain. Returns whether the read was a
+    /// hit.
     fn read(keyspace: &mut Keyspace, key: &str, room: usize) -> bool {
         let mut db = keyspace.db(DbIndex(0));
         if db.lookup_read(key.as_bytes()).is_some() {

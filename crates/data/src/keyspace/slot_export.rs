@@ -1,5 +1,5 @@
 //! A point-in-time snapshot of one slot in all databases, for migration. A key that is about to change is copied first,
-//! as in `snapshot`. The two can run at the same time.
+//! as in `snapshot`. A slot scan and a full snapshot can run at the same time.
 //!
 //! Deliberately absent: time slices, and sending the pieces.
 
@@ -30,7 +30,7 @@ pub(super) struct SlotWalk {
     pieces: Pieces,
 }
 
-/// An expired key counts as absent; its deletion is propagated separately.
+/// Whether `entry` has not expired. An expired key counts as absent, and its deletion is propagated separately.
 fn is_there(entry: EntryRef<'_>, now: i64) -> bool {
     entry.expire_at().is_none_or(|at| at >= now)
 }

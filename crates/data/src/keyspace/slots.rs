@@ -10,12 +10,12 @@ use crate::base::slot::Slot;
 const FLUSH_KEYS: usize = 256;
 
 impl Keyspace {
-    /// Number of keys of a database in this slot, also if the slot is being imported.
+    /// The number of keys that `db` has in `slot`. If the slot is being imported, its imported keys are counted.
     pub fn count_in_slot(&self, db: DbIndex, slot: Slot) -> usize {
         self.state_of_slot(db, slot).table().count_in_slot(slot)
     }
 
-    /// Up to `max` keys of a database in this slot, also if the slot is being imported.
+    /// Up to `max` keys that `db` has in `slot`. If the slot is being imported, its imported keys are listed.
     pub fn keys_in_slot(&self, db: DbIndex, slot: Slot, max: usize) -> Vec<Vec<u8>> {
         self.state_of_slot(db, slot).table().keys_in_slot(slot, max)
     }

@@ -1,10 +1,10 @@
 //! A snapshot without fork: a consistent view of all databases for saves, AOF rewrites and full syncs.
 //!
-//! Starting one flips the parity of every table and copies nothing. `snapshot_step` then copies one segment at a time, and
-//! **an entry that is about to change is copied first** (`before_change`). Entries go into the current piece; of a
-//! large value only the root node is copied. `take_snapshot_pieces` returns the full pieces for writing. A database that is
-//! flushed meanwhile is kept until it has been copied. After SWAPDB the two database numbers refer to each other's part
-//! of the snapshot.
+//! Starting one flips the parity of every table and copies nothing. `snapshot_step` then copies one segment at a time,
+//! and **an entry that is about to change is copied first** (`before_change`). Entries go into the current piece; of a
+//! large value only the root node is copied. `take_snapshot_pieces` returns the full pieces for writing. A database
+//! that is flushed meanwhile is kept until it has been copied. After SWAPDB, each database is still written under the
+//! number that it had when the snapshot began.
 //!
 //! The snapshot of a single slot (`slot_export`) and KEYS (`key_scan`) use the same hook, and may run at the same time.
 //!
@@ -95,7 +95,7 @@ pub(crate) struct SnapshotState {
     /// The running scan of a single slot, for slot migration.
     pub(super) slot: Option<SlotWalk>,
     pub(super) key_scans: KeyScans,
-    /// The slot import whose databases are temporarily swapped in.
+    /// The number of the slot import whose databases are temporarily swapped in for the visible ones, if any.
     pub(super) within: Option<u64>,
 }
 
@@ -127,7 +127,8 @@ impl SnapshotState {
         })
     }
 
-    /// Copies the entries that a write to this hash may modify. `keys` are the keys of `db`.
+    /// Copies the entries that a write to `hash` may modify, before that write happens. `keys` gives access to the
+    /// table of `db`.
     #[cold]
     pub(super) fn take_before_change(
         &mut self,
@@ -224,7 +225,8 @@ impl Keyspace {
         }
     }
 
-    /// Keeps a database of an aborted import, if the snapshot still needs it. Otherwise returns it.
+    /// Takes ownership of `state`, a database of the aborted import `number`, if the snapshot still needs it. Otherwise
+    /// returns `state` to the caller.
     pub(super) fn keep_arrived_for_snapshot(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
         let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
         let Some(part) = self.snapshot.as_mut().and_then(|snapshot| snapshot.parts.iter_mut().find(is_it)) else {
@@ -245,7 +247,8 @@ impl Keyspace {
             let state = match place {
                 Place::At(at) => Some(&mut self.dbs[usize::from(at.0)]),
                 Place::Arriving(number, at) => Some(self.arrivals.db(*number, *at)),
-                // No later snapshot will see this table, so its marks need not be cleared.
+                // No later snapshot will scan a flushed table, so an aborted snapshot can skip it without clearing its
+                // marks.
                 Place::Flushed(state, _) => (!*discarding).then_some(&mut **state),
             };
             let visit = |entry: crate::storage::EntryRef<'_>| {
@@ -316,7 +319,8 @@ impl Keyspace {
         table.is_taken(self.hash_of(db, key), key) && !self.garbage.retention.is_held(key)
     }
 
-    /// Keeps the content of a database that is being emptied if the snapshot still needs it. Otherwise returns it.
+    /// Takes ownership of `state`, the content of the flushed database `db`, if the snapshot still needs it. Otherwise
+    /// returns `state` to the caller.
     pub(super) fn keep_for_snapshot(&mut self, db: DbIndex, state: DbState) -> Option<DbState> {
         match self.snapshot.as_mut().filter(|snapshot| !snapshot.discarding).and_then(|snapshot| snapshot.part_at(db)) {
             Some(part) => {

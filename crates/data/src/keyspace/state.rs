@@ -27,7 +27,7 @@ pub(crate) struct DbState {
 struct Indexes {
     keys: ExpiryIndex,
     fields: ExpiryIndex,
-    /// The sum of the times at which keys expire.
+    /// The sum of the expiry times of all keys, from which the average TTL is computed.
     keys_at_sum: i128,
 }
 
@@ -48,8 +48,8 @@ pub(super) struct Keys<'s> {
 
 /// An existing entry, borrowed for a change.
 pub(super) struct Found<'s> {
-    /// Change the expiry and the fields of a hash only through the functions of `Found`, which update the indexes.
-    /// Everything else may be changed directly.
+    /// The entry. Change the key's expiry, or the fields of a hash, only through the functions of `Found`, which update
+    /// the indexes. Everything else may be changed directly.
     pub(super) entry: EntryMut<'s>,
     indexes: &'s mut Indexes,
     hash: u64,
@@ -77,7 +77,7 @@ impl DbState {
             });
         }
         let entries = (bytes / keys.max(1)).saturating_mul(self.table.len());
-        // The estimate is far too high if the sample has one huge value, so the allocator's total bounds it.
+        // The estimate is far too high if the sample includes one huge value, so limit it to the process's used memory.
         entries.min(crate::storage::alloc::used_memory()) + self.table.capacity().1 + self.index_bytes()
     }
 
@@ -127,7 +127,8 @@ impl DbState {
         records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
     }
 
-    /// Indexes keys that were inserted without their expiry times. Takes each time with its key's hash.
+    /// Adds keys that are already in the table to the expiry index. `keys` holds pairs of expiry time and key hash, and
+    /// is cleared.
     pub(super) fn index_expiries(&mut self, keys: &mut Vec<(i64, u64)>) {
         for (at, hash) in keys.iter_mut() {
             self.indexes.keys_at_sum += i128::from(*at);
@@ -181,7 +182,7 @@ impl DbState {
         table.get_mut(hash, key).map(|entry| Found { entry, indexes, hash })
     }
 
-    /// The entry with this hash, to store the same string in another form.
+    /// Mutable access to the entry with this hash, for replacing its string with the compressed or decompressed form.
     pub(super) fn entry_to_reencode(&mut self, hash: u64) -> Option<EntryMut<'_>> {
         self.table.get_mut_by_hash(hash)
     }
@@ -192,7 +193,7 @@ impl DbState {
         find_due(&self.table, &mut self.indexes.keys, at, limit, is_it)
     }
 
-    /// A hash with a field that expires at this time or earlier.
+    /// The key of a hash that has a field whose expiry is `at` or earlier, if there is one.
     pub(super) fn due_hash(&mut self, at: i64) -> Option<Vec<u8>> {
         let is_it = |entry: EntryRef<'_>, at| next_field_expiry(entry) == Some(at);
         find_due(&self.table, &mut self.indexes.fields, at, 1, is_it).pop()

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::base::commit::CommitEpoch;
 
-/// The pseudo-key hash that represents all function libraries.
+/// A hash value that stands for all function libraries, which are tracked like a single key.
 const LIBRARIES: u64 = u64::MAX;
 /// The base-2 logarithm of the size of the table of recent changes.
 const TABLE_BITS: u32 = 12;
@@ -19,7 +19,8 @@ pub struct Unsynced {
     active: bool,
     /// The current epoch.
     epoch: CommitEpoch,
-    /// Pairs of a hash and the last epoch in which such a key was changed. An entry of a released epoch is free.
+    /// Recent changes, as pairs of a key hash and the last epoch in which a key with that hash changed. An entry whose
+    /// epoch is released can be reused.
     table: Vec<(u64, CommitEpoch)>,
     /// The pairs that collided with an occupied entry of the table.
     overflow: BTreeMap<u64, CommitEpoch>,
@@ -56,7 +57,8 @@ impl Unsynced {
         self.seen = self.seen.max(self.last_change(hash)).max(self.all);
     }
 
-    /// The last epoch in which a key with this hash was changed; `NONE` if that is released.
+    /// The last epoch in which a key with this hash was changed. `NONE` if there is no such epoch, or if it is already
+    /// released.
     #[inline(never)]
     fn last_change(&self, hash: u64) -> CommitEpoch {
         let in_table = self
@@ -129,14 +131,14 @@ impl Unsynced {
         self.seen = seen;
     }
 
-    /// Ends the current epoch, whose changes were written to the file. The next epoch is `epoch`.
+    /// Ends the current epoch, whose changes have been written, and starts `epoch`.
     pub fn end_epoch(&mut self, epoch: CommitEpoch) {
         self.epoch = epoch;
         self.fresh.clear();
     }
 
-    /// Undoes the changes recorded in this event loop iteration. Called when nothing was written, so the recorded keys
-    /// did not actually change.
+    /// Discards the records of this event loop iteration. Called when the iteration wrote nothing, which means that the
+    /// recorded keys did not actually change.
     pub fn forget_fresh(&mut self) {
         while let Some((hash, before)) = self.fresh.pop() {
             self.overflow.remove(&hash);

@@ -1,6 +1,7 @@
-//! The state of a backup: its progress, and the AOF files that it pins. A backup is a directory with a base, the later
-//! writes and a manifest: an AOF that is no longer appended to. Its files are hard links to the server's files, so it
-//! needs no extra disk space until a rewrite replaces them. Deliberately absent: when it starts and ends (`service`).
+//! The state of a backup: its progress, and the AOF files that it *pins* by hard-linking them. A backup is a directory
+//! with a base, the later writes and a manifest: an AOF that is no longer appended to. Its files are hard links to the
+//! server's files, so it needs no extra disk space until a rewrite replaces them. Deliberately absent: when it starts
+//! and ends (`service`).
 
 use std::path::PathBuf;
 
@@ -46,7 +47,7 @@ impl BackupState {
         !matches!(self, BackupState::Idle | BackupState::Sealed | BackupState::Failed)
     }
 
-    /// Does the backup need the server's current base and incremental file? No rewrite may replace them then.
+    /// Whether the backup needs the server's current base and incremental file. If so, no rewrite may replace them.
     pub fn needs_files(self) -> bool {
         matches!(self, BackupState::Snapshotting | BackupState::Incrementing | BackupState::Sealing)
     }
@@ -61,7 +62,7 @@ pub struct Backup {
     pub error: String,
     /// When its snapshot began, and when it was sealed, in Unix seconds.
     pub start_time: i64,
-    /// See `start_time`.
+    /// When the backup was sealed, in Unix seconds.
     pub end_time: i64,
     /// When the backup was sealed, on the monotonic clock. Its age is measured from this time.
     pub sealed: MonoTime,
@@ -77,7 +78,7 @@ pub struct Backup {
     pub pin_orders: u64,
     /// Whether the AOF was enabled only for this backup.
     pub turned_on_aof: bool,
-    /// Did no AOF files exist before, so that they must be removed afterwards?
+    /// Whether the AOF files must be removed after the backup, because none existed before it.
     pub removes_aof: bool,
     /// Whether to seal the backup at the end of this event loop iteration, for BACKUP SEAL in a transaction.
     pub seals_after_turn: bool,

@@ -76,7 +76,8 @@ pub fn load_options(seed: HashSeed, databases: usize, now: UnixMillis) -> LoadOp
     }
 }
 
-/// Options for writing the keys of a file with this report. The caller provides AUX fields and function libraries.
+/// The options for writing a converted RDB file, based on the load report of the input. The caller provides AUX fields
+/// and function libraries.
 pub fn rdb_options(
     form: Form,
     aux: Vec<(&'static str, Vec<u8>)>,

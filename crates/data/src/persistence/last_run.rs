@@ -42,13 +42,14 @@ pub struct RunFiles {
 pub enum RunState {
     Running,
     /// Running as a replica of the master with this node ID, so the local RDB file may be much older than the master's
-    /// data. After a promotion by an early failover, this state is kept until the next save.
+    /// data. After a promotion by a failover before the node timeout, this state is kept until the next save.
     Replica(String),
     Stopped,
 }
 
 impl LastRun {
-    /// For a node that starts as a master: the master that it replaced, if it crashed before its first save in that role.
+    /// For a node that starts as a master, the node ID of the master that it replaced. None unless the node crashed
+    /// before its first save after the promotion.
     pub fn former_master(&self) -> Option<&str> {
         if let LastRun::Crashed { state: RunState::Replica(id), .. } = self { Some(id) } else { None }
     }
@@ -72,7 +73,7 @@ impl RunFiles {
         }
     }
 
-    /// Replaces the record atomically. If that fails it is removed, since it would describe earlier files.
+    /// Replaces the record atomically. If that fails, the old record is removed, because it describes earlier files.
     pub fn write(&self, disk: &dyn Disk, state: RunState, replid: &str) {
         let state = match state {
             RunState::Running => "running",

@@ -109,7 +109,8 @@ impl RdbSource {
         self.loader
     }
 
-    /// Passes the next keys to the workers, if possible. True if enough are pending.
+    /// Submits the next batches of keys to the workers for decoding, if possible. Returns true if the maximum number of
+    /// batches is pending.
     fn submit(&mut self) -> bool {
         let Some(workers) = &self.workers else { return false };
         while self.pending.len() < workers.pending_max() {
@@ -126,7 +127,8 @@ impl RdbSource {
         true
     }
 
-    /// Returns the oldest pending batch of keys, combined with `others`. None if there are no keys at all.
+    /// Waits for the oldest batch of keys that the workers are decoding, and returns it with `others` appended. None if
+    /// there are no keys at all.
     fn join(&mut self, others: Vec<LoadedKey>) -> Option<Loaded> {
         let Some((workers, pending)) = self.workers.as_ref().zip(self.pending.pop_front()) else {
             return (!others.is_empty()).then_some(Loaded::Keys(others));
@@ -219,7 +221,7 @@ impl LoadSource for CompressingSource {
 struct Shared {
     bytes: AtomicU64,
     used_mem: AtomicU64,
-    /// Microseconds to sleep per key; -N means one microsecond every N keys (key-load-delay).
+    /// The delay per key (`key-load-delay`), in microseconds. A negative value -N means one microsecond every N keys.
     key_delay_us: AtomicI64,
 }
 
@@ -289,7 +291,7 @@ impl LoadJob {
         let per_key = || self.shared.key_delay_us.load(Ordering::Relaxed);
         match per_key() {
             0 => {}
-            // Read again for each key: CONFIG SET may remove the delay.
+            // Read the delay again for each key, because CONFIG SET may remove it.
             1.. => (0..keys).for_each(|_| (self.sleep)(per_key().max(0) as u64)),
             every => (self.sleep)(keys as u64 / every.unsigned_abs()),
         }

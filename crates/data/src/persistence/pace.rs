@@ -7,7 +7,7 @@
 const EMPTY_TURN_US: u64 = 5;
 /// The interval over which load is measured before the share is adjusted.
 const WINDOW_US: u64 = 2000;
-/// The scan's time budget is measured in thousandths of the time spent on other work.
+/// The unit of shares: the scan's time budget is measured in thousandths of the time spent on other work.
 const WHOLE: u64 = 1000;
 const SHARE_MIN: u64 = 333;
 /// Below this load, in thousandths, a snapshot may use all remaining time.
@@ -19,23 +19,24 @@ const CREDIT_MAX_US: i64 = 200;
 /// queue.
 const SLICE_MAX_US: i64 = 5000;
 
-/// The pace of one snapshot.
+/// The time budget of one snapshot's scan.
 pub struct Pace {
     share: u64,
     credit_us: i64,
-    /// When the last turn was accounted for.
+    /// When time was last accounted for, by `turn` or `spent`.
     last_us: Option<u64>,
     window_us: u64,
     busy_us: u64,
 }
 
 impl Pace {
-    /// The pace of a new snapshot: the minimum share after the first slice, until the load is known.
+    /// Creates the time budget of a new snapshot. It allows one initial slice, and then the minimum share until the
+    /// load is known.
     pub fn new() -> Pace {
         Pace { share: SHARE_MIN, credit_us: CREDIT_MAX_US, last_us: None, window_us: 0, busy_us: 0 }
     }
 
-    /// Accounts for a turn that took `turn_us`.
+    /// Accounts for an event loop iteration that took `turn_us` microseconds.
     pub fn turn(&mut self, now_us: u64, turn_us: u64) {
         let passed = self.last_us.map_or(turn_us, |last| now_us.saturating_sub(last)).max(turn_us);
         self.last_us = Some(now_us);

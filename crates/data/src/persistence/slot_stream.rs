@@ -1,5 +1,5 @@
 //! Encodes a slot's keys for migration: another thread turns the pieces of a slot scan into commands. Commands that
-//! were executed meanwhile pass through, in order with the pieces.
+//! were executed during the scan are forwarded unchanged, in order with the pieces.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -50,7 +50,8 @@ pub enum Encoded {
 }
 
 impl SlotStream {
-    /// A stream, and the job that writes it. `key_delay_us`: how long it sleeps at each key, for tests.
+    /// Returns the node's handle, and the job that encodes the stream. The job sleeps `key_delay_us` microseconds per
+    /// key, for tests.
     pub fn new(key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
         SlotStream::with_ledger(&Ledger::default(), key_delay_us, wake, sleep)
     }
@@ -65,12 +66,12 @@ impl SlotStream {
         (SlotStream { orders: Some(orders), made, ledger: ledger.clone() }, Box::new(job))
     }
 
-    /// Sends keys.
+    /// Passes a piece of the slot's keys to the encoder.
     pub fn send_piece(&self, piece: SnapshotPiece) {
         self.send(Order::Piece(piece));
     }
 
-    /// Sends commands verbatim. They begin with a SELECT, unless they need none.
+    /// Passes `commands` through verbatim. They must begin with a SELECT if they depend on the selected database.
     pub fn send_commands(&self, commands: Vec<u8>) {
         // Charge for the commands twice, because the job copies them into its buffer.
         let charge = self.ledger.charge(Account::SlotMigration, commands.capacity() + commands.len());
@@ -79,7 +80,7 @@ impl SlotStream {
 
     fn send(&self, order: Order) {
         if let Some(orders) = &self.orders {
-            // If the job has exited, `poll` reports it.
+            // A send fails only if the job has exited, which `poll` reports.
             let _ = orders.send(order);
         }
     }
@@ -89,7 +90,7 @@ impl SlotStream {
         self.orders = None;
     }
 
-    /// Can more be sent?
+    /// Whether more input can be sent, which is true until `finish` is called.
     pub fn is_open(&self) -> bool {
         self.orders.is_some()
     }
@@ -156,7 +157,7 @@ impl StreamJob {
             }
         };
         self.sink.flush()?;
-        // A dropped receiver is detected at the next piece.
+        // Ignore a failure: if the node has dropped the receiver, the next piece detects that.
         let _ = self.sender.send(Made::Whole);
         (self.wake)();
         Ok(())

@@ -63,7 +63,7 @@ pub trait PieceSink: Send {
         type_ == Type::Json
     }
 
-    /// Creates the output, unless it exists. `finish` reports a failure.
+    /// Creates the output file if it does not exist yet. A failure is reported later, by `finish`.
     fn create(&mut self) {}
 
     /// Completes the output after the last piece. Returns the bytes written.
@@ -96,7 +96,8 @@ enum Order {
 #[derive(Default)]
 struct Shared {
     keys: AtomicUsize,
-    /// Microseconds to sleep per key; -N means one microsecond every N keys (rdb-key-save-delay).
+    /// The delay per key (`rdb-key-save-delay`), in microseconds. A negative value -N means one microsecond every N
+    /// keys.
     key_delay_us: AtomicU64,
     /// Was the `Snapshot` handle dropped?
     unwanted: AtomicBool,
@@ -135,7 +136,8 @@ impl Shared {
 /// How a snapshot is to be written.
 #[derive(Clone, Debug)]
 pub struct SnapshotOptions {
-    /// Microseconds to sleep per key; -N means one microsecond every N keys (rdb-key-save-delay).
+    /// The delay per key (`rdb-key-save-delay`), in microseconds. A negative value -N means one microsecond every N
+    /// keys.
     pub key_delay_us: i32,
     /// The writer's priority, which depends on whether anything waits for the snapshot.
     pub urgency: Urgency,
@@ -227,10 +229,10 @@ impl Drop for Snapshot {
 
 struct SnapshotJob {
     orders: Receiver<Order>,
-    /// None after a failure: further pieces are dropped.
+    /// The destination of the pieces. It is None after a failure, and further pieces are then dropped.
     sink: Option<Box<dyn PieceSink>>,
-    /// The sink of an aborted snapshot. Closing a large file is slow, so it is dropped only after the queued pieces,
-    /// which the next snapshot waits for.
+    /// The sink of an aborted snapshot. Closing a large file is slow, so the sink is dropped only after the queued
+    /// pieces have been freed, because the next snapshot waits for those.
     aborted: Option<Box<dyn PieceSink>>,
     buffers: Charge,
     shared: Arc<Shared>,
@@ -309,13 +311,13 @@ impl Job for SnapshotJob {
                     self.take(&mut piece);
                     drop(piece);
                     alloc::publish_thread();
-                    // Work that was throttled for lack of memory can resume.
+                    // Wake the event loop, so that work that was throttled for lack of memory can resume.
                     (self.wake)();
                 }
                 Received::Item(Order::Finish) => {
                     self.drop_unwanted();
-                    // After the next check, a save can be aborted only by removing its file, so the file must exist by
-                    // then.
+                    // After the next call of `drop_unwanted`, a save can be aborted only by removing its file, so the
+                    // file must exist by then.
                     self.sink.iter_mut().for_each(|sink| sink.create());
                     self.drop_unwanted();
                     if let Some(mut sink) = self.sink.take() {

@@ -26,7 +26,7 @@ pub enum Purpose {
     Rdb,
     /// A rewrite of the append-only file.
     AofRewrite,
-    /// Full syncs.
+    /// A full sync of replicas.
     Replicas,
     /// The copy that a replica keeps before a resync.
     SafetyCopy,
@@ -42,7 +42,7 @@ pub struct Running {
     pub started: MonoTime,
     /// The number of keys in the snapshot.
     pub keys: usize,
-    /// The keyspace's change counter when it began.
+    /// The keyspace's change counter when the snapshot began.
     pub dirty: u64,
     /// Is the scan complete, so that only the writing is left?
     pub all_taken: bool,
@@ -114,7 +114,8 @@ pub struct Persistence {
     pub has_started: bool,
     /// How the previous process of this cluster node terminated. It is kept until this process serves clients or syncs.
     pub last_run: LastRun,
-    /// The inputs of the last written run record: files, state, replid, and the times of the last save and last sync.
+    /// The values from which the `last_run` record was last written: the file paths, run state, replication ID, and the
+    /// times of the last save and last sync.
     pub recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
     /// The running snapshot's share of the event loop's time.
     pub pace: Pace,
@@ -220,7 +221,8 @@ impl Persistence {
         self.running.is_some() && !(self.is_running(Purpose::AofRewrite) && is_automatic)
     }
 
-    /// The changes and seconds of the save point that is due, given the change counter `dirty`.
+    /// Finds a save point that is due, given the keyspace's change counter `dirty`. Returns its thresholds as (changes,
+    /// seconds).
     pub fn due_save_point(&self, points: &SavePoints, dirty: u64, now: MonoTime) -> Option<(i64, i64)> {
         let changes = i64::try_from(dirty - self.dirty_saved).unwrap_or(i64::MAX);
         let seconds_since = |at: MonoTime| (now.0 / 1_000_000) as i64 - (at.0 / 1_000_000) as i64;

@@ -37,8 +37,8 @@ struct Results {
 }
 
 impl StateFile {
-    /// Starts the job. `waiting` describes, for log messages, the operations that are blocked while the file cannot be
-    /// written.
+    /// Starts the job that writes the file at `path`. `waiting` is a text for log messages, which names the operations
+    /// that are blocked while the file cannot be written.
     ///
     /// # Errors
     /// If the system cannot start a thread.
@@ -71,7 +71,8 @@ impl StateFile {
         self.results.written.load(Ordering::Acquire)
     }
 
-    /// Is this version on disk (true), or has its write failed (false)? None while it is in flight.
+    /// Returns `Some(true)` if version `number` or a later one is on disk, `Some(false)` if its write has failed, and
+    /// None while it is in flight.
     pub fn is_written(&self, number: u64) -> Option<bool> {
         match (self.written() >= number, self.results.failed.load(Ordering::Acquire) >= number) {
             (true, _) => Some(true),
@@ -80,7 +81,7 @@ impl StateFile {
         }
     }
 
-    /// Has the last write failed, and is it time for another attempt?
+    /// Returns true if the last write has failed and a retry is due. It then starts the next retry interval.
     pub fn take_retry(&mut self, now: MonoTime) -> bool {
         let is_due = self.is_written(self.ordered) == Some(false) && now >= self.retry_at;
         if is_due {
@@ -106,7 +107,8 @@ impl Writing {
         let temp = PathBuf::from(temp);
         let file = self.disk.create(&temp)?;
         append_all(&*file, order.text.as_bytes())?;
-        // Sync even if nothing waits: after a power cut the file could be empty, and the node would start as a new node.
+        // Sync even if no caller waits for this version. Otherwise the file could be empty after a power failure, and
+        // the node would start as a new node.
         file.sync()?;
         self.disk.rename(&temp, &self.path)?;
         self.disk.sync_dir(parent(&self.path))

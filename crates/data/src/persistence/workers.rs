@@ -30,7 +30,7 @@ struct Worker {
 }
 
 impl Workers {
-    /// Returns `count` workers, and their jobs.
+    /// Returns the handle for submitting tasks, and the jobs of `count` worker threads, which the caller must start.
     pub fn new(
         count: usize,
         urgency: Urgency,

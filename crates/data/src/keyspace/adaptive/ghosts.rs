@@ -26,12 +26,12 @@ impl Ghosts {
         self.slots() * size_of::<u32>() + footprint::of_vec(&self.pages)
     }
 
-    /// Adds a page if there are too few for `keys`.
+    /// Adds one page if the table has fewer slots than `keys`.
     pub(super) fn grow(&mut self, keys: usize) {
         if self.slots() < keys {
             if let Some(level) = self.pages.len().checked_ilog2() {
-                // Clear the page that is split. Half of its ghosts become unreachable, and would be counted as evicted
-                // keys that are never requested again.
+                // Clear the page that is split. Half of its ghosts become unreachable, and if kept they would be
+                // counted as evicted keys that are never requested again.
                 let split = self.pages.len() - (1 << level);
                 self.pages[split].fill(0);
             }
@@ -39,7 +39,7 @@ impl Ghosts {
         }
     }
 
-    /// Frees up to `pages_max` pages if there are too many for `keys`.
+    /// Frees up to `pages_max` pages if the table has more slots than `keys` resident keys need.
     pub(super) fn shrink(&mut self, keys: usize, pages_max: usize) {
         let wanted = (keys + keys / 4).div_ceil(PAGE_SLOTS);
         self.pages.truncate(wanted.max(self.pages.len().saturating_sub(pages_max)));
@@ -58,7 +58,7 @@ impl Ghosts {
         self.slot(hash).filter(|slot| **slot >> 16 == fingerprint(hash)).map(|slot| unpack(std::mem::take(slot)))
     }
 
-    /// The ghosts in `count` adjacent slots.
+    /// The ghosts in `count` adjacent slots, starting at a random slot.
     pub(super) fn sample(&self, count: usize, rng: &mut Rng) -> impl Iterator<Item = History> {
         let first = rng.below(self.slots().max(1) as u64) as usize;
         let page = self.pages.get(first / PAGE_SLOTS);

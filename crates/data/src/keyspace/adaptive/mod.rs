@@ -15,7 +15,7 @@ use super::lru::AccessNotes;
 use super::{Db, DbIndex, Keyspace, KnownKey, footprint};
 use crate::base::time::UnixMillis;
 
-/// The clock also ticks at this interval, so that keys age while nothing is inserted.
+/// The model's clock also ticks at this interval, so that keys age even while nothing is inserted.
 const TICK_MS: u64 = 60_000;
 /// The maximum number of ghost table pages that one periodic call frees.
 const FREED_PAGES_MAX: usize = 1024;
@@ -50,7 +50,7 @@ impl Adaptive {
         if self.exempt.contains(&db) { self.model.refreshed(bits) } else { self.model.overwritten(bits) }
     }
 
-    /// Converts the LFU bits of a key from a file or another node.
+    /// Registers a key loaded from a file or another node, and converts its LFU `bits` to this policy's access bits.
     pub(super) fn loaded(&mut self, db: DbIndex, bits: u32) -> u32 {
         if !self.exempt.contains(&db) {
             self.model.count_key();
@@ -75,7 +75,7 @@ impl Adaptive {
     }
 }
 
-/// Turns the policy on or off. It requires `AccessPolicy::Lfu` without decay.
+/// Enables or disables `allkeys-adaptive`. It requires `AccessPolicy::Lfu` without decay.
 pub fn set_adaptive(keyspace: &mut Keyspace, is_adaptive: bool) {
     if is_adaptive == keyspace.is_adaptive() {
         return;
@@ -92,8 +92,8 @@ pub fn set_adaptive(keyspace: &mut Keyspace, is_adaptive: bool) {
     keyspace.reset_eviction_pool();
 }
 
-/// Advances the model's clock and updates its key count, which eviction does not do while memory is free. Called
-/// periodically.
+/// Advances the model's clock and updates its key count. Called periodically, because eviction, which otherwise does
+/// this, does not run while memory is free.
 pub fn maintain_adaptive(keyspace: &mut Keyspace) {
     let Keyspace { adaptive: Some(adaptive), occupied, dbs, exempt, now, .. } = keyspace else { return };
     adaptive.model.set_keys(occupied.evictable_keys(dbs, exempt), FREED_PAGES_MAX);
@@ -141,7 +141,7 @@ impl Keyspace {
     fn sample_adaptively(&mut self, count: usize) {
         let Some(Adaptive { model, .. }) = self.adaptive.as_deref_mut() else { return };
         model.set_keys(self.occupied.evictable_keys(&self.dbs, &self.exempt), 1);
-        // The bits of the previous policy must not train the model.
+        // Do not train the model while some keys still have access bits of the previous policy.
         let ticks = if self.access_walk.is_none() { model.begin_observation() } else { None };
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
             let mut observed = SmallVec::<[u32; 64]>::new();

@@ -1,8 +1,9 @@
 //! Learns how soon keys are reused, by their class and age, and ranks them for eviction.
 //!
-//! A key's *class* grows with its uses. Its *age* is the number of ticks since its last use or write. A *turnover*, in
-//! which as many keys are inserted as are resident, takes `TURNOVER_TICKS`. Each pair of a class and a range of ages is
-//! a *cell*, whose reuse rate is its uses divided by the time that keys have waited in it.
+//! A key's *class* is a frequency level that rises as the key is accessed. Its *age* is the number of ticks since its
+//! last use or write. A *turnover*, in which as many keys are inserted as are resident, takes `TURNOVER_TICKS`. Each
+//! pair of a class and a range of ages is a *cell*, whose reuse rate is its uses divided by the time that keys have
+//! waited in it.
 //!
 //! The access bits have LFU's layout, so files, RESTORE and OBJECT FREQ treat the class as a frequency counter:
 //!
@@ -21,8 +22,8 @@ const RANGES: usize = 32;
 /// Keys in this age range or above are evicted first, so that their ages do not wrap around.
 const STALE_RANGE: usize = 31;
 const TURNOVER_TICKS: usize = 1024;
-/// An insertion that replaces an expired or deleted key evicts nothing, so its advance of the clock is divided by this
-/// factor. Otherwise short-lived keys, such as locks, would make the ages of all other keys wrap around.
+/// An insertion that replaces an expired or deleted key evicts nothing, so it advances the clock less, by this factor.
+/// Otherwise short-lived keys, such as locks, would make the ages of all other keys wrap around.
 const REPLACEMENT_DIVISOR: usize = 128;
 /// Accesses within this many ticks count as one burst, which predicts little about later accesses.
 const BURST_TICKS: u16 = 32;
@@ -42,7 +43,7 @@ const DECAY: f64 = 0.97;
 /// The size above which a key's eviction score stops growing, because large keys are also the most expensive to
 /// recreate.
 const WEIGHED_BYTES_MAX: usize = 256 << 10;
-/// The ghost table grows by at most one page for this many new keys.
+/// The ghost table grows by at most one page per this many new keys.
 const GROWTH_KEYS: u32 = 32;
 
 /// The decoded access bits of a key.
@@ -73,7 +74,8 @@ pub(crate) struct Model {
     observed_at: u64,
     learned_at: u64,
     cells: [[Cell; RANGES]; CLASSES],
-    /// The square of each cell's expected ticks in memory per hit.
+    /// The cost of each cell, indexed by class and age range: the square of the expected number of ticks in memory per
+    /// hit.
     costs: [[f32; RANGES]; CLASSES],
     ghosts: Ghosts,
     rng: Rng,
@@ -122,7 +124,7 @@ impl Model {
         good_size(size_of::<Model>()) + self.ghosts.memory_bytes()
     }
 
-    /// Corrects the number of evictable keys, and frees up to `pages_max` surplus pages of ghosts.
+    /// Sets the number of evictable keys to `keys`, and frees up to `pages_max` surplus pages of the ghost table.
     pub(crate) fn set_keys(&mut self, keys: usize, pages_max: usize) {
         self.vacancies = (self.vacancies + self.keys.saturating_sub(keys)).min(keys);
         self.keys = keys;
@@ -131,7 +133,7 @@ impl Model {
         self.ghosts.shrink(keys, pages_max);
     }
 
-    /// The access bits of a new key. A recently evicted key regains its previous class.
+    /// Records the insertion of a key, and returns its access bits. A recently evicted key regains its previous class.
     pub(crate) fn inserted(&mut self, hash: u64) -> u32 {
         self.count_key();
         self.advance(TURNOVER_TICKS / if self.vacancies > 0 { REPLACEMENT_DIVISOR } else { 1 });
@@ -173,8 +175,8 @@ impl Model {
 
     pub(crate) fn evicted(&mut self, hash: u64, bits: u32) {
         self.keys = self.keys.saturating_sub(1);
-        // An eviction despite a vacancy means that the deleted key was smaller than the new ones. Consume the vacancy
-        // and advance the clock, which would otherwise stall.
+        // If a key is evicted although a deleted key has left a vacancy, the deleted key was smaller than the new ones.
+        // Consume the vacancy and advance the clock, which would otherwise stall.
         if self.vacancies > 0 {
             self.vacancies -= 1;
             self.advance(TURNOVER_TICKS);
@@ -192,7 +194,8 @@ impl Model {
         u64::from((cost * bytes.min(WEIGHED_BYTES_MAX) as f32).to_bits()) << 16 | u64::from(age)
     }
 
-    /// At most once per tick, returns the elapsed ticks. The caller then passes a sample of the keys to `observe`.
+    /// Starts an observation, and returns the ticks elapsed since the previous one. The caller then passes a sample of
+    /// the keys to `observe`. Returns None if the clock has not ticked since the previous observation.
     pub(crate) fn begin_observation(&mut self) -> Option<f64> {
         if self.tick == self.observed_at {
             return None;
@@ -210,7 +213,8 @@ impl Model {
         Some(ticks)
     }
 
-    /// Notes a sampled key, and the total waiting time of the keys that it represents.
+    /// Records a sampled key. `waited_ticks` is the total time that the keys it represents have spent in memory since
+    /// the previous observation.
     pub(crate) fn observe(&mut self, bits: u32, waited_ticks: f64) {
         self.cell(History::of(bits)).waited_ticks += waited_ticks;
     }
@@ -280,8 +284,8 @@ impl Model {
             let mut best = [Stay::default(); STALE_RANGE];
             for range in (range_of(0)..STALE_RANGE).rev() {
                 let (cell, age) = (&mut cells[range], first_age(range));
-                // The prior counts as one access at this rate. It makes an untrained model keep recently and frequently
-                // used keys.
+                // The `prior` reuse rate has the weight of one access. It makes an untrained model keep recently and
+                // frequently used keys.
                 let prior = 0.1 * (class + 1) as f64 / (age + 128.0) / (1.0 + age / 16_384.0);
                 let rate = (cell.uses + 1.0) / (cell.waited_ticks + 1.0 / prior);
                 *cell = Cell { uses: cell.uses * DECAY, waited_ticks: cell.waited_ticks * DECAY };

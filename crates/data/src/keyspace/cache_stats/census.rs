@@ -1,5 +1,5 @@
-//! The number of keys and their memory by prefix, from a sample of the tables that is drawn for each report. There is no
-//! state that loading, flushing or migrating keys could invalidate.
+//! Estimates the number of keys and their memory for each prefix, from a sample of the tables that is drawn for each
+//! report. No state is kept between reports, so loading, flushing or migrating keys cannot invalidate any.
 
 use super::report::{Figure, Figures, Report};
 use crate::base::rng::Rng;
@@ -30,7 +30,7 @@ pub(super) fn add_to(report: &mut Report, keyspace: &Keyspace) {
     if total <= EXACT_KEYS_MAX {
         return tables.for_each(|table| table.for_each(|entry| count(entry, 1)));
     }
-    // A fixed seed keeps the figures steady while the keys do not change.
+    // Use a fixed seed, so that the figures stay the same while the keys do not change.
     let (mut rng, mut keys, mut places) = (Rng::new(0), 0, Vec::with_capacity(BUCKETS));
     for table in tables {
         keys += table.len();
@@ -49,7 +49,7 @@ pub(super) fn add_to(report: &mut Report, keyspace: &Keyspace) {
     }
 }
 
-/// One of `count` nearly equal parts that add up to `total`.
+/// Splits `total` into `count` nearly equal integer parts, and returns part number `index`.
 fn share(total: usize, count: usize, index: usize) -> usize {
     (total + index) / count
 }

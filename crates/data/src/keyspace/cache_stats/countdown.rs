@@ -33,7 +33,7 @@ impl Default for Countdown {
 }
 
 impl Countdown {
-    /// Notes an event. True if it is sampled.
+    /// Counts an event. Returns true if the event is to be sampled.
     #[inline(always)]
     pub(super) fn step(&mut self) -> bool {
         self.left = self.left.wrapping_sub(1);

@@ -40,7 +40,7 @@ pub(super) struct CacheStats {
     /// The database and hash of the sampled key that the running command is changing. The key's size is known only
     /// after the command.
     changing: Option<(DbIndex, u64)>,
-    /// The prefix row and event count that `count` returned, if the key being changed is a sampled insertion.
+    /// The prefix row and event count that `count` returned for the key in `changing`, if its insertion was sampled.
     insertion: Option<(usize, u32)>,
     /// A random salt for each database, mixed into its key IDs. A flush replaces the salt, which invalidates the
     /// records of the database's keys.
@@ -57,7 +57,7 @@ pub struct Limit {
     /// The eviction policy; None if eviction is disabled.
     pub eviction: Option<EvictionPolicy>,
     pub limit_bytes: usize,
-    /// The part of the limit that an empty server uses.
+    /// The part of the memory limit that a server without keys uses.
     pub fixed_bytes: usize,
 }
 
@@ -65,7 +65,7 @@ pub struct Limit {
 enum Event {
     Hit,
     Miss,
-    /// A miss on a key that is in the `Removals` sample, so that its cause can be determined.
+    /// A miss on a key that is in the `Removals` sample, so the cause of the miss can be determined.
     ExplainedMiss,
     Insertion,
     Eviction,
@@ -198,7 +198,8 @@ impl CacheStats {
         self.uses.wants_read(db, hash)
     }
 
-    /// Notes a new key, unless it comes from a file, a master or a slot import.
+    /// Records the insertion of a key. Keys from a file, a master or a slot import are ignored; for them, `on_due` is
+    /// `OnDue::Ignore`.
     #[inline]
     pub(super) fn note_insertion(&mut self, db: DbIndex, hash: u64, key: &[u8], on_due: OnDue) {
         if on_due != OnDue::Ignore && self.is_due(Event::Insertion) {
@@ -222,7 +223,7 @@ impl CacheStats {
         }
     }
 
-    /// Returns the Unix time of the key's last use, if it is known.
+    /// Records the removal of a key and its cause. Returns the Unix time of the key's last use, if it is known.
     #[inline]
     pub(super) fn note_removal(&mut self, db: DbIndex, hash: u64, cause: Cause) -> Option<i64> {
         if self.removals.records(hash) && self.removals.insert(self.id(db, hash), cause) {
@@ -389,7 +390,7 @@ impl Keyspace {
         self.cache_stats.note_removal(db, hash, cause);
     }
 
-    /// Replaces the cause that `note_deletion` has recorded.
+    /// Replaces the cause of removal that `note_deletion` recorded for `key` with `cause`.
     pub(super) fn correct_removal(&mut self, db: DbIndex, key: &[u8], cause: Cause) {
         self.cache_stats.note_removal(db, self.hash_of(db, key), cause);
     }

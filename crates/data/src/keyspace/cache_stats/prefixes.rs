@@ -1,5 +1,6 @@
-//! The counters of a bounded number of prefixes. The first row holds all other keys, and the configured prefixes follow.
-//! Automatic prefixes compete for the remaining rows, as in the frequent-items algorithm of Misra and Gries.
+//! The counters of a bounded number of key prefixes, one row each. The first row counts the keys that belong to no
+//! other row, and the configured prefixes follow. Automatically detected prefixes compete for the remaining rows, as in
+//! the frequent-items algorithm of Misra and Gries.
 
 use std::collections::BTreeMap;
 
@@ -55,8 +56,8 @@ impl Prefixes {
         self.rows[OTHER + 1..self.first_automatic].iter().map(Row::name)
     }
 
-    /// The longest configured prefix of a key. Without one, the key up to the first colon that follows a name, which
-    /// skips the leading `:1:` of Django's keys. Empty if the key has neither.
+    /// The longest configured prefix of `key`. If none matches, returns the key up to the first colon that follows a
+    /// name, which skips the leading `:1:` of Django's keys. Empty if there is no such colon either.
     pub(super) fn prefix_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         let configured = self.configured().filter(|name| name.first() == key.first() && key.starts_with(name));
         let automatic = || {
@@ -67,7 +68,7 @@ impl Prefixes {
         &key[..configured.map(<[u8]>::len).max().unwrap_or_else(automatic)]
     }
 
-    /// The row in which these events of a key are counted.
+    /// Returns the index of the row in which to count `events` events of `key`.
     pub(super) fn row_of(&mut self, key: &[u8], events: u32) -> usize {
         let name = self.prefix_of(key);
         let fingerprint = xxhash_rust::xxh3::xxh3_64(name);
@@ -130,7 +131,7 @@ impl Prefixes {
         self.rows.iter_mut().for_each(|row| *row = Row::new(row.name()));
     }
 
-    /// The configured prefixes, and the others that have recent events.
+    /// The figures of the configured prefixes, and of the automatically detected prefixes that have recent events.
     pub(super) fn figures(&self) -> BTreeMap<Vec<u8>, Figures> {
         let rows = self.rows.iter().enumerate().filter_map(|(index, row)| {
             let mut window = row.current;
@@ -200,7 +201,7 @@ impl Period {
         let (coverage, key_count) = (evidence.coverage(), evidence.missed_key_count());
         let correction = coverage.recip().min(1.0 + 3.0 / (key_count.max(1) as f64).sqrt());
         let factor = correction * misses as f64 / evidence.counts[Figure::Misses].max(1) as f64;
-        // Rounding the running sum keeps the total exact.
+        // Round the running sum instead of each term, so that the causes add up exactly.
         let (mut sum, mut assigned) = (0.0_f64, 0);
         for cause in Figure::CAUSES {
             sum += evidence.counts[cause] as f64 * factor;

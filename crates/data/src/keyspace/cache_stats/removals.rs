@@ -26,8 +26,9 @@ pub(super) struct Removals {
     buckets: Vec<[Record; WAYS]>,
     /// Removals are recorded if the low half of the key's hash is below this.
     recorded_below: u32,
-    /// Keys whose hash is below this threshold have been sampled for the table's whole history. When the number of keys
-    /// falls and `recorded_below` rises, this threshold follows only after the table has been refilled.
+    /// A key whose hash is below this threshold has been in the sample for as long as the table's records reach back.
+    /// When the number of keys falls and `recorded_below` rises, this threshold rises only after the table has been
+    /// refilled.
     covered_below: u32,
     /// The lowest value of `recorded_below` during the insertions counted by `insertions`.
     next_covered_below: u32,
@@ -39,7 +40,8 @@ pub(super) struct Removals {
 #[derive(Clone, Copy, Default)]
 struct Record {
     tag: u32,
-    /// One of the constants below, or else the Unix time at which an evicted key would have expired.
+    /// The cause of the removal: one of the constants below, or, for an evicted key, the Unix time in seconds at which
+    /// it would have expired. That time is `u32::MAX` if the key had no expiry.
     state: u32,
 }
 
@@ -74,7 +76,7 @@ impl Removals {
         *self = Removals { buckets: std::mem::take(&mut self.buckets), is_obsolete: true, ..Removals::new() };
     }
 
-    /// Adapts the sample to the number of keys.
+    /// Adapts the sampling rate to `count`, the current number of keys.
     pub(super) fn cron(&mut self, count: usize) {
         if self.is_obsolete {
             self.buckets = Vec::new();

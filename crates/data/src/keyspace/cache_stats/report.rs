@@ -128,7 +128,8 @@ impl Report {
         self.rows.extend(other.map(|figures| (Vec::new(), figures)));
     }
 
-    /// A bounded number of prefixes, by their share of the traffic and the memory. The other keys come last.
+    /// Returns a bounded number of prefixes, in descending order of their share of the traffic and the memory. All
+    /// other keys are merged into a last row without a name.
     pub fn ranking(&self) -> Vec<(Option<&[u8]>, Figures)> {
         let total = self.total();
         let importance = |figures: &Figures| {
@@ -151,8 +152,8 @@ impl Figures {
         self[Figure::Hits].saturating_add(self[Figure::Misses])
     }
 
-    /// For each group of figures, its name and whether it is extrapolated from too few samples. If the total is
-    /// sampled, even a zero is uncertain.
+    /// For each group of figures, returns its name and whether it is extrapolated from too few samples. `total` holds
+    /// the figures of all prefixes together. If `total` is itself extrapolated, even a zero is uncertain.
     pub fn uncertainty(&self, total: &Figures) -> [(&'static str, bool); 4] {
         let groups = [
             ("reads", Figure::SampledReads, total[Figure::SampledReads] < total.reads()),

@@ -1,5 +1,5 @@
-//! Tracks reads and writes of the keys that the sizing engine samples. They feed that engine, and provide the idle time
-//! of evicted keys under policies whose access bits hold no time.
+//! Tracks reads and writes of the keys that the `sizing` simulation samples. These events feed the simulation. They
+//! also provide the idle time of evicted keys under policies whose access bits hold no time.
 
 use super::report::Curve;
 use super::{Cause, KeyId};
@@ -17,13 +17,13 @@ pub(super) struct Uses {
     sizing: Sizing,
     /// Caches `sizing.threshold()`.
     threshold: u32,
-    /// The engine allocates its memory only when the first key is read.
+    /// Whether the sizing simulation has started. It allocates its memory only when the first key is read.
     is_started: bool,
     is_obsolete: bool,
     setup: Option<Setup>,
     exempt: Vec<DbIndex>,
-    /// Tags of recent reads, whose repetitions are not passed to the sizing engine until `epoch` changes. This bounds
-    /// the cost of hot keys.
+    /// Tags of recent reads. A repeated read with the same tag is not passed to the sizing simulation until `epoch`
+    /// changes, which bounds the cost of hot keys.
     repeats: Vec<u32>,
     epoch: u32,
     /// Sampled keys with the Unix time of their last access. A key keeps its slot until it is removed, because
@@ -41,7 +41,7 @@ impl Uses {
         self.apply_setup();
     }
 
-    /// Starts the sizing engine. Returns false if it was already started.
+    /// Starts the sizing simulation. Returns false if it was already started.
     pub(super) fn start(&mut self) -> bool {
         let is_first = !std::mem::replace(&mut self.is_started, true);
         if is_first {
@@ -50,7 +50,7 @@ impl Uses {
         is_first
     }
 
-    /// Stops sampling until the next `configure`, which discards the engine.
+    /// Stops sampling until the next call of `configure`, which discards the sizing simulation.
     pub(super) fn clear(&mut self) {
         (self.is_obsolete, self.threshold) = (self.is_obsolete || self.threshold > 0, 0);
     }
@@ -95,7 +95,7 @@ impl Uses {
         self.sizing.resize(id.0, footprint::estimate(entry));
     }
 
-    /// Returns the Unix time of the key's last use, if it is known.
+    /// Records the removal of a key. Returns the Unix time of its last use, if it is known.
     pub(super) fn remove(&mut self, id: KeyId, cause: Cause) -> Option<i64> {
         if matches!(cause, Cause::Deleted | Cause::Unknown) {
             self.sizing.delete(id.0);
@@ -136,7 +136,7 @@ impl Uses {
         let Some(setup) = self.setup.filter(|_| self.is_started) else { return };
         self.sizing.configure(setup);
         let threshold = self.sizing.threshold();
-        // Keys that join the sample again may have been used or removed since they left it.
+        // Reset the tables when the sample grows: keys that rejoin it may have been used or removed since they left it.
         if threshold == 0 || threshold > self.threshold {
             let (repeat_slots, slots) = if threshold == 0 { (0, 0) } else { (REPEAT_SLOTS, SLOTS) };
             (self.repeats, self.last_uses) = (vec![0; repeat_slots], vec![Default::default(); slots]);

@@ -19,7 +19,7 @@ const WANTED_MAX: usize = 256;
 const VISIT_US: u64 = 20_000_000;
 
 impl Compression {
-    /// Called for each read while compression is enabled.
+    /// Records a read, to detect hot strings. Called for each read while compression is enabled.
     pub(in crate::keyspace) fn note_read(&mut self, db: DbIndex, hash: u64, entry: &mut EntryMut<'_>, rng: &mut Rng) {
         if entry.read().is_hot() {
             entry.set_referenced(true);

@@ -42,7 +42,8 @@ pub(super) struct Item {
 
 enum Source {
     Inline(Box<[u8]>),
-    /// While this reference exists, any change reallocates the key's string, so comparing addresses detects it.
+    /// A shared long string. While this reference exists, any change reallocates the key's string, so comparing
+    /// addresses detects a change.
     Blob(Shared<Vec<u8>>),
     /// A value that was compressed before its class had a trained dictionary.
     Untrained(Compressed),
@@ -154,7 +155,7 @@ impl Job for CompressionJob {
             codec.train();
             codec.totals().background_us.fetch_add((self.cpu_us)().saturating_sub(start_us), Relaxed);
             alloc::publish_thread();
-            // The event loop polls for results, which costs it less than being woken for each batch.
+            // Do not wake the event loop. It polls for results, which is cheaper than being woken for each batch.
             if self.to_node.send(batch).is_err() {
                 return Progress::Done;
             }

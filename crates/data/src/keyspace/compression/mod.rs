@@ -33,7 +33,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 * BATCH_BYTES;
 const RECORDS_MAX: usize = 1 << 18;
 /// The number of buckets that one scan step visits.
 const SCAN_BUCKETS: usize = 8;
-/// A class without writes keeps its samples and its unused dictionary for between one and two times this interval.
+/// A compression class that receives no writes keeps its samples and its unused dictionary for one to two times this
+/// interval.
 const IDLE_US: u64 = 3_600_000_000;
 
 /// The state of compression in one keyspace.
@@ -44,7 +45,7 @@ pub struct Compression {
     pub totals: Arc<Totals>,
     /// When the event loop next has compression work to do.
     pub due_at: Option<MonoTime>,
-    /// When the scan may continue.
+    /// The earliest time at which the scan for uncompressed values may continue.
     pub scan_at: MonoTime,
     /// The event loop's time spent on compression, excluding decompression within commands.
     pub main_thread_us: u64,
@@ -54,14 +55,14 @@ pub struct Compression {
     pending: VecDeque<(Record, Option<Predecessor>)>,
     pending_bytes: usize,
     sends_partial_batch: bool,
-    /// Results that are not installed yet.
+    /// A batch from the compression job whose results have not all been stored in their entries yet.
     finished: Option<Batch>,
     /// The database and cursor of the running scan.
     scan: Option<(usize, u64)>,
     wants_scan: bool,
     /// Whether the scan looks for values that were never queued, as opposed to retrying values with a new dictionary.
     has_unqueued_values: bool,
-    /// Has a scan run while slots were being imported?
+    /// Whether a scan ran during a slot import, and therefore missed the imported keys.
     has_skipped_import: bool,
     /// Keys whose values are waiting to be decompressed.
     wanted: VecDeque<Record>,
@@ -95,7 +96,8 @@ impl Compression {
         self.codec.clone()
     }
 
-    /// Enables compression with these thresholds, or disables it. Existing values follow in the background.
+    /// Enables compression with `thresholds`, or disables it if they are None. Existing values are compressed or
+    /// decompressed in the background.
     pub fn configure(&mut self, thresholds: Option<Thresholds>) {
         if thresholds != self.thresholds() {
             self.has_unqueued_values = true;
@@ -161,7 +163,7 @@ impl Compression {
         self.has_unqueued_values
     }
 
-    /// Is a scan due, and is there space in the queue that it fills?
+    /// Whether a scan is due, and the queue that it fills has space.
     pub fn can_scan(&self) -> bool {
         self.is_scanning()
             && if self.is_enabled() { self.pending_bytes < 2 * BATCH_BYTES } else { self.wanted.is_empty() }
@@ -186,7 +188,7 @@ impl Compression {
         }
     }
 
-    /// Called after a slot import, whose keys no scan has visited.
+    /// Called after a slot import. If a scan ran meanwhile and missed the imported keys, schedules another.
     pub(super) fn note_import(&mut self) {
         if std::mem::take(&mut self.has_skipped_import) {
             self.note_unqueued_values();
@@ -293,7 +295,8 @@ impl Keyspace {
         self.install(item);
     }
 
-    /// Continues the scan, which queues values for compression or, while that is disabled, for expansion.
+    /// Continues the scan of the keyspace. It queues values for compression, or for decompression if compression is
+    /// disabled.
     pub fn scan_for_compression(&mut self) {
         self.compression.has_skipped_import |= self.has_arrivals();
         let state = &mut self.compression;
@@ -358,7 +361,7 @@ impl Keyspace {
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return };
         let Some(compressed) = item.into_result_for(entry.read()) else { return };
         if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
-            // A snapshot or a reply may still refer to the uncompressed string.
+            // A snapshot or a reply may still refer to the uncompressed string, so let `garbage` account for it.
             self.garbage.discard_object(entry.read().key(), blob, false);
         }
         self.cache_stats.note_resize(db, hash, entry.read());

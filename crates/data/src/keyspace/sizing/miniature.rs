@@ -13,7 +13,7 @@ use crate::keyspace::{DbIndex, KeyspacePolicy, footprint, lru};
 pub(super) const NEVER: i64 = i64::MAX;
 /// The number of keys that each write checks for expiry.
 const SWEPT_KEYS: usize = 16;
-/// Bounds on the work of one write. Later writes evict any excess.
+/// Limits on the work that one simulated write performs. Later writes evict any excess.
 const EVICTIONS_MAX: usize = 256;
 const ATTEMPTS_MAX: usize = 32;
 

@@ -1,8 +1,9 @@
 //! Sizing advice: the hit ratio that the running policy would reach with other memory limits.
 //!
-//! Four miniature caches run the policy on one hash sample of the keys, with their memory scaled by the sampling rate
-//! (Waldspurger et al., 2017). The advice is the observed hit ratio, plus the difference between a miniature and the one
-//! of the current size, so errors that they share cancel out. The simulated application refills a key after a miss.
+//! Four simulated caches (*miniatures*) run the policy on the same hash-based sample of the keys, with their memory
+//! scaled by the sampling rate (Waldspurger et al., 2017). The advice for a limit is the observed hit ratio, plus the
+//! difference between the hit ratios of that limit's miniature and of the current limit's miniature. Errors that the
+//! two share therefore cancel out. The simulated application refills a key after a miss.
 //!
 //! Deliberately absent: key names, and any effect on the real cache. The caller reports the events of sampled keys.
 
@@ -39,7 +40,8 @@ const KEY_DIVISOR: usize = 4;
 /// The warm-up period, as inserted bytes in multiples of the memory limit. The counts restart after it, because larger
 /// caches show no gain until they are full.
 const WARM_TURNOVERS: f64 = 2.0;
-/// The minimum amount of observation before the advice is marked as reliable.
+/// The minimum observation for reliable advice. The inserted bytes must reach `RELIABLE_TURNOVERS` times the memory
+/// limit, unless nothing was evicted, and `RELIABLE_READS` reads must have been sampled.
 const RELIABLE_TURNOVERS: f64 = 5.0;
 const RELIABLE_READS: f64 = 2000.0;
 /// For reliable advice, the hit ratios of the real cache and of its simulation may differ by at most this much.
@@ -66,7 +68,7 @@ pub(crate) struct Setup {
     pub access: KeyspacePolicy,
     pub is_adaptive: bool,
     pub limit_bytes: usize,
-    /// The part of the limit that an empty server uses.
+    /// The part of the memory limit that a server without keys uses.
     pub fixed_bytes: usize,
     pub keys: usize,
 }
@@ -148,7 +150,8 @@ impl Sizing {
         })
     }
 
-    /// Notes a lookup that counts as a hit or a miss. True if the caller may omit immediate repetitions of it.
+    /// Records a lookup that counts as a hit or a miss. Returns true if the caller need not report immediate
+    /// repetitions of the lookup.
     pub(crate) fn read(&mut self, id: u64, found: Option<Item>, now: UnixMillis, stats: &KeyspaceStats) -> bool {
         let Some(simulation) = self.sampling(id) else { return true };
         simulation.cx.now = now;
@@ -164,7 +167,7 @@ impl Sizing {
         }
     }
 
-    /// Notes that a key's value was compressed or expanded, which is no access.
+    /// Records the new size of a key whose value was compressed or decompressed. This does not count as an access.
     pub(crate) fn resize(&mut self, id: u64, bytes: usize) {
         let Some(simulation) = self.sampling(id) else { return };
         let Some(record) = simulation.cx.sample.find(id) else { return };
@@ -293,8 +296,8 @@ impl Simulation {
         }
         let weight = if found.is_some() { -1.0 } else { 1.0 } / self.rate();
         for ((gain, miniature), is_hit) in self.window.gains.iter_mut().zip(&self.miniatures).zip(hits) {
-            // Ignore a key without a record, since it predates the simulation, unless this simulated cache may have
-            // evicted it.
+            // A key without a record predates the simulation, so ignore it, unless this simulated cache has evicted
+            // keys and may therefore have evicted this one.
             if is_hit != found.is_some() && (record.is_some() || miniature.has_evicted) {
                 *gain += weight;
             }

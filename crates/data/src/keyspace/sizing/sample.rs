@@ -1,4 +1,5 @@
-//! The sampled keys that any miniature holds: a chained hash table of fixed capacity, whose records never move.
+//! The sampled keys that any simulated cache holds. They are stored in a chained hash table of fixed capacity, whose
+//! records never move.
 
 use std::ops::{Index, IndexMut, Range};
 
@@ -11,7 +12,8 @@ pub(super) const NONE: u16 = u16::MAX;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
     pub id: u64,
-    /// The TTL of the last write, which a simulated refill repeats. Zero if there is none, or it is too long.
+    /// The TTL of the key's last write, which a simulated refill reuses. Zero if that write had no TTL, or one too long
+    /// for 32 bits.
     pub ttl_ms: u32,
     /// Did the real cache miss, so that the next write is a refill?
     pub awaits_refill: bool,
@@ -28,7 +30,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// `capacity` is a power of two.
+    /// Creates an empty table. `capacity` must be a power of two.
     pub(super) fn new(capacity: usize) -> Sample {
         Sample { records: Vec::with_capacity(capacity), heads: vec![NONE; capacity], free: NONE }
     }

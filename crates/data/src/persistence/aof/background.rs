@@ -1,6 +1,6 @@
 //! The AOF's slow disk operations: fsyncs, manifest updates and file removal. One job executes them in submission
 //! order, so the fsync of a file that only a new manifest lists is never reported as complete before that manifest is
-//! durable. The node sends orders and polls their progress.
+//! durable. The node submits operations (`Order`) and polls their progress.
 //!
 //! For a removal, only the unlink is ordered. Freeing the content can be slow, so the file stays open until a second
 //! job closes it. No fsync waits for that, and a name that a new file has reused is never unlinked.
@@ -49,30 +49,31 @@ impl NewManifest {
 /// The final step of a rewrite.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Files to rename to their names in the manifest.
+    /// The new files, as pairs of the temporary path and the path that the manifest lists.
     pub renames: Vec<(PathBuf, PathBuf)>,
-    /// The manifest that names them.
+    /// The new manifest, which lists the renamed files.
     pub manifest: NewManifest,
     /// Obsolete files.
     pub removals: Vec<PathBuf>,
-    /// The manifest without the obsolete files; None if they are kept.
+    /// The manifest to install after `removals` are removed, which no longer lists them. None if the obsolete files are
+    /// kept.
     pub cleaned: Option<NewManifest>,
 }
 
 /// A request to hard-link files into a backup directory.
 #[derive(Clone, Debug)]
 pub struct Pin {
-    /// Matches the result to this request.
+    /// An ID that identifies this request in its result.
     pub number: u64,
     /// The files and the paths of their hard links.
     pub links: Vec<(PathBuf, PathBuf)>,
-    /// The manifest to write beside them.
+    /// The manifest to write into the backup directory, if any.
     pub manifest: Option<NewManifest>,
-    /// The directory.
+    /// The backup directory.
     pub dir: PathBuf,
 }
 
-/// Why files could not be pinned.
+/// Why files could not be hard-linked into a backup directory (*pinned*).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinFailure {
     /// The files may be incomplete, because an earlier fsync failed.
@@ -155,7 +156,7 @@ impl Background {
     /// Submits an order.
     pub fn send(&mut self, order: Order) {
         self.sent += 1;
-        // If the job has exited, `is_gone` reports it.
+        // A send fails only if the job has exited, which `is_gone` reports.
         let _ = self.orders.send(order);
     }
 
@@ -187,12 +188,12 @@ impl Background {
         )
     }
 
-    /// Why an fsync or a manifest update failed since the last call.
+    /// Returns and clears the reason for the latest failure of an fsync or a manifest update.
     pub fn take_failure(&self) -> Option<String> {
         locked(&self.shared.failure).take()
     }
 
-    /// The number and result of the last pin request, once it has finished.
+    /// Returns and clears the `Pin::number` and the result of the last pin request, once it has finished.
     pub fn take_pin(&self) -> Option<(u64, Result<(), PinFailure>)> {
         locked(&self.shared.pin).take()
     }
@@ -210,7 +211,7 @@ impl Background {
 pub fn sync_names(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir)?;
     match disk.sync_dir(parent(dir)) {
-        // The server may have no access to the parent of the AOF directory.
+        // The server may have no access to the parent of the AOF directory, so ignore this failure.
         Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
             Ok(())
         }
@@ -258,7 +259,8 @@ impl BackgroundJob {
 
     fn execute(&mut self, order: Order) {
         match order {
-            // After a failure the current file may have lost its tail, so a manifest must not list a new file after it.
+            // Skip these orders after a failure. The current file may have lost its tail, so a manifest must not list a
+            // new file after it.
             Order::Sync { .. } | Order::Persist(_) if self.distrusts => {}
             Order::Sync { file, epoch, offset } => match file.sync() {
                 Ok(()) => {
@@ -315,14 +317,16 @@ impl BackgroundJob {
             return Err(error);
         }
         let installed: Vec<PathBuf> = commit.renames.iter().map(|(_, to)| to.clone()).collect();
-        // CONFIG SET may have changed the directory, and file numbers restart after a backup has removed its AOF.
+        // Do not remove unconfirmed files in another directory, or files whose names this commit has reused. CONFIG SET
+        // may have changed the directory, and file numbers restart after a backup has removed its AOF.
         self.unconfirmed.retain(|path| parent(path) == dir && !installed.contains(path));
         self.disk.sync_dir(dir).inspect_err(|_| self.unconfirmed.extend(installed))?;
         self.remove(&self.unconfirmed);
         self.unconfirmed.clear();
         if let Some(cleaned) = &commit.cleaned {
             self.remove(&commit.removals);
-            // The new files are in effect even if this fails: the next start detects that the history files are gone.
+            // The new files are in effect even if writing this manifest fails, because the next start detects that the
+            // obsolete files are gone.
             if let Err(error) = cleaned.persist(&*self.disk) {
                 crate::base::log::warning(&format!(
                     "Cannot remove obsolete files from the AOF manifest: {}",

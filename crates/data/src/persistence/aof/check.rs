@@ -34,7 +34,7 @@ pub trait Console {
     fn answer(&mut self) -> String;
 }
 
-/// How the check of one file ended.
+/// The result of checking one file.
 enum Found {
     Valid,
     Empty,
@@ -44,7 +44,7 @@ enum Found {
 /// The data after an RDB preamble: the buffered bytes, the remaining stream, and the start offset.
 type Tail = (Vec<u8>, Box<dyn Read + Send>, u64);
 
-/// The check ends here, with this exit code.
+/// Stops the check with this exit code.
 struct End(u8);
 
 /// The state of one run of `russet check-aof`.
@@ -233,9 +233,9 @@ impl<'a> Check<'a> {
 enum Problem {
     /// Neither a command nor an annotation.
     Format,
-    /// An offset and a description.
+    /// An error at this file offset, with its description.
     At(u64, String),
-    /// A nested MULTI, or EXEC without MULTI.
+    /// A nested MULTI, or an EXEC without MULTI: its file offset and the command's name.
     Unexpected(u64, &'static str),
     /// A timestamp annotation after the requested time.
     Later,
@@ -361,7 +361,8 @@ impl Scan {
         Ok(name)
     }
 
-    /// Consumes up to `len` bytes. Returns the first `kept` bytes, the last two, and the number consumed.
+    /// Consumes up to `len` bytes. Returns the first `kept` of them, the last two of them, and the number of bytes
+    /// consumed.
     fn pass(&mut self, len: u64, kept: usize) -> io::Result<(Vec<u8>, [u8; 2], u64)> {
         let (mut first, mut last, mut got) = (Vec::new(), [0; 2], 0);
         while got < len {

@@ -3,7 +3,7 @@
 //! A position (see `position`) is valid only for the exact bytes that the server wrote. While a position is known,
 //! every write therefore ends with an annotation `#SUM:xxxxxxxx`, which covers all earlier bytes of this file and all
 //! files before it in the manifest. The loader accepts a position only from a file that ends with a matching
-//! annotation. A mismatch never prevents loading: it costs a full sync.
+//! annotation. A mismatch never prevents loading, but replication then needs a full sync.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -57,12 +57,12 @@ impl Checksum {
         Checksum { preceding: self.digest(), ..Checksum::default() }
     }
 
-    /// Replaces the files before the current one by a rewritten base.
+    /// Replaces the digest of the files before the current one with the digest of the rewritten `base`.
     pub fn rebase(&mut self, base: &Checksum) {
         self.preceding = base.digest();
     }
 
-    /// The annotation for the bytes so far.
+    /// The `#SUM` annotation line that covers all bytes hashed so far.
     pub(crate) fn line(&self) -> [u8; LINE_BYTES] {
         let (mut line, digest) = (*b"#SUM:00000000\r\n", self.digest());
         for (index, digit) in line[PREFIX.len()..][..8].iter_mut().enumerate() {

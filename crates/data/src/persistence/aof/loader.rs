@@ -1,5 +1,5 @@
 //! Loads an AOF: the base, then the incremental files. Each holds RDB data, commands, or an RDB preamble and commands.
-//! A torn tail of the last file is truncated if the configuration allows it.
+//! An incompletely written (*torn*) tail of the last file is truncated if the configuration allows it.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -102,7 +102,7 @@ enum Current {
     Commands(Box<CommandReader>),
 }
 
-/// The content of all files.
+/// A `LoadSource` that yields the content of all files of an AOF, in order.
 pub struct AofSource {
     disk: Arc<dyn Disk>,
     files: VecDeque<FileToLoad>,
@@ -111,7 +111,7 @@ pub struct AofSource {
     /// The length above which an incomplete argument counts as corrupt rather than torn.
     argument_max: u64,
     current: Option<(FileToLoad, Current)>,
-    /// Bytes of files that are done.
+    /// The total size of the files that are completely loaded.
     bytes_done: u64,
     report: LoadReport,
     /// The replication position of the loaded data.
@@ -123,7 +123,8 @@ pub struct AofSource {
 }
 
 impl AofSource {
-    /// Reads these files in order. `bulk_max` (proto-max-bulk-len) raises the argument limit if it exceeds the default.
+    /// Creates a source that reads `files` in order. `bulk_max` is `proto-max-bulk-len`, which raises the limit on
+    /// argument length if it exceeds `ARGUMENT_MAX`.
     pub fn new(
         disk: Arc<dyn Disk>,
         files: Vec<FileToLoad>,
@@ -262,7 +263,8 @@ impl AofSource {
         }
     }
 
-    /// Handles the end of a file. Returns None if the file is valid or was repaired.
+    /// Handles the reason `stop` for which reading `file` ended. Returns None if the file is valid or was repaired, and
+    /// otherwise the error that aborts loading.
     fn end_of(&self, file: &FileToLoad, stop: Stop) -> Option<LoadError> {
         let (name, shown, is_last) = (&file.name, file.in_directory(), self.files.is_empty());
         match stop {
@@ -313,7 +315,8 @@ impl AofSource {
         }
     }
 
-    /// Truncates the file, as `directive` allows.
+    /// Truncates `file` to its first `valid` bytes. `directive` names the setting that allows this, for the log.
+    /// Returns an error if truncation fails.
     fn cut_off(&self, file: &FileToLoad, valid: u64, directive: &str) -> Option<LoadError> {
         let name = &file.name;
         if let Err(error) = self.disk.truncate(&file.path, valid) {

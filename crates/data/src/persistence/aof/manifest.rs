@@ -52,7 +52,7 @@ pub struct FileInfo {
     pub seq: u64,
     /// The file's role in the AOF.
     pub kind: FileKind,
-    /// Replication offsets of its first byte and of the byte after its last, where they are known.
+    /// The replication offsets of the file's first byte and of the byte after its last. Each is None if it is unknown.
     pub offsets: (Option<i64>, Option<i64>),
 }
 
@@ -122,7 +122,7 @@ impl FileInfo {
 pub struct BadManifest {
     /// A description of the problem.
     pub what: &'static str,
-    /// Where: the number of the line and its text.
+    /// The number and text of the invalid line, if the error concerns one line.
     pub line: Option<(usize, String)>,
 }
 
@@ -151,7 +151,7 @@ pub struct Manifest {
     /// The last sequence numbers assigned.
     base_seq: u64,
     incremental_seq: u64,
-    /// Are offsets part of the text?
+    /// Whether the manifest's text includes the `startoffset` and `endoffset` fields.
     shows_offsets: bool,
 }
 
@@ -226,7 +226,7 @@ impl Manifest {
         self.base = Some(FileInfo::new(name.to_vec(), 1, FileKind::Base));
     }
 
-    /// Replaces the base. Returns the name of the new base.
+    /// Lists a new base file, and marks the old one as obsolete. Returns the name of the new base.
     pub fn new_base(&mut self, names: &Names, is_rdb: bool) -> Vec<u8> {
         if let Some(mut old) = self.base.take() {
             old.kind = FileKind::History;
@@ -238,7 +238,7 @@ impl Manifest {
         name
     }
 
-    /// A new incremental file, which begins at this offset. Returns its name.
+    /// Lists a new incremental file that begins at the replication offset `offset`. Returns its name.
     pub fn new_incremental(&mut self, names: &Names, offset: u64) -> Vec<u8> {
         self.incremental_seq += 1;
         let name = names.incremental(self.incremental_seq);
@@ -254,7 +254,8 @@ impl Manifest {
         self.incremental_seq = self.incremental_seq.max(other.incremental_seq);
     }
 
-    /// Closes the last incremental file at this offset. Returns whether the manifest's text changes.
+    /// Records `offset` as the replication offset at the end of the last incremental file. Returns whether the
+    /// manifest's text changes.
     pub fn end_last_incremental(&mut self, offset: u64) -> bool {
         match self.incremental.last_mut() {
             Some(file) if file.offsets.0.is_some() => {
@@ -265,7 +266,8 @@ impl Manifest {
         }
     }
 
-    /// Reopens the last incremental file, whose size is `bytes`. Returns its end offset.
+    /// Clears the recorded end offset of the last incremental file, so that it can be appended to. Returns the
+    /// replication offset at its end, which is computed from its size, `bytes`, if none was recorded.
     pub fn reopen_last_incremental(&mut self, bytes: u64) -> u64 {
         let Some(file) = self.incremental.last_mut() else { return 0 };
         let noted = file.offsets.1.take().and_then(|end| u64::try_from(end).ok());
@@ -278,7 +280,7 @@ impl Manifest {
         Manifest { history: Vec::new(), shows_offsets: true, ..self.clone() }
     }
 
-    /// Marks all incremental files but the last `keep` as history.
+    /// Marks all incremental files except the last `keep` as obsolete (`FileKind::History`).
     pub fn retire_incrementals(&mut self, keep: usize) {
         let count = self.incremental.len().saturating_sub(keep);
         for mut file in self.incremental.drain(..count) {
@@ -300,7 +302,7 @@ fn with_suffix(stem: &[u8], suffix: &str) -> Vec<u8> {
 }
 
 impl Names {
-    /// The files of this name in this directory.
+    /// The names for the directory `dir` (`appenddirname`) and the name prefix `file` (`appendfilename`).
     pub fn new(dir: &Path, file: &[u8]) -> Names {
         Names { dir: dir.to_owned(), file: file.to_vec() }
     }
@@ -320,17 +322,17 @@ impl Names {
         self.dir.join(path_of(name))
     }
 
-    /// The manifest.
+    /// The name of the manifest file.
     pub fn manifest(&self) -> Vec<u8> {
         with_suffix(&self.file, ".manifest")
     }
 
-    /// The manifest while it is being written.
+    /// The temporary name of the manifest while it is being written.
     pub fn temp_manifest(&self) -> Vec<u8> {
         [b"temp-", self.file.as_slice(), b".manifest"].concat()
     }
 
-    /// An incremental file that takes effect only if its rewrite succeeds.
+    /// The temporary name of an incremental file that takes effect only if its rewrite succeeds.
     pub fn temp_incremental(&self) -> Vec<u8> {
         [b"temp-", self.file.as_slice(), b".incr"].concat()
     }

@@ -1,9 +1,9 @@
 //! The runtime state of the append-only file, in Redis 7's multi-part format. Deliberately absent: commands, clients,
 //! clocks, and scheduling (`service` decides that).
 //!
-//! Commands are grouped into epochs, one for each turn that wrote any. An epoch is released once its replies may be
-//! sent: with appendfsync `always`, once it is durable. After a failed fsync or manifest update the file is distrusted:
-//! no more commands are written to it, and only a rewrite, which creates a new base, recovers from that.
+//! Commands are grouped into epochs, one for each event loop iteration that wrote any. An epoch is released once its
+//! replies may be sent: with appendfsync `always`, once it is durable. After a failed fsync or manifest update the file
+//! is distrusted: no more commands are written to it, and only a rewrite, which creates a new base, recovers from that.
 
 pub mod background;
 pub mod check;
@@ -91,11 +91,12 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// Failures after which automatic rewrites are slowed down.
+    /// The number of consecutive failures after which automatic rewrites are delayed.
     const THRESHOLD: u64 = 3;
     const MINUTES_MAX: u64 = 60;
 
-    /// Must an automatic rewrite wait? Also returns the delay in minutes when a new delay starts.
+    /// Returns whether an automatic rewrite must wait. If this call starts a new delay, also returns its length in
+    /// minutes.
     pub fn holds_back(&mut self, now: MonoTime) -> (bool, Option<u64>) {
         if self.consecutive_failures < Limit::THRESHOLD {
             (self.minutes, self.next) = (0, None);
@@ -140,8 +141,9 @@ pub struct Aof {
     pub synced_offset: PropagationOffset,
     /// When the running fsync began, if any.
     pub syncing_since: Option<MonoTime>,
-    /// With `appendfsync always`, the next fsync is delayed until this many clients wait for it, or until this time.
-    /// Clients that have just received a reply are likely to write again.
+    /// The group commit target, as a number of clients and a deadline. With `appendfsync always`, the next fsync is
+    /// delayed until that many clients wait for it, or until the deadline, because clients that have just received a
+    /// reply are likely to write again.
     pub gathering: (usize, MonoTime),
     /// Until this time, fsyncs are considered slow, and the event loop does not wait for the fsync of its own writes.
     pub slow_until: MonoTime,
@@ -180,9 +182,9 @@ pub struct Aof {
     pub last_copied: usize,
     /// The total size of the base and incremental files, excluding the open one.
     pub other_bytes: u64,
-    /// Bytes of all files after the last rewrite, or at the start.
+    /// The total size of all files after the last rewrite, or at startup if there has been none.
     pub rewrite_base_bytes: u64,
-    /// Writes that stopped waiting for a running fsync.
+    /// The number of writes that proceeded without waiting any longer for a running fsync.
     pub delayed_fsync: u64,
 }
 
@@ -256,14 +258,15 @@ impl Aof {
         self.rewrite.is_some() || self.committing.is_some()
     }
 
-    /// The deadline until which a due fsync is delayed to cover more clients (group commit).
+    /// The deadline until which a due fsync is delayed to cover more clients (group commit). `waiting` is the number of
+    /// clients that wait for it now. None if no fsync is being delayed.
     pub fn gathers_until(&self, waiting: usize) -> Option<MonoTime> {
         let (wanted, until) = self.gathering;
         (self.unsynced && self.syncing_since.is_none() && waiting < wanted).then_some(until)
     }
 
-    /// Whether the replies of this epoch may be sent. An epoch after `ended` has written nothing, so it waits only for
-    /// the earlier epochs.
+    /// Whether the replies of `epoch` may be sent. `ended` is the last epoch that has ended. A later epoch has written
+    /// nothing, so it waits only for the earlier epochs.
     pub fn is_released(&self, epoch: CommitEpoch, ended: CommitEpoch) -> bool {
         !self.holds_replies || self.released >= epoch.min(ended)
     }

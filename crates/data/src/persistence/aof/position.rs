@@ -52,7 +52,7 @@ pub struct Tracker {
     last: Option<(Position, u64)>,
     /// The total size of other annotations since the last position annotation.
     notes: u64,
-    /// The end offset of the last annotation. Some annotations are read twice.
+    /// The end offset of the last annotation processed. It prevents counting an annotation twice if it is read again.
     noted_to: u64,
     /// The end of the last checksum annotation, and the database selected there.
     checksum: (u64, u16),
@@ -75,7 +75,8 @@ impl Tracker {
         }
     }
 
-    /// Records a SELECT that ends at this file offset. It also applies to the replication stream.
+    /// Records a SELECT of `db` that ends at the file offset `end`. It also changes the database that is selected in
+    /// the replication stream.
     pub fn select(&mut self, db: u16, end: u64) {
         if let Some((position, from)) = &mut self.last
             && end > *from
@@ -88,7 +89,8 @@ impl Tracker {
     pub fn at(&self, end: u64) -> Option<Position> {
         let (position, from) = self.last.as_ref()?;
         let commands = end.checked_sub(*from)?.checked_sub(self.notes)?;
-        // A SELECT after the annotation belongs to a torn transaction, which is not applied.
+        // If a checksum annotation ends at `end`, use the database selected there. A SELECT after it belongs to a torn
+        // transaction, which is not applied.
         let db = if self.checksum.0 == end { self.checksum.1 } else { position.db };
         Some(Position { replid: position.replid.clone(), offset: position.offset.checked_add(commands)?, db })
     }

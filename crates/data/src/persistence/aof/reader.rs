@@ -73,7 +73,7 @@ impl CommandBatch {
     }
 }
 
-/// Why there are no more commands.
+/// Why a reader has no more commands to return.
 #[derive(Debug)]
 pub enum Stop {
     /// The file ends cleanly.
@@ -126,10 +126,10 @@ impl Read for Later {
 /// A transaction that has begun.
 #[derive(Clone, Copy, Debug)]
 enum Multi {
-    /// A transaction of which no part has been returned yet: its offset in the buffer, and the numbers of arguments and
-    /// commands before it.
+    /// A transaction of which no part has been returned yet. The fields are the offset of its MULTI in the buffer, and
+    /// the numbers of arguments and of commands before it.
     Begun(usize, usize, usize),
-    /// A look-ahead found its EXEC, so its commands can be returned as they are read.
+    /// A transaction whose EXEC a look-ahead has found, so its commands can be returned as they are read.
     Whole,
 }
 
@@ -143,14 +143,14 @@ pub struct CommandReader {
     /// The bytes of the current batch, followed by read-ahead.
     window: Vec<u8>,
     at: usize,
-    /// Offset of the window's first byte.
+    /// The file offset of the first byte in `window`.
     start: u64,
     args: Vec<(usize, usize)>,
     commands: Vec<usize>,
     multi: Option<Multi>,
     /// Tracks the replication position.
     tracker: Tracker,
-    /// The last `#PINNED` annotation.
+    /// The pinned databases from the last `#PINNED` annotation.
     pub(super) pinned: Option<PinnedDatabases>,
     /// The reason to stop, deferred until after the last batch.
     stop: Option<Stop>,
@@ -195,7 +195,7 @@ impl CommandReader {
     /// The next commands.
     ///
     /// # Errors
-    /// Why there are no more.
+    /// The reason why there are no more commands, which includes a clean end of the file.
     pub fn next_batch(&mut self) -> Result<CommandBatch, Stop> {
         if let Some(stop) = self.stop.take() {
             return Err(stop);
@@ -305,7 +305,8 @@ impl CommandReader {
         }
     }
 
-    /// Finds the valid prefix after parsing stopped in the command at `begin`. It excludes an open transaction.
+    /// Rewinds to the end of the valid prefix after parsing stopped in the command at `begin`, and returns `stop` with
+    /// the length of that prefix. The prefix excludes an unfinished transaction.
     fn settle_stop(&mut self, begin: usize, stop: Stop) -> Stop {
         let (at, in_transaction) = match self.multi.take() {
             None => (begin, false),

@@ -124,7 +124,7 @@ impl CommandSink {
         if self.buffer.len() >= SPILL_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Writes commands verbatim. The next key selects its database again.
+    /// Writes `commands` verbatim. They may change the selected database, so the next key is preceded by a SELECT.
     pub fn pass(&mut self, commands: &[u8]) {
         self.buffer.extend_from_slice(commands);
         self.db = None;

@@ -1,4 +1,5 @@
-//! The open incremental file: buffers each turn's commands, adds timestamps, and recovers from failed writes.
+//! The open incremental file of the AOF. It buffers the commands of each event loop iteration (*turn*), adds
+//! timestamps, and recovers from failed writes.
 
 use std::io;
 use std::sync::Arc;
@@ -21,11 +22,12 @@ pub struct Writer {
     len: u64,
     /// The write buffer.
     pending: Vec<u8>,
-    /// The last `#TS`, seconds since the epoch.
+    /// The time in the last `#TS` annotation, in Unix seconds.
     timestamp: i64,
     /// The replication position that a loader would compute at the current end of the file.
     position: Option<Position>,
-    /// Might the file end with a position that this writer does not know?
+    /// Whether an earlier process may have left a replication position in effect at the end of the file, which this
+    /// writer does not know.
     has_unknown_position: bool,
     /// The checksum of the file, including the bytes in `pending`.
     checksum: Checksum,
@@ -101,8 +103,8 @@ impl Writer {
         (self.position, self.has_unknown_position) = (None, true);
     }
 
-    /// Buffers the commands of one event loop iteration, after which the replication stream is at this position.
-    /// `is_stream` is true if the bytes are identical to the replication stream.
+    /// Buffers the commands of one event loop iteration. `position` is the replication ID, offset and selected database
+    /// after them, if known. `is_stream` is true if `commands` is identical to the replication stream.
     pub fn gather_at(
         &mut self,
         commands: &mut Vec<u8>,
@@ -118,7 +120,8 @@ impl Writer {
             (None, None) => !self.has_unknown_position,
             (Some(known), Some((replid, offset, db))) if is_stream => {
                 known.offset += len;
-                // If the selected database has changed, the commands already include the SELECT.
+                // No annotation is needed if the selected database has changed, because the commands include the
+                // SELECT.
                 known.db = db;
                 known.offset == offset && known.replid == replid
             }
@@ -135,7 +138,8 @@ impl Writer {
         self.note(position);
     }
 
-    /// Annotates the position after the buffered commands, unless the file already implies it.
+    /// Appends an annotation for `position` (replication ID, offset and database) after the buffered commands, unless
+    /// the file already implies that position.
     pub fn note(&mut self, position: Option<(&str, u64, u16)>) {
         let Some((replid, offset, db)) = position else { return };
         let is_known = |known: &Position| known.offset == offset && known.db == db && known.replid == replid;
@@ -213,7 +217,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Truncates a partial write.
+    /// Truncates the file to remove the `written` bytes of an incomplete write.
     fn undo(&mut self, written: usize) {
         debug_assert!(written < self.pending.len(), "only an incomplete write is undone");
         if written == 0 {

@@ -164,7 +164,8 @@ impl<'l> Building<'l> {
         list::push(&mut entry, End::Back, element, self.limits.list);
     }
 
-    /// Adds elements of a valid listpack at the end of a list, as a node of its own where that fits.
+    /// Appends the elements of a valid listpack to a list. The listpack becomes a node of its own if it is within the
+    /// node limits.
     pub fn push_listpack(&mut self, bytes: &[u8]) {
         let whole = self.limits.list.allow(bytes.len(), listpack::count(bytes));
         let mut entry = self.entry.edit();
@@ -220,8 +221,8 @@ impl<'l> Building<'l> {
 
     /// Completes the collection and returns its entry.
     pub fn finish(mut self) -> OwnedEntry {
-        // Free the spare capacity. It depends on the hash seed, so it could make a full cache larger than it was before
-        // the restart.
+        // Free the spare capacity. Its amount depends on the hash seed, so a full cache could otherwise need more
+        // memory after a restart than before.
         if let Some(Object::Dict(dict)) = self.entry.edit().object_mut() {
             russet_core::internal::shrink_dict(dict);
         }

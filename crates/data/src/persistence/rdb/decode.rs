@@ -20,8 +20,8 @@ use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, el
 /// The number of elements that are read before they are added to a collection.
 const BATCH: usize = 512;
 
-/// Does a DUMP payload end in a version that is known here and (unless skipped) the right checksum? Servers that send values to each
-/// other leave the checksum at zero, as in RDB files.
+/// Whether a DUMP payload ends in a known RDB version and a valid checksum. The checksum is not verified if
+/// `skip_checksum` is set, or if it is zero. Servers that send values to each other leave it at zero, as in RDB files.
 pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
     let Some((_, footer)) = payload.split_last_chunk::<10>() else { return false };
     let version = u16::from_le_bytes([footer[0], footer[1]]);
@@ -30,7 +30,7 @@ pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
     known && (skip_checksum || *checksum == [0; 8] || crc::crc64(0, body).to_le_bytes() == *checksum)
 }
 
-/// The entry of a DUMP payload whose footer is valid.
+/// Decodes a DUMP payload into an entry. The caller must have validated the footer with `has_valid_footer`.
 ///
 /// # Errors
 /// If the value is malformed.
@@ -86,7 +86,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a value of this type byte. None if it is a collection without elements, which no key may hold.
+    /// Reads a value whose type byte is `kind`. Returns None for an empty collection, which no key may hold.
     ///
     /// # Errors
     /// If the value is malformed.
@@ -381,7 +381,7 @@ impl Decoder {
         Ok((!is_empty).then_some(entry))
     }
 
-    /// A set of the elements that were read.
+    /// Builds a set from `self.elements`. None if there are no elements.
     fn set(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
         let Some(first) = self.elements.iter().next() else { return Ok(None) };
         let mut building = Building::new(&self.limits, head, Type::Set, self.elements.len(), first);

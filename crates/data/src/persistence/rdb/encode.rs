@@ -25,7 +25,7 @@ pub enum Compression {
     None,
 }
 
-/// The server whose type codes are used, where servers differ.
+/// The RDB dialect: which server's type codes are written where Redis and Valkey differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// Redis's type codes. The oldest type that can represent the value is used.
@@ -57,7 +57,7 @@ pub trait Out {
     fn count_compressed(&mut self, _bytes: usize) {}
 }
 
-/// Appends a string that `lzf` compresses, if that saves anything.
+/// Appends `bytes` as an LZF-compressed string. Returns false, and appends nothing, if compression saves no space.
 pub(super) fn compress_to(out: &mut Vec<u8>, lzf: &mut lzf::Compressor, bytes: &[u8]) -> bool {
     let Some(packed) = lzf.compress(bytes, bytes.len() - 4) else { return false };
     out.push(0xc3);
@@ -425,7 +425,8 @@ impl<O: Out> Writer<'_, O> {
 
     fn field(&mut self, field: Field<'_>, kind: u8, soonest: i64) {
         if kind == code::HASH_METADATA {
-            // Stored relative to the earliest expiry, plus one, since zero means no expiry.
+            // A field's expiry is stored as its distance from the hash's earliest expiry, plus one, because zero means
+            // no expiry.
             self.len(field.expire_at.map_or(0, |at| (at - soonest).max(0) as u64 + 1));
         }
         self.element(field.name);

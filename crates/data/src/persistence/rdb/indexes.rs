@@ -19,7 +19,8 @@ const BEFORE_KEYS: u64 = 1;
 /// The maximum size of a payload. Every index definition within the limits is smaller.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// Writes nothing for an empty catalog, because a server without the module rejects the record.
+/// Writes the index definitions of `catalog`. Writes nothing if it is empty, because a server without the search module
+/// rejects the record.
 pub(super) fn write(out: &mut impl Out, catalog: &Catalog) {
     if catalog.version > 0 {
         out.buffer().push(opcode::AUX);
@@ -55,7 +56,7 @@ pub fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
     if payload.len() > PAYLOAD_BYTES_MAX {
         return or_warn(Err("a definition is too large"), "a slot migration").pop();
     }
-    // Append a terminator in case the payload lacks one; `read_aux` stops at the first.
+    // Append a terminator in case the payload lacks one; `read_aux` stops at the first terminator.
     let (payload, mut fields) = ([payload, &[0]].concat(), vec![AuxField::Number(1)]);
     let definitions = module::read_aux(&mut Reader::of_bytes(&payload), |field| fields.push(field))
         .map_err(|_| "corrupt module data")

@@ -27,7 +27,7 @@ const VERSION_CHECKSUM: u32 = 5;
 /// The maximum number of keys to preallocate for when the file size is unknown. Beyond that, tables grow on demand.
 const ROOM_MAX: u64 = 1 << 20;
 
-/// A shorter run of keys is not worth passing to another thread.
+/// The minimum size of a run of keys that is passed to a worker thread. A shorter run is not worth the overhead.
 const PART_BYTES_MIN: usize = 2048;
 
 /// Why a file was not loaded to its end.
@@ -127,12 +127,12 @@ pub struct LoadOptions {
     pub hasher: KeyHasher,
     /// How many databases there are.
     pub databases: usize,
-    /// Keys that expired before this time are skipped. A master without replicas sets this; a replica waits for its
-    /// master to delete them. Expired hash fields are always loaded, and are then due for deletion.
+    /// Keys that expired before this time are skipped. A master without replicas sets this. A replica loads such keys,
+    /// and waits for its master to delete them. Expired hash fields are always loaded, and are then due for deletion.
     pub drop_before: Option<i64>,
     /// Is the checksum verified? (rdbchecksum)
     pub checksum: bool,
-    /// Are unknown versions tried? (rdb-version-check)
+    /// Whether to attempt to load files of unknown RDB versions (`rdb-version-check`).
     pub any_version: bool,
     /// The access tracking settings of the eviction policy.
     pub policy: KeyspacePolicy,
@@ -142,7 +142,7 @@ pub struct LoadOptions {
     pub now: UnixMillis,
 }
 
-/// The AUX field of a replica whose replication stream originates from Redis 8.
+/// The name of the AUX field that a replica writes if its replication stream originates from Redis 8.
 pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
 
 /// The statistics and metadata of a loaded file.
@@ -150,7 +150,8 @@ pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
 pub struct LoadReport {
     /// Keys that were created.
     pub keys_loaded: u64,
-    /// Expired keys: skipped, or about to be deleted if the deletion must be propagated to replicas.
+    /// The number of expired keys. They were skipped, or were loaded to be deleted if the deletion must be propagated
+    /// to replicas.
     pub keys_expired: u64,
     /// Empty collections that were skipped.
     pub empty_keys_skipped: u64,
@@ -355,8 +356,8 @@ impl<'a> RdbLoader<'a> {
         }
     }
 
-    /// Moves the next keys to a loader of their own, if enough of them are buffered. `add_counts` merges its statistics
-    /// back.
+    /// Moves the next buffered keys to a separate loader, which another thread can run. Returns None if too few are
+    /// buffered. Pass that loader's report to `add_counts` afterwards.
     pub(crate) fn split_off(&mut self, keys_max: usize, bytes_max: usize) -> Option<RdbLoader<'static>> {
         let Notes { expire: None, access: AccessNotes { idle_seconds: None, frequency: None } } = self.notes else {
             return None;
@@ -555,7 +556,8 @@ impl<'a> RdbLoader<'a> {
         Ok(None)
     }
 
-    /// Reads a key with its value. None if it is left out.
+    /// Reads a key and its value, whose type byte is `kind`. Returns None if the key is skipped because it has expired
+    /// or is an empty collection.
     fn key(&mut self, kind: u8) -> Result<Option<LoadedKey>, LoadError> {
         let Notes { expire, access } = std::mem::take(&mut self.notes);
         (self.doing, self.kind) = (Doing::ReadKey, Some(kind));
@@ -567,7 +569,8 @@ impl<'a> RdbLoader<'a> {
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }
-        // These type bytes are Valkey's here; Redis uses the same numbers for other types.
+        // In a file of Valkey 9.2, these type bytes denote Valkey's new types. Redis uses the same numbers for other
+        // types.
         if kind > code::HASH_2 && self.report.version > u32::from(VERSION_VALKEY) {
             return Err(LoadError::ValkeyType { kind, key: self.key.clone() });
         }

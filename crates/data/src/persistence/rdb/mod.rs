@@ -20,7 +20,7 @@ pub mod sliced_dump;
 mod stream;
 pub mod writer;
 
-/// The oldest version that a value may be written in: every server since Redis 7.0 reads it.
+/// The oldest RDB version that Russet writes. Every server since Redis 7.0 reads it.
 pub const VERSION_OLDEST: u16 = 10;
 /// The version that added sets as listpacks.
 pub const VERSION_SET_LISTPACK: u16 = 11;
@@ -35,7 +35,7 @@ pub const VERSION_VALKEY: u16 = 80;
 /// The version of Valkey 9.2. It adds path hashes, which are refused.
 pub const VERSION_VALKEY_MAX: u16 = 81;
 
-/// Does an RDB file begin with these bytes? Six of them suffice.
+/// Whether `head`, the start of a file, has the signature of an RDB file. Six bytes are enough to decide.
 pub fn has_signature(head: &[u8]) -> bool {
     head.starts_with(b"REDIS") || head.starts_with(b"VALKEY") || head.starts_with(compressed::MAGIC)
 }

@@ -150,8 +150,8 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
             return self.out.spill();
         }
         length(self.out, STRING);
-        // Hashing fills the array evenly, so its first bytes show whether it compresses well. Redis cannot decompress a
-        // string of 4 GiB or more.
+        // Filters and sketches fill their arrays evenly, so the first bytes show whether the whole array compresses
+        // well. Redis cannot decompress a string of 4 GiB or more.
         let may_compress = self.compression == Compression::Lzf && u32::try_from(bytes.len()).is_ok();
         if may_compress && lzf::compress(&head, head.len() / 2).is_some() {
             return write_compressed(self.out, bytes);

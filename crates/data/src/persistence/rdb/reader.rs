@@ -19,13 +19,13 @@ const UNPACK_MAX: u64 = 90;
 /// A buffered input with its read offset.
 pub struct Reader<'a> {
     source: Option<Box<dyn Read + Send + 'a>>,
-    /// Replaces `source` within an LZ4 frame. Offsets then count decompressed bytes.
+    /// The LZ4 decoder that replaces `source` while a compressed frame is read. Offsets then count decompressed bytes.
     frame: Option<Box<Frame<'a>>>,
     window: Cow<'a, [u8]>,
     at: usize,
-    /// Offset of the window's first byte.
+    /// The input offset of the first byte in `window`.
     start: u64,
-    /// Offset of the end, if it is known.
+    /// The offset of the end of the input, if it is known.
     end: Option<u64>,
     /// The checksum of all bytes before the buffer, and of the first `summed` bytes in it.
     crc: u64,
@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
         Reader { source: Some(source), window: Cow::Owned(Vec::new()), end: size, ..Reader::of_bytes(&[]) }
     }
 
-    /// A second reader of the bytes that are buffered.
+    /// A second reader over the buffered, unread bytes. Reading from it does not advance this reader.
     pub(super) fn lookahead(&self) -> Reader<'_> {
         Reader::of_bytes(&self.window[self.at..])
     }
@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
         self.frame.as_ref().map_or(self.offset(), |frame| frame.get_ref().offset)
     }
 
-    /// Consumes `prefix` if it comes next.
+    /// Consumes `prefix` if the input continues with it. Returns whether it did.
     pub(super) fn skip_prefix(&mut self, prefix: &[u8]) -> bool {
         let Ok(is_next) = self.take(prefix.len()).map(|next| next == prefix) else { return false };
         if !is_next {
@@ -99,7 +99,8 @@ impl<'a> Reader<'a> {
         (self.frame, self.end) = (Some(Box::new(Frame::new(FrameInput { file, offset }))), None);
     }
 
-    /// Verifies that the frame ends here, and continues after it. False outside a frame.
+    /// Verifies that the current LZ4 frame has no unread content, and continues with the input after the frame. Returns
+    /// false if no frame is being read.
     pub(super) fn leave_frame(&mut self) -> Result<bool, BadFormat> {
         if self.frame.is_some() && !self.is_at_end() {
             return Err(self.bad("trailing bytes in the LZ4 frame"));
@@ -233,7 +234,7 @@ impl<'a> Reader<'a> {
         (form == 0x81).then_some(u64::from_be_bytes(number))
     }
 
-    /// A number of elements that take at least `least` bytes each.
+    /// Reads the number of elements in a collection. `least` is the minimum encoded size of one element, in bytes.
     ///
     /// # Errors
     /// If the remaining input cannot hold that many.
@@ -250,7 +251,7 @@ impl<'a> Reader<'a> {
         usize::try_from(size).map_err(|_| self.bad("a string too long"))
     }
 
-    /// Appends a string, unpacked.
+    /// Reads a string, decompresses it if necessary, and appends it to `out`.
     ///
     /// # Errors
     /// If it is malformed or truncated.
@@ -281,7 +282,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Skips a string without checking its content. Returns its declared length.
+    /// Skips a string without checking its content. Returns its declared uncompressed length.
     pub(super) fn skip_string(&mut self) -> Result<usize, BadFormat> {
         let (stored, plain) = match self.length()? {
             Length::Plain(len) => (len as usize, len as usize),
@@ -292,7 +293,7 @@ impl<'a> Reader<'a> {
         self.take(stored).map(|_| plain)
     }
 
-    /// A string of at most `len_max` bytes, unpacked without a contiguous copy.
+    /// Reads a string of at most `len_max` bytes into a paged array, decompressing it without a contiguous copy.
     pub(super) fn paged_string(&mut self, len_max: usize) -> Result<PagedBytes, &'static str> {
         const CORRUPT: &str = "corrupt compressed string";
         let what = |bad: BadFormat| bad.what;
@@ -322,7 +323,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string, unpacked.
+    /// Reads a string, and decompresses it if necessary.
     ///
     /// # Errors
     /// If it is malformed or truncated.

@@ -23,12 +23,14 @@ pub struct FileSink {
     incremental_sync: bool,
     unsynced: u64,
     breathe: Breathe,
-    /// The file that `commit` has replaced. Freeing gigabytes of it takes seconds, which the save need not wait for.
+    /// The old file that `commit` has replaced. It is kept open because freeing gigabytes takes seconds, and the save
+    /// need not wait for that.
     replaced: Option<std::sync::Mutex<Box<dyn io::Read + Send>>>,
 }
 
 impl FileSink {
-    /// A file that will be `path` and is `temp` until then. `incremental_sync` is rdb-save-incremental-fsync.
+    /// Creates a sink that writes to `temp`, and renames that file to `path` on commit. `incremental_sync` is
+    /// `rdb-save-incremental-fsync`.
     pub fn new(disk: Arc<dyn Disk>, temp: &Path, path: &Path, incremental_sync: bool, breathe: Breathe) -> FileSink {
         let (temp, path) = (disk.absolute(temp), disk.absolute(path));
         FileSink { disk, temp, path, file: None, incremental_sync, unsynced: 0, breathe, replaced: None }
@@ -76,9 +78,9 @@ impl ByteSink for FileSink {
     }
 
     fn abandon(&mut self) {
-        // The file stays open, so that its content is freed when this sink is dropped.
+        // Leave the file open, so that its disk space is freed only when this sink is dropped.
         if self.file.is_some() {
-            // A leftover file is harmless: no other save uses its name.
+            // Ignore a failure. A leftover file is harmless, because no other save uses its name.
             let _ = self.disk.remove(&self.temp);
         }
     }

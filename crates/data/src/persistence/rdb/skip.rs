@@ -1,4 +1,5 @@
-//! Finds the end of a key without decoding it, so that another thread can decode it. Only the common types are known.
+//! Finds the end of a key without decoding it, so that another thread can decode it. Only the common value types are
+//! supported.
 
 use super::reader::Reader;
 use super::{code, opcode};

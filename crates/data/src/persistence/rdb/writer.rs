@@ -128,7 +128,7 @@ pub struct RdbWriter {
     failed: Option<io::Error>,
     db: Option<DbIndex>,
     begun: bool,
-    /// Keys that are not in the file, by the name of their type.
+    /// The number of keys that were omitted from the file, by the name of their type.
     left_out: BTreeMap<&'static str, usize>,
     pub(crate) workers: Option<(Workers, Ledger)>,
     /// Pieces that the workers encode.
@@ -301,7 +301,8 @@ impl RdbWriter {
         self.db = Some(db);
     }
 
-    /// Passes a piece to the workers. False if there are none, or if it has a value that must be written in parts.
+    /// Passes a piece to the workers for encoding. Returns false if the caller must encode it: there are no workers,
+    /// the piece spans databases or has a value that must be written in parts, or module types are being omitted.
     fn submit(&mut self, piece: &mut SnapshotPiece, options: KeyOptions) -> bool {
         let (Some((workers, ledger)), Some((db, bytes))) = (&self.workers, piece.db_and_bytes()) else { return false };
         if self.options.omits_module_types {
