@@ -1,4 +1,4 @@
-//! Operations for the other crates that are not part of the `russet` library.
+//! Operations that the other workspace crates need. They are not part of the public API of the `russet` library.
 
 use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;

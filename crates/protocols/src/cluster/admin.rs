@@ -262,10 +262,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks that this slot may start migrating (`leaves`) or importing.
+    /// Checks that `slot` may enter the migrating state if `leaves` is true, or else the importing state.
     ///
-    /// # Errors
-    /// If a slot to migrate belongs to another node, or a slot to import already belongs to this node.
+    /// # Errors If a slot to migrate belongs to another node, or a slot to import already belongs to this node.
     pub fn check_open(&self, slot: Slot, leaves: bool) -> Result<(), CommandError> {
         match (self.nodes.owner(slot) == Some(MYSELF), leaves) {
             (false, true) => Err(CommandError::err(format!("I'm not the owner of hash slot {slot}"))),
@@ -354,8 +353,8 @@ impl Cluster {
         self.now = now;
         let myself = self.nodes.myself();
         if myself.is_master() {
-            // With Redis, an operator can stop a master and then force its replica's promotion. Russet has already
-            // promoted the replica by then, so report success.
+            // With Redis, an operator can stop a master and then force its replica's promotion. Russet may already have
+            // promoted the replica by then, in an early failover, so report success.
             let is_recent = |at| now.mono.since(at) < self.settings.node_timeout_us();
             if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
                 return Ok(());

@@ -43,7 +43,8 @@ pub(super) struct Candidacy {
     /// Whether the master has refused this replica since its last sync, because their `cluster-pinned-databases`
     /// differ.
     is_refused: bool,
-    /// When a voter last reported `REPLACED_EARLY`.
+    /// When a voter last sent this former master the `REPLACED_EARLY` flag, which means that this node returned within
+    /// the node timeout of the vote that replaced it.
     pub(super) returned_in_time_at: Option<MonoTime>,
     /// The most recently logged reason for not starting an election.
     logged: Option<&'static str>,
@@ -100,7 +101,7 @@ impl Cluster {
         reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)))
     }
 
-    /// Notes that the master withholds its writes from this replica, because they pin different databases.
+    /// Records that the master refuses to sync this replica, because their `cluster-pinned-databases` differ.
     pub fn note_pinning_conflict(&mut self) {
         self.candidacy.is_refused = true;
     }
@@ -157,8 +158,8 @@ impl Cluster {
                 );
             }
             Origin::Files | Origin::Demoted if self.is_last_resort() => return None,
-            // Use the last sync with any master of this shard, because a sibling may be promoted and fail before this
-            // replica has connected to it.
+            // Measure the data's age from the last sync with any master of this shard, because a sibling may be
+            // promoted and fail before this replica has connected to it.
             Origin::Synced(at) => Some(at),
             _ if has_synced => None,
             Origin::Files if !self.readiness.has_no_data => None,
@@ -208,8 +209,8 @@ impl Cluster {
         self.readiness.is_not_durable.then_some("this replica cannot persist writes yet. Waiting for the node timeout.")
     }
 
-    /// Whether a majority of the voters has seen the same master process exit, and no node heard from after `since`
-    /// still has a link to that process.
+    /// Whether a majority of the voters has seen the same process of this replica's master exit, and no node reports
+    /// that it still has a link to the master. Only nodes that were heard from at or after `since` count.
     pub(super) fn is_exit_witnessed(&self, since: MonoTime) -> bool {
         let run = self.master_node().and_then(|master| self.exited_run(master));
         let mut witnesses = 0;

@@ -8,8 +8,8 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
 impl Cluster {
-    /// Whether a majority of the masters has answered a ping recently. An automatic failover replaces this master no
-    /// sooner than the node timeout after those answers.
+    /// Whether a majority of the masters has answered a ping recently. An automatic failover cannot replace this master
+    /// until the node timeout has passed since those answers.
     ///
     /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
     /// already serves.
@@ -50,9 +50,10 @@ impl Cluster {
         self.settle();
     }
 
-    /// Reclaims slots granted to a master that has been silent since. It may have claimed them and crashed before
-    /// announcing that, so this claim must win when it returns. False if no majority has answered since `asked`: other
-    /// nodes may already serve the slots.
+    /// Reclaims slots that this master granted to another master, which has been silent since. The other master may
+    /// have claimed them and crashed before announcing that, so this node takes an epoch that wins against such a
+    /// claim. Returns false, and changes nothing, unless a majority of the voters has answered a ping since `asked`,
+    /// because other nodes may already serve the slots.
     pub fn take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
         self.now = now;
         let answered =
@@ -72,7 +73,7 @@ impl Cluster {
         true
     }
 
-    /// Whether any slot is migrating, and whether any is importing (CLUSTER SETSLOT).
+    /// Returns whether CLUSTER SETSLOT has marked any slot as migrating, and whether it has marked any as importing.
     pub fn has_open_slots(&self) -> (bool, bool) {
         (!self.migrating.is_empty(), !self.importing.is_empty())
     }

@@ -23,10 +23,10 @@ const UPDATE_US: u64 = 500_000;
 /// to connect.
 const YIELD_US: u64 = 10_000_000;
 
-/// The state of a master that waits for confirmation.
+/// The state of a master that waits for a majority of the voters to confirm that it still owns its slots.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Confirmation {
-    /// Whether this process has not served since it started.
+    /// Whether this master has not served any request since its process started.
     is_restart: bool,
     /// When this master finished loading its files.
     loaded_at: Option<MonoTime>,
@@ -139,7 +139,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the wait if this master may serve, or has no slots left.
+    /// Ends the wait for confirmation if this master may serve, or has no slots left.
     pub(super) fn update_confirmation(&mut self) {
         if !self.nodes.myself().is_voter() {
             self.confirmation = None;

@@ -48,7 +48,8 @@ pub(super) struct Election {
     /// The number of attempts that failed to win a majority.
     attempts: u32,
     reason: Option<Reason>,
-    /// When this node was promoted after its master's exit or shutdown, without the node timeout or an operator.
+    /// When this node was promoted by an early failover: an automatic one that followed its master's exit or shutdown,
+    /// without waiting for the node timeout.
     pub(super) won_early_at: Option<MonoTime>,
 }
 
@@ -143,7 +144,7 @@ impl Cluster {
         DELAY_US_MAX.min(self.settings.node_timeout_us() / 30)
     }
 
-    /// When this replica may start its election, given current knowledge.
+    /// The time at which this replica may request votes in the election that it planned at `since`.
     fn election_start(&self, master: NodeKey, since: MonoTime, jitter_us: u64) -> MonoTime {
         let is_leaving = |node: &Node| {
             node.flags.has(NodeFlags::FAIL)
@@ -243,8 +244,9 @@ impl Cluster {
         let Some(master) = self.nodes.myself().master else { return };
         assert!(self.nodes.myself().is_replica(), "only a replica is promoted");
         assert!(config_epoch <= self.current_epoch, "no claim in a future epoch");
-        // With an in-sync set, take over only the slots that the master still claimed. Leaving a slot uncovered is
-        // safer than a claim that makes its new owner delete its keys.
+        // With an in-sync set, take over only the slots that the master still claimed. An omitted slot may have moved
+        // to another master. Leaving it uncovered is safer than claiming it, which would make that master delete the
+        // slot's keys.
         let slots_of =
             |master: &Node| if self.has_in_sync_set() { master.claimed_slots() } else { master.slots.clone() };
         let mut slots = self.nodes.get(master).map(slots_of).unwrap_or_default();

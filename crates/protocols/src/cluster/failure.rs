@@ -13,8 +13,8 @@ use crate::base::log;
 /// The number of masters that are notified immediately when a node's process is gone. Each of them can then collect a
 /// majority of failure reports.
 const COLLECTORS: usize = 3;
-/// A failed master that has restarted and still owns its slots is trusted again this many microseconds after it failed:
-/// a replica would have taken over by then.
+/// If a failed master has restarted and still owns its slots, its `FAIL` flag may be cleared this many microseconds
+/// after the failure. A replica that was able to take over would have done so by then.
 const REFUSED_UNDO_US: u64 = 5_000_000;
 
 impl Cluster {
@@ -81,7 +81,7 @@ impl Cluster {
         self.nodes.others_mut().filter(|(_, node)| node.is_voter()).for_each(|(_, node)| forget_failure(node));
     }
 
-    /// Handles a master's report that a node is failing or healthy.
+    /// Handles the report of the master `teller` that the node `about` is failing or healthy, as `flags` indicate.
     pub(super) fn handle_report(&mut self, teller: NodeKey, about: NodeKey, flags: NodeFlags) {
         let now = self.now.mono;
         let Some(shown) = self.nodes.get(teller).map(Node::shown) else { return };

@@ -102,8 +102,9 @@ impl Cluster {
         is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
     }
 
-    /// Counts gossip about other nodes as direct contact. Otherwise a replica that takes over without votes would treat
-    /// the masters whose pings it skipped as unreachable.
+    /// Treats each node without an outstanding ping as heard from at the time when, according to gossip, it last
+    /// answered another node. Otherwise a replica that takes over without votes would treat the masters whose pings it
+    /// skipped as unreachable.
     pub(super) fn trust_gossip_for_skipped_pings(&mut self) {
         for key in self.nodes.other_keys() {
             if let Some(node) = self.nodes.get_mut(key).filter(|node| node.ping_sent.is_none()) {
@@ -166,13 +167,14 @@ impl Cluster {
     }
 
     /// Builds a pong without gossip for each inbound link of a known node. The ping responder thread sends them while
-    /// the event loop is busy. Returns nothing if the previous pongs are still valid.
+    /// the event loop is busy. Returns an empty list if the previous pongs are still valid.
     pub fn take_answers(&mut self) -> Vec<(LinkId, Arc<[u8]>)> {
         if !std::mem::take(&mut self.has_new_answers) {
             return Vec::new();
         }
         let mut header = self.header();
-        // Only the state machine may announce a paused master's offset; a cached pong must not.
+        // Clear `PAUSED`, which declares the header's offset final. Only the state machine may announce that, never a
+        // cached pong.
         header.message_flags = header.message_flags.without(MessageFlags::PAUSED);
         let mut by_dialect: [Option<Arc<[u8]>>; 4] = [const { None }; 4];
         let mut answers = Vec::new();
@@ -400,7 +402,8 @@ impl Cluster {
         header.current_epoch < node.config_epoch || header.current_epoch == node.config_epoch && may_be_candidate
     }
 
-    /// Identifies the node that answers on an outbound link. `None` if it is not the expected node.
+    /// Checks that the sender of `header`, which answered on the outbound link to `target`, is the expected node.
+    /// Returns the node's key, or `None` if another node answered.
     fn check_identity(
         &mut self,
         link: u64,
@@ -449,7 +452,7 @@ impl Cluster {
         node.ping_sent.get_or_insert(now);
         if !is_by_name {
             node.flags = node.flags.or(NodeFlags::NOADDR);
-            // Keep its ports only if it can still be reached by hostname.
+            // Keep the node's ports only if the node can still be reached by hostname.
             let ports = if node.hostname.is_empty() { Address::default() } else { node.address.clone() };
             node.address = Address { ip: String::new(), ..ports };
         }
@@ -518,7 +521,7 @@ impl Cluster {
         }
     }
 
-    /// Switches to a node's new address.
+    /// Records a node's address, and reconnects to the node if the address has changed.
     fn update_address(&mut self, key: NodeKey, address: Address) {
         if self.note_address(key, address) {
             self.reconnect(key);
@@ -643,7 +646,8 @@ impl Cluster {
         }
     }
 
-    /// Like `take_claim`, if the claim is newer than what is known of the master.
+    /// Records `epoch` as the configuration epoch of `master` and applies its claim with `take_claim`. Does nothing
+    /// unless `epoch` is higher than the epoch known for that master.
     fn take_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
         let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
         node.config_epoch = epoch;
@@ -689,8 +693,8 @@ impl Cluster {
         }
         // If this master has lost slots, fsync nodes.conf, so that it does not serve them again after a restart.
         self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Gathered });
-        // Prefer a master of this shard as the node to follow. It may have taken the other slots before another shard
-        // took the last one.
+        // Prefer to follow a master of this node's own shard over `claimer`. That master may have taken over the other
+        // slots before another shard took the last slot.
         let shard_id = self.nodes.myself().shard_id;
         let is_heir = |(_, node): &(NodeKey, &Node)| node.is_voter() && node.shard_id == shard_id;
         let heir = self.nodes.iter().filter(is_heir).max_by_key(|(key, _)| *key == claimer);

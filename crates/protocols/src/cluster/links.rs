@@ -26,19 +26,20 @@ const STRANGER_BYTES_MAX: usize = 1 << 20;
 /// A connection to another node.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
-    /// The peer. On an inbound link, the first message identifies it.
+    /// The node at the other end. On an inbound link, it is None until a message identifies the sender.
     pub(super) node: Option<NodeKey>,
     pub(super) is_inbound: bool,
     pub(super) is_open: bool,
     /// Was the link opened by hostname?
     pub(super) is_by_name: bool,
-    /// Addresses of both ends, in text; empty until it is open.
+    /// The IP addresses of the remote and the local end of the link. Both are empty until the link is open.
     pub(super) peer_ip: String,
     pub(super) local_ip: String,
     pub(super) created: Now,
     /// When bytes last arrived, or when the link was created.
     last_received: MonoTime,
-    /// Whether a heartbeat from `node` has arrived on this link, and the run ID of the process that sent it.
+    /// Whether a heartbeat from `node` has arrived on this link. The next field is the run ID of the process that sent
+    /// it.
     pub(super) has_answered: bool,
     pub(super) run: Option<RunId>,
     /// Has an inbound link carried more than the one packet of a handshake?
@@ -141,7 +142,7 @@ impl Cluster {
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.was_linked = true;
-        // A suspected node must still answer, so keep the time of its earlier ping.
+        // Keep the time of an earlier unanswered ping, so that a new link does not restart the node's timeout.
         let pending = node.ping_sent;
         self.send_heartbeat(key, Kind::Ping);
         if let Some(node) = self.nodes.get_mut(key) {
@@ -296,7 +297,8 @@ impl Cluster {
         self.outputs.push_back(Output::Connect { link: link_id(number), host, port });
     }
 
-    /// Makes a connection by hostname the node's link. Returns false, and closes it, if the last address answered first.
+    /// Makes the connection `number`, which was opened by hostname, the node's outbound link. Returns false, and closes
+    /// the connection, if a link to the node's last IP address opened first.
     fn adopt_link_by_name(&mut self, key: NodeKey, number: u64) -> bool {
         if self.open_link_to(key).is_some() {
             self.close_link(number);
@@ -322,7 +324,8 @@ impl Cluster {
     }
 
     /// Closes silent inbound links whose peer never identified itself, or has connected again since. A node's current
-    /// link stays, because gossip can make its pings unnecessary for long; TCP keepalive covers that one.
+    /// inbound link stays open, because gossip can make the node's pings unnecessary for a long time. TCP keepalive
+    /// detects a dead peer on that link.
     pub(super) fn close_abandoned_links(&mut self) {
         let timeout_us = self.settings.node_timeout_us().saturating_mul(2).max(ABANDONED_MIN_US);
         let is_abandoned = |(number, link): &(u64, &Link)| {
@@ -371,8 +374,9 @@ impl Cluster {
         Some(link)
     }
 
-    /// If `closed` was an inbound link that served only for a handshake, another inbound link from the same process. A
-    /// peer opens such a second link when CLUSTER MEET names an address that turns out to be this node's.
+    /// Returns the number of another inbound link from the same process, if `closed` was an inbound link that served
+    /// only for a handshake. A peer opens such a second link when CLUSTER MEET names an address that turns out to be
+    /// this node's.
     fn lasting_link_beside(&self, closed: &Link) -> Option<u64> {
         if !closed.is_inbound || closed.is_established {
             return None;
@@ -453,7 +457,7 @@ impl Cluster {
         }
     }
 
-    /// Like `send_on`, with this header.
+    /// Like `send_on`, but sends `header` instead of this node's current header.
     pub(super) fn send_with(&mut self, number: u64, header: Header, body: Body) {
         self.send_packet(number, Packet { header: Some(Box::new(header)), body }, false);
     }

@@ -118,12 +118,14 @@ impl Cluster {
         }
     }
 
-    /// Asks this master's best replica to take over, since this node is shutting down. False if none can.
+    /// Asks this master's best replica to take over, since this node is shutting down. Returns false if no replica can
+    /// take over.
     pub fn hand_over(&mut self, now: Now) -> bool {
         self.hand_over_keeping(now, Durability::None)
     }
 
-    /// Like `hand_over`, but only to a replica that has at least this persistence, or does not report any.
+    /// Like `hand_over`, but skips replicas that report a persistence level below `durability`. A replica that reports
+    /// no level remains eligible.
     pub fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
         self.now = now;
         let is_weaker = |status: Status| status.run.is_some() && status.flags.durability() < durability;
@@ -184,7 +186,8 @@ impl Cluster {
         voters.filter(|(key, node)| *key == MYSELF || self.is_available(*key, node)).count() >= self.nodes.quorum()
     }
 
-    /// Continues the search for a successor.
+    /// Advances the graceful failover of a master that is shutting down, which asks one replica after another to take
+    /// over.
     fn leaving_step(&mut self) {
         let Some(leaving) = self.manual.leaving.take() else { return };
         if self.nodes.myself().is_replica() {
@@ -265,7 +268,8 @@ impl Cluster {
                 replica.can_start = true;
                 log::notice("All master replication stream processed, manual failover can start.");
             } else if !replica.can_start {
-                // The rest of the replication stream does not arrive on the bus, so the offset is polled.
+                // The remaining writes arrive on the replication link, which does not wake this state machine, so poll
+                // the offset.
                 self.wake_at(now.plus_us(LOOK_US));
             }
         }

@@ -61,7 +61,8 @@ pub struct LocalState {
     pub is_master_link_up: bool,
     /// Since when the link to the master is down, if it was up before.
     pub master_link_down_since: Option<MonoTime>,
-    /// Are writes paused with no slot transfer pending, so that `repl_offset` and the claim cannot change?
+    /// Are writes paused with no slot transfer pending, so that neither `repl_offset` nor this master's slot claim can
+    /// change?
     pub is_paused: bool,
 }
 
@@ -89,7 +90,8 @@ pub struct Readiness {
     pub is_draining_stream: bool,
     /// Whether the replication link ended with a clean EOF, and everything received on it has been applied.
     pub has_complete_stream: bool,
-    /// Did the master answer the last PSYNC by yielding to this replica?
+    /// Did the master answer the last PSYNC by yielding, that is, by asking for this replica's election because the
+    /// replica has more data?
     pub has_master_yielded: bool,
 }
 
@@ -112,8 +114,8 @@ pub enum Output {
     Close {
         link: LinkId,
     },
-    /// Replace nodes.conf with this text. If `sync` is set, the file must be fsynced, because other nodes will rely on
-    /// its content.
+    /// Replace nodes.conf with `text`. If `sync` is set, the file must be fsynced, because other nodes will rely on its
+    /// content.
     Save {
         text: String,
         sync: bool,
@@ -144,7 +146,7 @@ pub enum Event {
     NodeFailed { id: NodeId },
     /// A new process of this replica's master has loaded its files, and waits for its replicas to connect.
     MasterRestarted,
-    /// The first message from a new process of this node has arrived.
+    /// The first message from a new process of the node `id` has arrived.
     NodeStarted { id: NodeId },
     /// A message of synchronous replication.
     QuorumMessage { sender: NodeId, payload: Vec<u8> },
@@ -205,8 +207,8 @@ pub struct Cluster {
     current_epoch: u64,
     /// The last epoch in which this node gave its vote.
     last_vote_epoch: u64,
-    /// The secret with which Redis 8 nodes authenticate on each other's client port. Never drawn from `rng`, whose
-    /// state can be recovered from the node id: see `set_secret`.
+    /// The secret with which Redis 8 nodes authenticate on each other's client port. It comes from `set_secret` and
+    /// never from `rng`, whose state can be recovered from the node ID.
     secret: Option<NodeId>,
     /// Slots migrating from this master, with their targets.
     migrating: BTreeMap<Slot, NodeKey>,
@@ -291,7 +293,8 @@ impl Cluster {
         cluster.told_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
         cluster.confirmation = Some(confirmation::Confirmation::after_restart());
-        // The server loads its files next.
+        // The server loads its files next, so this node must already count as loading when its initial state is
+        // computed.
         cluster.readiness.is_loading_files = true;
         cluster.settle();
         cluster.readiness.is_loading_files = false;
@@ -559,12 +562,14 @@ impl Cluster {
         self.secret = NodeId::parse(crate::base::sha::hex(random).as_bytes());
     }
 
-    /// The secret to present to a node of Redis 8.
+    /// The internal secret with which this node authenticates to a Redis 8 node. It is `NodeId::ZERO` if the secret is
+    /// not set or not shared.
     pub fn secret(&self) -> &NodeId {
         self.secret.as_ref().filter(|_| self.settings.shares_internal_secret).unwrap_or(&NodeId::ZERO)
     }
 
-    /// All secrets that a peer may present. Until the nodes converge, each uses its own.
+    /// All internal secrets with which a Redis 8 node may authenticate to this node. There can be several, because each
+    /// node uses its own until all converge on the smallest.
     pub fn secrets(&self) -> impl Iterator<Item = &NodeId> {
         let known = self.nodes.iter().filter_map(|(_, node)| node.secret.as_ref()).chain(&self.secret);
         known.filter(|_| self.settings.shares_internal_secret)
@@ -575,7 +580,7 @@ impl Cluster {
         &self.nodes
     }
 
-    /// The node to which this slot is migrating.
+    /// The node to which `slot` is migrating, if any.
     pub fn migrating_to(&self, slot: Slot) -> Option<&Node> {
         self.migrating.get(&slot).and_then(|key| self.nodes.get(*key))
     }

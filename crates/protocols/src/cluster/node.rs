@@ -82,7 +82,7 @@ impl NodeFlags {
     pub const REPLICA: NodeFlags = NodeFlags(2);
     /// The node does not answer this node's pings; shown as `fail?`.
     pub const PFAIL: NodeFlags = NodeFlags(4);
-    /// A majority of masters considers it failed: `fail`.
+    /// A majority of the masters considers the node failed; shown as `fail`.
     pub const FAIL: NodeFlags = NodeFlags(8);
     /// This node itself.
     pub const MYSELF: NodeFlags = NodeFlags(16);
@@ -165,7 +165,7 @@ pub struct ClientAddress {
     pub availability_zone: String,
 }
 
-/// A local handle for a node. It stays the same when the node's id becomes known, and is never reused.
+/// A local handle for a node. The handle stays the same when the node's id becomes known, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeKey(u32);
 
@@ -204,11 +204,12 @@ pub struct Node {
     pub answered_others: MonoTime,
     /// When the flag `FAIL` was set.
     pub failed_at: MonoTime,
-    /// Masters that report this node as failing, with the time of their last report.
+    /// Masters that report the node as failing, each with the time of its last report.
     pub failure_reports: BTreeMap<NodeKey, MonoTime>,
     /// The number of the outbound link to the node.
     pub link: Option<u64>,
-    /// The number of a pending connection to its hostname, which becomes `link` if it opens first.
+    /// The number of a pending connection to the node's hostname. It becomes `link` if it opens before the connection
+    /// to the node's IP address.
     pub(super) link_by_name: Option<u64>,
     /// The number of the inbound link from the node.
     pub inbound: Option<u64>,
@@ -216,11 +217,11 @@ pub struct Node {
     pub connect_after: MonoTime,
     /// Whether this server has had a link to the node since it started.
     pub was_linked: bool,
-    /// Connections refused in a row since the last link.
+    /// The number of consecutive connection attempts that were refused since the last link to the node.
     pub refusals: u32,
-    /// The number of consecutive connection attempts that failed to reach this node.
+    /// The number of consecutive connection attempts that failed to reach the node.
     pub misses: u32,
-    /// The earliest time of the next DNS lookup of its hostname.
+    /// The earliest time of the next DNS lookup of the node's hostname.
     pub look_up_after: MonoTime,
     /// When the node itself last announced its address.
     pub told_address_at: Option<MonoTime>,
@@ -228,7 +229,7 @@ pub struct Node {
     pub has_moved: bool,
     /// When the node first answered at a new address.
     pub moved_at: Option<MonoTime>,
-    /// Did its process exit or restart since it last answered?
+    /// Did the node's process exit or restart since the node last answered?
     pub is_refusing: bool,
     /// Since when this master has had no working replica.
     pub orphaned_since: Option<MonoTime>,
@@ -320,7 +321,7 @@ impl Node {
         self.unclaimed.as_ref().map_or_else(|| self.slots.clone(), |unclaimed| self.slots.without(unclaimed))
     }
 
-    /// Does this owner of the slot still claim it?
+    /// Does this node still claim `slot`? The caller must know that the node owns the slot.
     pub(super) fn claims(&self, slot: Slot) -> bool {
         self.unclaimed.as_ref().is_none_or(|unclaimed| !unclaimed.has(slot))
     }

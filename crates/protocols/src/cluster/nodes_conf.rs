@@ -190,7 +190,7 @@ fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static st
     Ok(node)
 }
 
-/// Links the node of a line to its master, and assigns its slots.
+/// Sets the master of the node that `line` describes, and assigns the line's slots to that node.
 fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
     let Some(key) = file.nodes.find(&line.id) else { return Ok(()) };
     let is_replica = file.nodes.get(key).is_some_and(Node::is_replica);
@@ -266,7 +266,8 @@ impl Cluster {
         self.nodes.replicas_of(master).map(|(key, _)| line(key)).collect()
     }
 
-    /// Writes the line of a node, for a client or else for nodes.conf. Writing to a string cannot fail.
+    /// Appends a node's line to `out`: in the format of CLUSTER NODES if `client` is set, or else in that of
+    /// nodes.conf. Write errors are ignored, because writing to a string cannot fail.
     fn write_node(&self, key: NodeKey, client: Option<ClientTransport>, out: &mut String) {
         let Some(node) = self.nodes.get(key) else { return };
         let Address { ip, port, tls_port, bus_port } = &node.address;

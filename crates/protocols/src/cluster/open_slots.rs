@@ -25,7 +25,8 @@ pub(super) struct Assignment {
 }
 
 impl Cluster {
-    /// The open slots as arguments of CLUSTER SETSLOT: slot, action and the other node.
+    /// The migrating and importing slots, each as the arguments of CLUSTER SETSLOT: the slot, the action, and the ID of
+    /// the target or source node.
     pub fn open_slots(&self) -> Vec<(Slot, &'static str, NodeId)> {
         let notes = |notes: &BTreeMap<Slot, NodeKey>, word| {
             let noted = notes.iter().filter_map(|(slot, key)| Some((*slot, word, self.nodes.get(*key)?.id)));
@@ -38,7 +39,8 @@ impl Cluster {
         Some(self.nodes.get(self.nodes.owner(slot)?)?.shard_id)
     }
 
-    /// Applies a change of a slot from the stream of this replica's master, which has checked it.
+    /// Applies a CLUSTER SETSLOT from the replication stream. The action is not validated, because this replica's
+    /// master has already done so.
     pub fn note_slot(&mut self, now: Now, slot: Slot, action: SlotAction) {
         let Some(master) = self.nodes.myself().master else { return };
         self.now = now;
@@ -65,9 +67,9 @@ impl Cluster {
         self.settle();
     }
 
-    /// Handles a new connection to this replica's master, which now sends all migrating and importing slots. Inherited
-    /// ones may have been closed meanwhile, unless the replica is a member of the in-sync set and so receives every
-    /// change.
+    /// Handles a new connection to this replica's master, which now sends all migrating and importing slots. The states
+    /// that this replica kept from before its restart or change of master are cleared, because those migrations may
+    /// have ended meanwhile. A member of the in-sync set (`is_member`) keeps them, because it receives every change.
     pub fn note_master_link_up(&mut self, is_member: bool) {
         if std::mem::take(&mut self.has_inherited_slots)
             && !is_member
@@ -79,7 +81,8 @@ impl Cluster {
         }
     }
 
-    /// Handles a full sync, by which this replica has skipped a part of the stream that may have revoked assignments.
+    /// Discards the recorded slot assignments after a full sync, because the part of the replication stream that this
+    /// replica has skipped may have revoked them.
     pub fn note_full_sync(&mut self) {
         self.accepted.clear();
         self.lost_at.clear();

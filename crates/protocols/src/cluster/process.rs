@@ -27,22 +27,23 @@ pub(super) struct Process {
     /// The flags from the node's latest heartbeat on the inbound link from that node, on which heartbeats arrive in
     /// order. Heartbeats of a process that is still loading do not update them.
     pub(super) pushed: StatusFlags,
-    /// The node's latest process that sent a heartbeat after it had finished loading. This node has not confirmed any
-    /// later process.
+    /// The run ID of the node's latest process that sent a heartbeat after it had finished loading. This server has not
+    /// confirmed the slots of any later process.
     pub(super) loaded_run: Option<RunId>,
-    /// When a link ended with a clean EOF, unless the node was heard on a newer link since.
+    /// When a link with the node ended with a clean EOF. None if the node has been heard on a newer link since.
     pub(super) eof_at: Option<MonoTime>,
     /// Did the process before `loaded_run` announce its shutdown?
     pub(super) was_shut_down: bool,
     /// When this node last voted in an early failover of the node (after its exit, restart or shutdown), and for which
     /// successor.
     pub(super) replaced_early: Option<(MonoTime, NodeKey)>,
-    /// True for a replica of this node whose replication link is in sync.
+    /// True if the node is a replica of this server, and its replication link is in sync.
     is_in_sync: bool,
     /// The last process that appeared with this node ID while another process was still connected, and when it
     /// appeared.
     contender: Option<(Option<RunId>, MonoTime)>,
-    /// A process that provably ran beside another one. Its data are stale, so it stays ignored when the other one exits.
+    /// A process that provably ran at the same time as another process with this node ID. Its data are stale, so it is
+    /// still ignored after the other process exits.
     duplicate_run: Option<RunId>,
 }
 
@@ -73,7 +74,7 @@ impl Cluster {
         self.settings.fail_on_refused && node.refusals >= REFUSALS && self.has_hung_up(node)
     }
 
-    /// The last process of this node that may have served writes, if it has exited.
+    /// The run ID of the last process of `node` that may have served writes. None unless that process has exited.
     pub(super) fn exited_run(&self, node: &Node) -> Option<RunId> {
         let Process { status, loaded_run, .. } = node.process;
         let has_restarted = status.has(StatusFlags::LOADING) && status.run != loaded_run;
@@ -181,7 +182,8 @@ impl Cluster {
         }
     }
 
-    /// Records whether a replica's replication link keeps up, and notifies the replica of a change. False if the node is unknown.
+    /// Records whether a replica's replication link keeps up, and notifies the replica of a change. Returns false if
+    /// the node is unknown.
     pub fn set_replica_in_sync(&mut self, now: Now, id: &NodeId, is_in_sync: bool) -> bool {
         self.now = now;
         let Some(key) = self.nodes.find(id) else { return false };

@@ -35,7 +35,7 @@ pub struct LinkInfo {
 }
 
 impl Cluster {
-    /// Where a client finds a node.
+    /// The host and port at which a client that is connected by `transport` reaches `node`.
     pub fn endpoint(&self, node: &Node, transport: ClientTransport) -> Endpoint {
         let host = match self.settings.preferred_endpoint_type {
             EndpointType::Ip => Some(self.client_ip(node, transport).to_owned()),
@@ -46,14 +46,14 @@ impl Cluster {
         Endpoint { host, port: self.client_port(node, transport.is_tls) }
     }
 
-    /// The address that clients are given.
+    /// The IP address of `node` that is reported to a client connected by `transport`.
     pub fn client_ip<'a>(&self, node: &'a Node, transport: ClientTransport) -> &'a str {
         let client = &node.client_address;
         let announced = if transport.is_ipv6 { &client.ipv6 } else { &client.ipv4 };
         if announced.is_empty() { &node.address.ip } else { announced }
     }
 
-    /// The port that clients are given.
+    /// The port of `node` that is reported to clients: its TLS port if `speaks_tls` is set, or else its plain port.
     pub fn client_port(&self, node: &Node, speaks_tls: bool) -> u16 {
         let (announced, own) = if speaks_tls {
             (node.client_address.tls_port, node.address.tls_port)

@@ -42,7 +42,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings in this configuration.
+    /// Extracts the cluster's settings from `config`.
     pub fn of(config: &Config) -> Settings {
         let text = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
         let (port, tls_port) = (config.port, config.tls_port);

@@ -10,7 +10,7 @@ use super::{Cluster, Event};
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 
-/// The module id of the messages.
+/// The module ID that marks a module message on the bus as a message of synchronous replication.
 const MODULE_ID: [u8; 8] = *b"russetSR";
 
 /// The server's knowledge of in-sync sets.
@@ -57,7 +57,8 @@ impl Cluster {
         }
     }
 
-    /// Sends these nodes the claim of a slot's owner, if that is another node.
+    /// Sends the nodes in `to` the claim of the owner of `slot`. Does nothing if the slot is unassigned or this node
+    /// owns it.
     pub fn send_owner_of(&mut self, now: Now, to: &[NodeId], slot: Slot) {
         self.now = now;
         let Some(owner) = self.nodes.owner(slot).filter(|owner| *owner != MYSELF) else { return };

@@ -65,7 +65,8 @@ impl Cluster {
         let key = self.nodes.get(sender).filter(|node| node.is_replica()).and_then(|node| node.master);
         let (key, master) =
             key.and_then(|key| Some((key, self.nodes.get(key)?))).ok_or("it is not a replica of a known master")?;
-        // A shard may have been rolled back to an older version without retiring its set.
+        // Ignore the in-sync set if the master does not support synchronous replication: the shard may have been rolled
+        // back to an older version without retiring its set.
         let has_set = self.in_sync.shards.contains(&master.shard_id) && !self.lacks_sync_replication(key);
         if has_set && !header.status.has(StatusFlags::MEMBER) {
             return Err("it is not in its shard's in-sync set".to_owned());
@@ -97,7 +98,8 @@ impl Cluster {
         self.nodes.iter().find(|(_, node)| is_newer(node)).map(|(key, _)| key)
     }
 
-    /// Closes the vote for a heartbeat's sender if its election is over. A winner's claim has been recorded by then.
+    /// Clears the `OpenVote` that this node gave to `sender`, if the sender's heartbeat shows that its election is
+    /// over. A winner's claim has been recorded by then.
     pub(super) fn note_election_result(&mut self, sender: NodeKey, header: &Header) {
         let is_over =
             header.master.is_none() || header.status.run.is_some() && !header.status.has(StatusFlags::ELECTING);

@@ -66,7 +66,8 @@ impl AckLink {
         *self = AckLink { quiet_until, retry_at: now.plus_us(RETRY_US), ..AckLink::default() };
     }
 
-    /// The link on which to send an acknowledgement now.
+    /// The link on which to send an acknowledgement now: the acknowledgement link once its handshake is complete, or
+    /// else the replication link `stream`. None during the `QUIET_US` after the acknowledgement link has closed.
     pub fn route(&self, now: MonoTime, stream: Option<LinkId>) -> Option<LinkId> {
         if self.replies_left == Some(0) { self.link } else { stream.filter(|_| now >= self.quiet_until) }
     }

@@ -21,7 +21,8 @@ pub enum Way {
     Valkey,
 }
 
-/// The part of the stream that cannot be applied yet.
+/// The part of the replication stream that has arrived during a full sync, and cannot be applied until the snapshot is
+/// loaded.
 #[derive(Debug, Default)]
 pub struct Early {
     /// The link that carries the stream while another link carries the snapshot.
@@ -35,7 +36,7 @@ pub struct Early {
     line: Vec<u8>,
     parts: VecDeque<Vec<u8>>,
     len: usize,
-    /// Whether the full buffer has been logged.
+    /// Whether a message that the buffer is full has been logged.
     pub is_full: bool,
     /// The peak of buffered bytes during one sync.
     pub peak: usize,
@@ -57,7 +58,7 @@ impl Early {
         (self.lines_left, self.second_request) = (2, second_request);
     }
 
-    /// Returns the second request once, when it is due.
+    /// Returns `second_request` once, after the first reply has arrived.
     pub fn poll_request(&mut self) -> Option<Vec<u8>> {
         let is_due = self.lines_left == 1 && !self.second_request.is_empty();
         is_due.then(|| std::mem::take(&mut self.second_request))

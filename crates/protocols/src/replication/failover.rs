@@ -21,14 +21,14 @@ pub enum Failover {
     WaitingForSync {
         /// The requested target, or None for whichever replica catches up first.
         target: Option<Target>,
-        /// When the wait ends.
+        /// When the wait for the replica times out. None without a timeout.
         until: Option<MonoTime>,
         /// The timeout for the wait and, subject to a minimum, for the target's reply; 0 means no timeout.
         timeout_us: u64,
         /// Is the target promoted at the timeout even if it has not caught up?
         is_forced: bool,
     },
-    /// This server is a replica already, and asks the target to become a master.
+    /// This server has already become a replica, and asks the target to become a master.
     InProgress {
         /// The new master.
         target: Target,

@@ -36,7 +36,8 @@ pub struct FeedReader {
 pub struct Completeness(Arc<Shared>);
 
 impl Feed {
-    /// Creates both halves. `wake` lets the node resume reading from the link.
+    /// Creates the sending and the receiving half of a feed. `wake` wakes the node, so that it resumes reading from the
+    /// link.
     pub fn new(wake: Wake) -> (Feed, FeedReader) {
         let (sender, receiver) = channel();
         let shared: Arc<Shared> = Arc::default();

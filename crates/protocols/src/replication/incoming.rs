@@ -23,7 +23,7 @@ pub struct Incoming {
     pub destination: Destination,
     /// Whether the old dataset is kept until the whole snapshot is loaded.
     pub keeps_old: bool,
-    /// Were the old data deleted?
+    /// Has the replica's previous dataset been deleted?
     pub has_replaced: bool,
 }
 

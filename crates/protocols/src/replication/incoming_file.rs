@@ -27,7 +27,7 @@ pub struct IncomingFile {
     pub path: PathBuf,
     /// Is the snapshot completely received, but not yet loaded?
     pub is_to_load: bool,
-    /// Is the file synced by the time it is loaded?
+    /// Is the file fsynced before it is loaded?
     pub is_synced: bool,
     unwritten: Arc<Unwritten>,
 }
@@ -47,7 +47,7 @@ impl IncomingFile {
         });
     }
 
-    /// Marks the snapshot as complete. A file that will be kept is fsynced before it is loaded.
+    /// Marks the snapshot as complete. If `is_kept` is set, the file will be kept, and is fsynced before it is loaded.
     pub fn finish(&mut self, is_kept: bool, queue: &DiskQueue) {
         (self.is_to_load, self.is_synced) = (true, is_kept);
         self.push(1, queue, move |file| if is_kept { file.sync() } else { Ok(()) });

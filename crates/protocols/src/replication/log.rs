@@ -38,7 +38,8 @@ struct Overflow {
     queue: Arc<DiskQueue>,
     /// Each file with the offset of its first byte.
     files: VecDeque<(u64, Arc<TempFile>)>,
-    /// The offsets up to which blocks were queued for writing, and are known to be written.
+    /// The offset up to which blocks have been queued for writing. The next field is the offset up to which they are
+    /// known to be written.
     handed: u64,
     filed: u64,
     writing: Arc<Writing>,
@@ -57,7 +58,7 @@ impl Writing {
     }
 
     fn write(&self, file: &TempFile, bytes: &[u8]) {
-        // After a failed write, later blocks would land at the wrong offset.
+        // After a failed write, skip the later blocks, which would be stored at the wrong file offset.
         if self.failure.get().is_some() {
             return;
         }
@@ -118,7 +119,8 @@ impl Log {
         self.blocks.capacity() * size_of::<Block>() + self.forgotten.len() * BLOCK_BYTES
     }
 
-    /// The offset before which the log is in files or being written to them, if it has files.
+    /// The offset up to which the log has been written to spill files or queued for them. None if the log has no spill
+    /// files.
     pub fn spilled_end(&self) -> Option<ReplOffset> {
         self.overflow.as_ref().map(|overflow| ReplOffset(overflow.handed))
     }
@@ -225,7 +227,7 @@ impl Log {
             };
             let bytes = match block {
                 Block::Memory(bytes) => Arc::new(std::mem::take(bytes)),
-                // The block was queued before a write failed.
+                // This block is being retried: it was already queued when an earlier write failed.
                 Block::Handed(bytes) => bytes.clone(),
                 Block::File => return result,
             };

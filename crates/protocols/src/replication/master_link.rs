@@ -20,8 +20,8 @@ pub use handshake::{ClusterGreeting, Greeting, Offers};
 const RETRY_US: u64 = 1_000_000;
 /// The retry delay after a master has replied that it will be ready shortly.
 const QUICK_RETRY_US: u64 = 50_000;
-/// The initial and the maximum retry delay after a full sync that was of no use. Every attempt costs the master a
-/// snapshot.
+/// The initial and the maximum retry delay after a full sync that was refused, could not be loaded, or was soon
+/// followed by a failed command. The delay grows because every attempt costs the master a snapshot.
 const SNAPSHOT_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
 /// The largest offset that is accepted from a master or a file. It leaves headroom for signed arithmetic.
 const OFFSET_MAX: u64 = 1 << 62;
@@ -43,13 +43,13 @@ pub enum Refusal {
 /// An action for the caller to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Send this to the master.
+    /// Send these bytes to the master.
     Send(Vec<u8>),
-    /// Send this on the main link of a dual-channel sync.
+    /// Send these bytes on the main link of a dual-channel sync, which carries the replication stream.
     SendForStream(Vec<u8>),
     /// Open a second link for the snapshot.
     ConnectAgain,
-    /// A partial resync, possibly with a new replication ID.
+    /// The master has accepted a partial resync. The value is its replication ID, if the reply included one.
     Continue(Option<String>),
     /// A full sync begins, with the snapshot's replication ID, its offset, and its size if the master knows it.
     FullSync { replid: String, offset: ReplOffset, size: Option<u64> },
@@ -136,7 +136,7 @@ pub struct Master {
     pub acked_offset: ReplOffset,
     /// Has the link closed with received commands still to be applied?
     pub has_ended: bool,
-    /// The stream's offset at the last periodic check, to detect an idle stream.
+    /// The replication offset at the last periodic check, to detect an idle stream.
     pub looked_at_offset: ReplOffset,
     /// When the link came up.
     pub up_since: Option<MonoTime>,
@@ -146,22 +146,24 @@ pub struct Master {
     pub early: Early,
     /// Consecutive failed dual-channel syncs.
     failures_with_second: u8,
-    /// The database that the stream selected.
+    /// The database that the replication stream last selected.
     pub db: u16,
-    /// The client that executes the stream.
+    /// The ID of the client that executes the commands of the replication stream.
     pub client: Option<u64>,
     /// Whether the dataset came from this master. False until the first sync after REPLICAOF.
     pub is_trusted_with_data: bool,
     pub refusal: Refusal,
     /// Whether a safety copy of the dataset must be saved before the next sync.
     pub needs_safety_copy: bool,
-    /// Did the master answer the last PSYNC by yielding to this replica?
+    /// Did the master answer the last PSYNC by yielding, that is, by asking for this replica's election because the
+    /// replica has more data?
     pub has_yielded: bool,
     /// Did the master refuse the last PSYNC because it pins other databases?
     pub has_pinning_conflict: bool,
     /// Whether an operator chose this master explicitly, in which case it may belong to any shard.
     pub is_operators_choice: bool,
-    /// Set while a master recovers its data from this in-sync member: the offset at which the copy is complete.
+    /// Set while this server is a restarted master that recovers its data from a member of its in-sync set. The value
+    /// is the offset at which the copy is complete.
     pub recovers_until: Option<ReplOffset>,
     /// Did the master fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,
@@ -190,7 +192,8 @@ pub struct Master {
     rest: Vec<u8>,
 }
 
-/// The delay after a wasted full sync, given the number of such syncs before it.
+/// The retry delay in microseconds after a wasted full sync. `earlier` is the number of wasted syncs before it, each of
+/// which doubles the delay.
 fn snapshot_retry_us(earlier: u32) -> u64 {
     SNAPSHOT_RETRY_US.0.saturating_mul(2u64.saturating_pow(earlier)).min(SNAPSHOT_RETRY_US.1)
 }
@@ -258,8 +261,8 @@ impl Master {
         self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
     }
 
-    /// Whether to offer dual-channel sync for the next full sync. After two failures it is not offered, because a
-    /// single connection may still work.
+    /// Whether to offer dual-channel sync for the next full sync. After two consecutive failures it is not offered,
+    /// because a sync over a single connection may still work.
     pub fn may_try_second(&self) -> bool {
         self.failures_with_second < 2
     }
@@ -324,8 +327,8 @@ impl Master {
         };
         self.retry_at = if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX { now } else { now.plus_us(retry_us) };
         if self.is_up() {
-            // Count the link as down since the last input: the master's later writes are unknown, even if the silence
-            // went undetected.
+            // Count the link as down since the last input: this replica lacks the master's later writes, even if it
+            // noticed the failure only afterwards.
             self.down_since = Some(self.last_io);
             self.has_complete_stream =
                 self.proves_sync && self.has_eof && self.stream.is_empty() && self.early.bytes() == 0;

@@ -57,8 +57,8 @@ pub struct Replication {
     pub replid2: String,
     /// The replication IDs that this process has replaced with IDs of its own, newest last.
     pub former_replids: VecDeque<String>,
-    /// Replication IDs older than `replid2`, newest first, each with its end offset as in `second_repl_offset`: a
-    /// replica may have missed several failovers.
+    /// Replication IDs older than `replid2`, newest first, each with its end offset as in `second_repl_offset`. They
+    /// allow a partial resync of a replica that has missed several failovers.
     earlier_replids: VecDeque<(String, i64)>,
     /// The offset up to which `replid2` is valid; -1 if there is no second ID.
     pub second_repl_offset: i64,
@@ -106,7 +106,7 @@ pub struct Replication {
     /// The replication stream's selected database as restored from the data files, if this server started as a master
     /// with their history. None after a promotion to master.
     pub restored_db: Option<u16>,
-    /// Since when no replica is connected.
+    /// Since when no replica has been connected.
     pub alone_since: Option<MonoTime>,
     /// When replicas were last pinged.
     pub last_ping: MonoTime,
@@ -116,13 +116,13 @@ pub struct Replication {
     pub spill_suspended_until: MonoTime,
     /// `Disk::full_errors` at the last cron.
     pub disk_full_errors: u64,
-    /// When waiting replicas last got a keepalive.
+    /// When the replicas that wait for a snapshot were last sent a keepalive.
     pub last_sign: MonoTime,
     /// Is a client waiting for acknowledgements from replicas?
     pub wants_ack: bool,
     /// The offset at which acknowledgements are requested even if no client waits, to advance the send windows.
     pub ask_at: ReplOffset,
-    /// The log range of the last acknowledgement request.
+    /// The offsets that the last acknowledgement request occupies in the replication log.
     pub last_question: Range<ReplOffset>,
     /// The numbers of full syncs, accepted partial resyncs and refused partial resyncs.
     pub syncs: [u64; 3],
@@ -183,7 +183,7 @@ impl Replication {
         self.master.as_ref().is_some_and(|source| source.recovers_until.is_some())
     }
 
-    /// The offset of the stream.
+    /// The replication offset: the end of the replication log.
     pub fn offset(&self) -> ReplOffset {
         self.log.end()
     }
@@ -199,7 +199,8 @@ impl Replication {
         if self.is_incomplete { ReplOffset::ZERO } else { self.offset() }
     }
 
-    /// May a file record the replication position? After a failed command, a restart must not lead to a partial resync.
+    /// May a data file record the replication ID and offset? It may not after a replicated command has failed, because
+    /// a restart must then lead to a full sync.
     pub fn is_resumable(&self) -> bool {
         self.is_active && self.has_history && !self.has_failed_command
     }
@@ -243,8 +244,8 @@ impl Replication {
         self.fsynced
     }
 
-    /// Continues the history under a new replication ID, without the former master. Replicas with the old ID can still
-    /// partially resync.
+    /// Continues the history under a newly generated replication ID, as when this server stops following its master.
+    /// Replicas with the old ID can still partially resync.
     pub fn shift_replid(&mut self, rng: &mut Rng) {
         let former = self.rename(rng);
         self.keep_second(former);
@@ -294,7 +295,8 @@ impl Replication {
         is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset.0 < end))
     }
 
-    /// The offset, counted from one, of the first byte that was written after this ID was replaced.
+    /// The offset, counted from one, of the first byte that was written after `replid` was replaced. None if `replid`
+    /// is not a known former ID.
     fn end_of_former(&self, replid: &str) -> Option<i64> {
         let second = (&self.replid2, self.second_repl_offset);
         let earlier = self.earlier_replids.iter().map(|(name, end)| (name, *end));

@@ -35,7 +35,7 @@ pub enum Channel {
 pub enum Stage {
     /// Nothing is sent yet: the handshake is in progress.
     Greeting,
-    /// Nothing is sent yet: the replica must request the snapshot on another connection.
+    /// Nothing is sent yet, because the replica must request the snapshot on another connection.
     Apart,
     /// The replica waits for the next snapshot to begin.
     Waiting,
@@ -81,9 +81,10 @@ pub struct Replica {
     pub capa_russet: bool,
     /// What this connection carries.
     pub channel: Channel,
-    /// The client that received the snapshot of the dual-channel sync whose stream this connection will request.
+    /// In a dual-channel sync, the ID of the client that received the snapshot. This connection will request the stream
+    /// that follows that snapshot.
     pub joins: Option<u64>,
-    /// The Valkey version that it announced. Redis announces none.
+    /// The Valkey version that the replica announced. Redis announces none.
     pub version: Option<[u32; 3]>,
     /// Whether the replica used SYNC, whose reply is the snapshot without a preceding status line.
     pub uses_sync: bool,
@@ -95,7 +96,7 @@ pub struct Replica {
     pub wants: (bool, bool),
     /// The next offset of the stream to send to the replica.
     pub cursor: ReplOffset,
-    /// The end of the log at the last write to its socket.
+    /// The end offset of the log at the last write to the replica's socket.
     pub log_end_seen: ReplOffset,
     /// The offset at which this replica's stream starts. It already has the earlier data, or loads it from the
     /// snapshot.
@@ -104,13 +105,13 @@ pub struct Replica {
     pub read_back: ReadBack,
     /// The send window: how many bytes may be sent beyond the offset that the replica has applied.
     window: u64,
-    /// The offset that it has acknowledged as applied.
+    /// The offset that the replica has acknowledged as applied.
     pub ack_offset: ReplOffset,
-    /// The offset that it has acknowledged as fsynced to its AOF.
+    /// The offset that the replica has acknowledged as fsynced to its AOF.
     pub fsynced_offset: ReplOffset,
     /// When the replica was last heard from.
     pub ack_at: MonoTime,
-    /// Since when its pending output has exceeded the soft limit.
+    /// Since when the replica's pending output has exceeded the soft limit.
     pub soft_limit_since: Option<MonoTime>,
     pub offers: Offers,
     /// The replica's cluster node ID; empty if it has not sent one.
@@ -183,7 +184,7 @@ impl Replica {
         !matches!(self.stage, Stage::Greeting)
     }
 
-    /// Does its connection get the stream from `cursor` on, now or after the snapshot?
+    /// Does this connection receive the replication stream from `cursor` on, either now or after the snapshot?
     fn reads_stream(&self) -> bool {
         let waits_for_partner = self.channel == Channel::Snapshot(None);
         match self.stage {
@@ -198,8 +199,8 @@ impl Replica {
         self.reads_stream().then_some(self.cursor)
     }
 
-    /// A lower bound of the offset that it would request if its connection broke now. None if it would need a full
-    /// sync.
+    /// A lower bound of the offset that the replica would request if its connection broke now. None if the replica
+    /// would need a full sync.
     pub fn resumes_from(&self) -> Option<ReplOffset> {
         let has_data = matches!(self.stage, Stage::Loading | Stage::Parallel | Stage::Online);
         (has_data && self.reads_stream()).then(|| self.ack_offset.max(self.joined_at))
@@ -229,7 +230,8 @@ impl Replica {
         self.ack_offset = self.ack_offset.max(offset);
     }
 
-    /// The offset from which the log must be retained for this replica. See `window_end`.
+    /// The offset from which the log must be retained for this replica. `asks` is whether this server regularly
+    /// requests acknowledgements, as in `window_end`.
     pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
             Stage::Online if self.window_end(asks) == ReplOffset::MAX => {
@@ -245,7 +247,7 @@ impl Replica {
         self.lacks_from().map(|from| from.min(unapplied))
     }
 
-    /// Are its next bytes being read from disk? The node is woken when the read completes.
+    /// Are the next bytes for this replica being read from disk? The node is woken when the read completes.
     pub fn awaits_disk(&self) -> bool {
         match &self.stage {
             Stage::Snapshot(transfer) => transfer.reader.is_waiting(),
@@ -281,7 +283,7 @@ impl Replica {
         self.is_attached() && (self.version.is_some() || !matches!(self.channel, Channel::Snapshot(_)))
     }
 
-    /// Seconds since it was last heard from.
+    /// Seconds since the replica was last heard from.
     pub fn lag(&self, now: MonoTime) -> u64 {
         now.since(self.ack_at) / 1_000_000
     }
@@ -291,7 +293,7 @@ impl Replica {
 #[derive(Default)]
 pub struct Replicas {
     by_client: BTreeMap<u64, Replica>,
-    /// The clients of cluster replicas, which take a clean EOF as proof that they are in sync.
+    /// The client IDs of the cluster replicas, which take a clean EOF as proof that they are in sync.
     pub tracked: Vec<u64>,
 }
 
@@ -301,12 +303,12 @@ impl Replicas {
         self.by_client.entry(client).or_insert_with(|| Replica::new(now))
     }
 
-    /// A replica.
+    /// The replica with this client ID, if any.
     pub fn get(&self, client: u64) -> Option<&Replica> {
         self.by_client.get(&client)
     }
 
-    /// A replica, mutably.
+    /// Like `get`, but returns a mutable reference.
     pub fn get_mut(&mut self, client: u64) -> Option<&mut Replica> {
         self.by_client.get_mut(&client)
     }

@@ -17,7 +17,7 @@ pub enum Absent {
 /// The offset retained for one replica.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// The replica.
+    /// The disconnected replica for which the offset is retained.
     pub absent: Absent,
     /// The offset of the stream that the replica will ask for, or an earlier one.
     pub offset: ReplOffset,

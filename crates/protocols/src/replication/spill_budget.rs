@@ -10,7 +10,7 @@ use crate::base::disk::Disk;
 /// The maximum number of spill files that are open at a time: those of the log, and one for a snapshot.
 pub const FILES_MAX: usize = super::log::FILES_MAX + 1;
 
-/// Shared by the main thread and the threads that write spill files.
+/// The disk space accounting of the spill files, shared by the main thread and the threads that write them.
 #[derive(Debug, Default)]
 pub struct SpillBudget {
     /// Bytes in all spill files.
@@ -21,7 +21,7 @@ pub struct SpillBudget {
     pub is_suspended: AtomicBool,
     /// Is a call of `probe` queued?
     pub is_probing: AtomicBool,
-    /// Whether `probe` found that other files have consumed half of the free-space margin.
+    /// Whether `probe` last found less than half of `margin` free on the disk.
     pub is_low: AtomicBool,
 }
 

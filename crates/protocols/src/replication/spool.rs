@@ -89,7 +89,7 @@ impl SpoolSink {
         Ok(())
     }
 
-    /// Appends to the file. False if the bytes must stay in memory instead.
+    /// Appends `bytes` to the spill file. Returns false if the bytes must stay in memory instead.
     fn spill(&mut self, bytes: &[u8]) -> io::Result<bool> {
         let Delivery::Streamed { memory_max } = self.delivery else { return self.file.append(bytes).map(|()| true) };
         if !self.has_file_failed {

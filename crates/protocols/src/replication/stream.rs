@@ -13,16 +13,16 @@ const LINE_MAX: usize = 64 * 1024;
 /// The capacity that each buffer keeps after a large command or a backlog.
 const BYTES_KEPT: usize = 1 << 20;
 
-/// The bytes are not a stream of commands.
+/// The error for bytes that are not a valid stream of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Garbled;
 
 /// A command's location in the buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Place {
-    /// The range of its arguments in `args`.
+    /// The indexes of the command's arguments in `Stream::args`.
     args: Range<usize>,
-    /// Where its bytes end.
+    /// The offset in the buffer after the command's last byte.
     end: usize,
 }
 
@@ -36,7 +36,7 @@ pub struct Stream {
     /// Arguments of the commands in `commands` and of the one that is being parsed.
     args: Vec<Range<usize>>,
     commands: Vec<Place>,
-    /// Bytes at the front that are applied and forwarded.
+    /// The number of bytes at the start of `bytes` that have been applied and forwarded.
     done: usize,
     /// The number of commands that `next_command` has returned.
     taken: usize,
@@ -46,7 +46,7 @@ pub struct Stream {
     missing: Option<u64>,
     /// Have bytes arrived since the last `parse`?
     has_news: bool,
-    /// The index of the MULTI whose EXEC has not arrived.
+    /// The index in `commands` of a MULTI whose EXEC has not arrived yet.
     multi: Option<usize>,
 }
 
@@ -63,12 +63,12 @@ impl Stream {
         self.bytes.capacity() + parsed
     }
 
-    /// Bytes that are not applied.
+    /// The number of buffered bytes that have not been applied.
     pub fn len(&self) -> usize {
         self.bytes.len() - self.done
     }
 
-    /// Where in the buffer the bytes that are not applied begin.
+    /// The offset in the buffer of the first byte that has not been applied.
     pub fn position(&self) -> usize {
         self.done
     }
@@ -166,7 +166,8 @@ impl Stream {
         Ok(true)
     }
 
-    /// The number on the line at `parsed`, which begins with `sign`, and where the line ends.
+    /// Parses the header line at `parsed`, which must begin with `sign`. Returns the line's number and the offset after
+    /// the line, or None if the line is incomplete.
     fn number(&self, sign: u8) -> Result<Option<(u64, usize)>, Garbled> {
         let rest = &self.bytes[self.parsed..];
         let Some(end) = memchr::memchr(b'\n', &rest[..rest.len().min(32)]) else {

@@ -33,7 +33,7 @@ impl DiskQueue {
 
     /// Queues work.
     pub fn push(&self, work: impl FnOnce() + Send + 'static) {
-        // The worker lives as long as the queue, unless the process ends.
+        // A send error is ignored: the worker lives as long as the queue, unless the process is exiting.
         let _ = self.sender.send(Box::new(work));
     }
 

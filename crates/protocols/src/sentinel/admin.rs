@@ -40,7 +40,7 @@ impl fmt::Display for MonitorRefusal {
 pub enum SetRefusal {
     /// There is no such option.
     UnknownOption,
-    /// The value does not fit the option.
+    /// The value is not valid for the option.
     BadValue,
     /// Only the configuration file may name scripts.
     Scripts,
@@ -70,7 +70,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Is this an allowed hostname whose address is not yet known?
+    /// Is `host` a hostname that may be resolved? False for an IP address, or if `resolve-hostnames` is off.
     pub fn wants_ip(&self, host: &str) -> bool {
         self.names.are_taken && host.parse::<IpAddr>().is_err()
     }
@@ -184,7 +184,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Applies the configured password to the connections to a master's servers.
+    /// Applies the configured password of the master `name` to the connections to that master and its replicas.
     pub(super) fn follow_credentials(&mut self, name: &str) {
         let Some(master) = self.masters.get(name) else { return };
         let credentials = master.credentials.clone();

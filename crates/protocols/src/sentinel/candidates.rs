@@ -32,7 +32,8 @@ impl Sentinel {
             } else if refusing.is_empty() {
                 (allows_unsynced || !is_unsynced) && was_linked_recently(master, instance, down_us)
             } else {
-                // Exclude a sibling that has resynced from the restarted master, because it is as empty as that master.
+                // Exclude a replica that has already resynced from the restarted master, because the replica is as
+                // empty as that master.
                 let has_old_history = refusing.iter().any(|other| other.info.replid == info.replid);
                 has_old_history && !info.is_master_link_up && self.was_linked_before_restart(master, instance)
             };
@@ -51,7 +52,8 @@ impl Sentinel {
         })
     }
 
-    /// The promotable replicas that refuse a full sync from this master.
+    /// The promotable replicas that refuse a full sync from `master`, because it has restarted without their data.
+    /// Empty if the master has keys and has been running for more than `RECENT_START_SECONDS`.
     fn refusing_replicas<'a>(&'a self, master: &'a Master) -> impl Iterator<Item = &'a Instance> {
         let info = self.instances.get(&master.instance).map(|instance| &instance.info);
         let is_expendable = info.is_some_and(|info| !info.has_keys || info.uptime_seconds <= RECENT_START_SECONDS);

@@ -69,7 +69,7 @@ impl Sentinel {
             let words = words.ok_or_else(|| (place, "The value must be valid UTF-8.".to_owned()))?;
             sentinel.read_line(&words).map_err(|why| (place, why))?;
         }
-        // Passwords and scripts are read after their masters, so apply them now.
+        // The lines with passwords and scripts are read after the `monitor` lines, so apply those settings only now.
         for name in sentinel.names_of_masters() {
             sentinel.follow_credentials(&name);
             sentinel.tell_of_monitor(&name);
@@ -77,7 +77,7 @@ impl Sentinel {
         Ok(sentinel)
     }
 
-    /// The password that this line sets. Unlike other values, a password may be any bytes.
+    /// The field in which to store the password, if `line` sets one. Unlike other values, a password may be any bytes.
     fn password_of(&mut self, line: &[Vec<u8>]) -> Option<&mut Vec<u8>> {
         match line {
             [option, _] if option.eq_ignore_ascii_case(b"sentinel-pass") => Some(&mut self.settings.sentinel_pass),
@@ -126,7 +126,7 @@ impl Sentinel {
                 self.masters.get(*name).ok_or(NO_MASTER)?;
                 self.add_replica(name, &address);
             }
-            // Without an id, the sentinel is discovered again by its hello messages.
+            // A line without a sentinel ID is ignored; that sentinel is discovered again by its hello messages.
             ("known-sentinel", [_, _, _]) => {}
             ("known-sentinel", [name, ip, port, id]) => {
                 let address = self.parse_address(ip, port).ok_or("Wrong hostname or port for sentinel.")?;
@@ -141,7 +141,8 @@ impl Sentinel {
                 if is_config {
                     master.config_epoch = epoch;
                 } else if epoch > 0 {
-                    // The file does not record the candidate. It only matters that a vote was cast in this epoch.
+                    // The file does not record the candidate, so `*` stands in for it. It only matters that a vote was
+                    // cast in this epoch.
                     master.vote = Some(("*".to_owned(), epoch));
                 }
                 self.current_epoch = self.current_epoch.max(epoch);

@@ -181,7 +181,8 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Votes for the first candidate that asks in an epoch. Returns this sentinel's latest vote.
+    /// Votes for the first candidate that asks in an epoch. Returns the candidate and the epoch of this sentinel's
+    /// latest vote for the master `name`.
     pub(super) fn vote(&mut self, name: &str, epoch: u64, candidate: &str) -> Option<(String, u64)> {
         if !self.believes(epoch) {
             return self.masters.get(name)?.vote.clone();
@@ -207,7 +208,8 @@ impl Sentinel {
         self.masters.get(name)?.vote.clone()
     }
 
-    /// The candidate with enough votes in this epoch, including this sentinel's vote.
+    /// Casts this sentinel's vote for the leading candidate, or for itself if there is none, and counts the votes of
+    /// `epoch`. Returns the ID of the candidate that has enough votes, if any.
     fn elected(&mut self, name: &str, epoch: u64) -> Option<String> {
         let master = self.masters.get(name)?;
         let needed = master.votes_needed();
@@ -270,7 +272,7 @@ impl Sentinel {
         leaders.len() >= master.votes_needed() && !leaders.iter().any(can_win)
     }
 
-    /// Crashes here if an operator has asked for it.
+    /// Requests a crash of the process if SENTINEL SIMULATE-FAILURE has selected the failover step `crash`.
     fn crash_if_told(&mut self, crash: Crash) {
         if self.crashes.contains(&crash) {
             self.outputs.push_back(Output::Crash);
@@ -349,7 +351,8 @@ impl Sentinel {
         }
     }
 
-    /// Asks the master to fail over to a replica, with writes paused meanwhile.
+    /// Asks the master `name` to fail over to the replica at `to`, with writes paused meanwhile. Returns false if the
+    /// request could not be sent.
     fn send_failover(&mut self, name: &str, to: &Address) -> bool {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return false };
@@ -443,7 +446,8 @@ impl Sentinel {
         self.tell(name, event, &text);
     }
 
-    /// Switches this master name to another server. The old master becomes a replica.
+    /// Makes the server at `to` the master that is monitored under `name`. The old master is recorded as one of its
+    /// replicas.
     pub(super) fn switch_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get(name) else { return };
         let old = master.address.clone();
@@ -475,7 +479,8 @@ impl Sentinel {
         self.needs_save = true;
     }
 
-    /// Clears the state of a master's servers, and monitors the master at this address.
+    /// Forgets the replicas, the down state and any failover of the master `name`, and starts monitoring that master at
+    /// the address `to`. The other sentinels stay known, but their opinions on the master are cleared.
     pub(super) fn reset_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get_mut(name) else { return };
         (master.sdown, master.odown, master.failover, master.last_hello) = (None, None, None, None);
@@ -495,7 +500,8 @@ impl Sentinel {
         }
     }
 
-    /// Adds a newly discovered replica. False if it was already known.
+    /// Adds a newly discovered replica. Returns false if the address is already known, or the master has `REPLICAS_MAX`
+    /// replicas.
     pub(super) fn add_replica(&mut self, name: &str, address: &Address) -> bool {
         let names = &self.names;
         let is_known = |master: &Master| {
@@ -535,7 +541,7 @@ impl Sentinel {
         let old = std::mem::replace(&mut instance.info, info.clone());
         instance.info_text = text.to_vec();
         let is_reboot = !instance.run_id.is_empty() && instance.run_id != info.run_id;
-        // Restarts in quick succession are one outage.
+        // Restarts in quick succession count as one outage, so keep the time from before the first restart.
         if is_reboot && (instance.previous_run_seen.is_none() || old.uptime_seconds > RECENT_START_SECONDS) {
             instance.previous_run_seen = previous_info_at;
         }

@@ -11,7 +11,7 @@ use crate::base::time::MonoTime;
 use crate::resp::client::Reply;
 
 impl Sentinel {
-    /// Sends the pings and queries that are due to all instances of a master's group.
+    /// Sends the pings and queries that are due to the master `name`, its replicas and its other sentinels.
     pub(super) fn watch(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
@@ -41,7 +41,7 @@ impl Sentinel {
         }
     }
 
-    /// Updates the down state of a master's instances.
+    /// Updates the subjective down state (sdown) of the master `name`, its replicas and its other sentinels.
     pub(super) fn judge(&mut self, name: &str) {
         let now = self.now.mono;
         let info_us = self.period_us(Period::Info);
@@ -118,7 +118,7 @@ impl Sentinel {
         let Some(master) = self.masters.get_mut(name) else { return };
         let is_candidate = master.failover.as_ref().is_some_and(|failover| failover.reason == Reason::Down);
         for witness in master.sentinels.values_mut() {
-            // An answer expires after a few periods.
+            // Another sentinel's opinion on the master expires after five ask periods.
             if witness.opinion.is_some_and(|(at, _)| now.since(at) > 5 * ask_us) {
                 witness.opinion = None;
             }
@@ -191,7 +191,7 @@ impl Sentinel {
 pub struct Opinion {
     /// Whether the sentinel considers the master down.
     pub is_down: bool,
-    /// The candidate that it has voted for, and the epoch.
+    /// The ID of the candidate that the sentinel has voted for, and the epoch of that vote.
     pub vote: Option<(String, u64)>,
 }
 

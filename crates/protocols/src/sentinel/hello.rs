@@ -73,7 +73,7 @@ impl Sentinel {
         })
     }
 
-    /// Sends hello messages about a master to all instances of its group.
+    /// Sends hello messages about the master `name` to that master, its replicas and its other sentinels.
     pub(super) fn send_hellos(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };

@@ -42,7 +42,7 @@ pub(super) struct ServerInfo {
     pub(super) is_announced: bool,
     /// Whether the server supports the FAILOVER command.
     pub(super) knows_failover: bool,
-    /// Whether synchronous replication is enabled. None if the server does not support it.
+    /// Whether the server has synchronous replication enabled. None if it does not support the feature.
     pub(super) is_sync_on: Option<bool>,
     /// Whether the server is confirmed to be in the in-sync set of `sync_shard`.
     pub(super) is_in_sync: bool,

@@ -16,7 +16,8 @@ const ASKED_MAX: usize = 100;
 /// Microseconds from one attempt to open a link to the next, unless pings are more frequent.
 const RETRY_US: u64 = 250_000;
 
-/// Sent with a role change: the server persists its role, and its clients must rediscover the master.
+/// This command and the following ones are sent with a role change. They make the server persist its role, and
+/// disconnect its clients so that they rediscover the master.
 pub(super) const REWRITE: &[&[u8]] = &[b"CONFIG", b"REWRITE"];
 pub(super) const KILL_NORMAL: &[&[u8]] = &[b"CLIENT", b"KILL", b"TYPE", b"normal"];
 pub(super) const KILL_PUBSUB: &[&[u8]] = &[b"CLIENT", b"KILL", b"TYPE", b"pubsub"];
@@ -299,7 +300,7 @@ impl Sentinel {
         if let Some(host) = host {
             self.learn_name(&host, peer_ip);
         }
-        // The link is gone if its server turned out to be a duplicate under another name.
+        // The link has been closed if its server turned out to be a duplicate under another name.
         let Some((key, channel)) = self.links.get(&link.number).copied() else { return };
         let short_id = self.id.chars().take(8).collect::<String>();
         let renamed = self.renamed(key);
@@ -456,7 +457,8 @@ impl Sentinel {
         }
     }
 
-    /// Sends a request, unless its link is closed or has too many outstanding requests.
+    /// Sends a request on an instance's command link. Returns false, and sends nothing, if the link is not open or has
+    /// `ASKED_MAX` outstanding requests.
     pub(super) fn ask(&mut self, key: InstanceKey, question: Question, words: &[&[u8]]) -> bool {
         let renamed = self.renamed(key);
         let Some(instance) = self.instances.get_mut(&key) else { return false };
@@ -502,8 +504,8 @@ impl Sentinel {
         }
     }
 
-    /// Makes a server the replica of another, or a master. Its clients are disconnected, so that they query a sentinel
-    /// for the current master.
+    /// Makes the server `key` a replica of `master`, or a master if `master` is None. Its clients are disconnected, so
+    /// that they query a sentinel for the current master. Returns false if the request could not be sent.
     pub(super) fn send_slaveof(&mut self, key: InstanceKey, master: Option<&Address>) -> bool {
         let (host, port) = master
             .map_or(("NO".to_owned(), "ONE".to_owned()), |address| (address.host.clone(), address.port.to_string()));
@@ -511,7 +513,8 @@ impl Sentinel {
         self.send_transaction(key, &[slaveof, REWRITE, KILL_NORMAL, KILL_PUBSUB])
     }
 
-    /// Sends requests as one transaction.
+    /// Sends `requests` between MULTI and EXEC. Returns false, and sends nothing, if the command link is not open or
+    /// has too many outstanding requests.
     pub(super) fn send_transaction(&mut self, key: InstanceKey, requests: &[&[&[u8]]]) -> bool {
         let has_room = |instance: &Instance| {
             instance.command.is_open && instance.command.asked.len() + requests.len() + 3 < ASKED_MAX

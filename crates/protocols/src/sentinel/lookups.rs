@@ -10,7 +10,7 @@ use super::instance::{Channel, Instance, InstanceKey};
 use super::{Address, Output, Sentinel, link_id};
 use crate::base::time::MonoTime;
 
-/// How long a connection by hostname is waited for when the last address is known.
+/// How long to wait for a connection by hostname before falling back to the hostname's last known IP address.
 const LOOKUP_US_MAX: u64 = 200_000;
 /// The interval between rechecks. It is shorter than the wait before a replica with the wrong role is reconfigured.
 const RECHECK_US: u64 = 3_000_000;
@@ -21,7 +21,7 @@ const STALE_US_MAX: u64 = 300_000_000;
 pub(super) struct Recheck {
     next_at: MonoTime,
     until: MonoTime,
-    /// The pending connection.
+    /// The link number of the recheck's pending connection, if any.
     link: Option<u64>,
 }
 

@@ -31,9 +31,9 @@ pub(super) struct Witness {
     pub(super) sdown: Option<MonoTime>,
     pub(super) last_hello: MonoTime,
     pub(super) last_asked: Option<MonoTime>,
-    /// The time of this sentinel's last report on the master, and whether it reported the master down.
+    /// The time of the other sentinel's last report on the master, and whether it reported the master down.
     pub(super) opinion: Option<(MonoTime, bool)>,
-    /// The candidate that it has voted for, and the epoch.
+    /// The ID of the candidate that the other sentinel has voted for, and the epoch of that vote.
     pub(super) vote: Option<(String, u64)>,
 }
 
@@ -60,17 +60,17 @@ pub(super) struct Master {
     pub(super) credentials: Credentials,
     /// The `rename-command` mapping for this master's servers, keyed by upper-case command name.
     pub(super) renamed: BTreeMap<String, String>,
-    /// The epoch of the failover that made this address the master's.
+    /// The epoch of the failover that promoted the current master.
     pub(super) config_epoch: u64,
     /// This sentinel's last vote: the candidate's ID and the epoch.
     pub(super) vote: Option<(String, u64)>,
     pub(super) sdown: Option<MonoTime>,
     pub(super) odown: Option<MonoTime>,
     pub(super) replicas: BTreeMap<Address, Replica>,
-    /// Replicas that were dropped for sharing an IP address with another server, each with its `is_demoted`. They
-    /// return if a stale DNS record was the cause.
+    /// Replicas that were dropped for sharing an IP address with another server, each with its `is_demoted`. They are
+    /// added again if a stale DNS record was the cause.
     pub(super) duplicates: BTreeMap<Address, bool>,
-    /// Keyed by sentinel id.
+    /// The other sentinels that monitor this master, keyed by sentinel ID.
     pub(super) sentinels: BTreeMap<String, Witness>,
     pub(super) last_hello: Option<MonoTime>,
     pub(super) failover: Option<Failover>,
@@ -80,7 +80,7 @@ pub(super) struct Master {
     pub(super) stands_at: MonoTime,
     /// The shard ID of the in-sync set that this sentinel has stored for this master.
     pub(super) in_sync_shard: Option<String>,
-    /// When the master last reported that it is outside the set.
+    /// When the master last reported that it is outside its in-sync set.
     pub(super) excluded_at: Option<MonoTime>,
 }
 
@@ -113,7 +113,7 @@ impl Master {
         std::iter::once(self.instance).chain(replicas).chain(sentinels).collect()
     }
 
-    /// Does this server count as down?
+    /// Is the instance `key` this master or one of its replicas, and subjectively down?
     pub(super) fn is_down_here(&self, key: InstanceKey) -> bool {
         let is_replica_down = |replica: &Replica| replica.instance == key && replica.sdown.is_some();
         (self.instance == key && self.sdown.is_some()) || self.replicas.values().any(is_replica_down)

@@ -52,8 +52,8 @@ const SAVE_RETRY_US: u64 = 1_000_000;
 
 /// The highest epoch that fits an integer reply and is accepted in a file.
 const EPOCH_MAX: u64 = i64::MAX as u64;
-/// How far an epoch in a message may be ahead. Each election consumes an epoch, so a bad message must not exhaust the
-/// range.
+/// How far an epoch in a message may be ahead of this sentinel's current epoch. Each election consumes an epoch, so a
+/// bad message must not exhaust the range.
 const EPOCHS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Where a server or a sentinel listens.
@@ -197,7 +197,7 @@ pub struct Sentinel {
     total_tilt: u64,
     last_cron: MonoTime,
     next_cron: MonoTime,
-    /// Has input arrived that may advance a failover?
+    /// Has a reply or a message arrived that may advance a failover?
     has_news: bool,
     needs_save: bool,
     /// Is the current configuration on disk?
@@ -317,7 +317,7 @@ impl Sentinel {
 
     /// Runs at the end of each call: reacts to new input, and requests a configuration write if needed.
     fn settle(&mut self) {
-        // Failover steps cause new input only through the links, so one round is enough.
+        // One pass over the masters is enough, because a failover step causes new input only later, through the links.
         if std::mem::take(&mut self.has_news) {
             for name in self.names_of_masters() {
                 let is_busy = |master: &Master| master.sdown.is_some() || master.failover.is_some();
@@ -354,7 +354,8 @@ impl Sentinel {
         self.is_save_failing
     }
 
-    /// Is this epoch from a message plausible for the group of sentinels?
+    /// Is `epoch`, which came in a message, plausible? It must be at most `EPOCHS_AHEAD_MAX` ahead of the current
+    /// epoch, and at most `EPOCH_MAX`.
     fn believes(&self, epoch: u64) -> bool {
         epoch <= self.current_epoch.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX)
     }

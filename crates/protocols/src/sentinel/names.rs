@@ -49,7 +49,8 @@ impl Names {
         one.port == other.port && (one.host == other.host || self.ip(&one.host) == self.ip(&other.host))
     }
 
-    /// The address in the form in which it is announced.
+    /// The address as it is announced: unchanged with `announce-hostnames`, or else with the hostname replaced by its
+    /// IP address if that is known.
     pub(super) fn told(&self, address: &Address) -> Address {
         match self.are_told {
             true => address.clone(),
@@ -99,7 +100,8 @@ impl Sentinel {
         self.instances.values_mut().for_each(|instance| replace(&mut instance.address));
     }
 
-    /// Adds the dropped replicas again that no longer share an IP address with another server.
+    /// Adds back the replicas that were dropped as duplicates, if they no longer share an IP address with another
+    /// server.
     fn restore_duplicates(&mut self) {
         for name in self.names_of_masters() {
             let duplicates = self.masters.get(&name).map(|master| master.duplicates.clone()).unwrap_or_default();

@@ -113,7 +113,7 @@ impl Sentinel {
         }
     }
 
-    /// A script has ended, or could not be started.
+    /// Handles a script that has exited or could not be started.
     pub fn handle_script_ended(&mut self, now: Now, number: u64, end: ScriptEnd) {
         self.now = now;
         let retry_us = self.period_us(Period::ScriptRetryDelay);

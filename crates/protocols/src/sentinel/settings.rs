@@ -46,7 +46,7 @@ impl Settings {
 pub enum ConfigRefusal {
     /// There is no such parameter.
     Unknown,
-    /// The value does not fit the parameter.
+    /// The value is not valid for the parameter.
     BadValue,
 }
 

@@ -28,7 +28,7 @@ impl Sentinel {
         self.ask_plain(instance, &[b"REPLCONF", b"sync-vote", payload]);
     }
 
-    /// Is this the server that clients are sent to?
+    /// Is `instance` the server that clients are given as the master `name`?
     pub fn is_master_instance(&self, name: &str, instance: InstanceKey) -> bool {
         self.masters.get(name).is_some_and(|master| {
             master.replicas.get(master.current_address()).map_or(master.instance, |promoted| promoted.instance)
@@ -42,7 +42,8 @@ impl Sentinel {
         others.map(|(id, witness)| (id.as_str(), witness.sdown.is_none())).chain([(self.id.as_str(), true)])
     }
 
-    /// Notes the shard whose in-sync set governs a master's failovers, if any. False if there is no such master.
+    /// Notes the shard whose in-sync set governs a master's failovers, if any. Returns false if no master is monitored
+    /// under `name`.
     pub fn set_in_sync_shard(&mut self, name: &str, shard: Option<&str>) -> bool {
         self.masters.get_mut(name).map(|master| master.in_sync_shard = shard.map(str::to_owned)).is_some()
     }
@@ -54,8 +55,9 @@ impl Sentinel {
         master.in_sync_shard.as_deref().filter(|_| server.is_none_or(|server| server.info.is_sync_on == Some(true)))
     }
 
-    /// Records a server's request. The request proves that the server uses synchronous replication, regardless of its
-    /// last INFO.
+    /// Records a quorum request from the server `instance`, which reports the size of its in-sync set (`members`) and
+    /// whether it must be replaced as master (`is_excluded`). The request proves that the server uses synchronous
+    /// replication, regardless of its last INFO.
     pub fn note_request(&mut self, name: &str, instance: InstanceKey, members: usize, is_excluded: bool) {
         self.instances.get_mut(&instance).into_iter().for_each(|server| server.info.is_sync_on = Some(true));
         if let Some(master) = self.masters.get_mut(name).filter(|master| master.instance == instance) {
@@ -68,7 +70,8 @@ impl Sentinel {
         }
     }
 
-    /// Promotes a master that has become a replica, as by a restart with an outdated file, if no other member can replace it.
+    /// Promotes the monitored master again if it has become a replica, for example by restarting with an outdated
+    /// configuration file, and no other member of its in-sync set can be promoted.
     pub(super) fn restore_only_member(&mut self, name: &str) {
         let is_abandoned = |master: &&Master| master.odown.is_some() && master.failover.is_none();
         let Some(master) = self.masters.get(name).filter(is_abandoned) else { return };
@@ -90,8 +93,9 @@ impl Sentinel {
         }
     }
 
-    /// Whether `shard` belongs to another replication group. That is assumed while a server of this group reports
-    /// membership in the different shard that this sentinel has stored.
+    /// Whether the in-sync set `shard` belongs to a replication group other than that of the master `name`. That is
+    /// assumed if this sentinel has stored a different shard for `name`, and a server of the group reports that it is
+    /// in the stored shard's set.
     pub fn is_foreign(&self, name: &str, shard: &str) -> bool {
         let Some((master, own)) =
             self.masters.get(name).and_then(|master| Some((master, master.in_sync_shard.as_ref()?)))

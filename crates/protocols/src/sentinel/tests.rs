@@ -41,18 +41,19 @@ struct World {
     /// Sentinels that are partitioned from all other nodes.
     cut: Vec<usize>,
     servers: BTreeMap<u16, Server>,
-    /// The port that a link of a sentinel leads to.
+    /// For each sentinel index and link number, the port that the link is connected to.
     links: BTreeMap<(usize, u64), u16>,
     subscribers: Vec<(u16, usize, LinkId)>,
-    /// The events of each sentinel: name and text.
+    /// The emitted events, each as the sentinel's index, the event's name and its text.
     events: Vec<(usize, String, String)>,
-    /// The scripts that each sentinel has started.
+    /// The started scripts, each as the sentinel's index and the script's arguments.
     scripts: Vec<(usize, Vec<String>)>,
     killed_scripts: usize,
     saves: usize,
     has_full_disk: bool,
     resolver: Resolver,
-    /// Hostnames that lead to a server whatever the port. Server N then has the address 10.0.0.N.
+    /// Mock DNS records. Each maps a hostname to server N, whatever the port. That server then has the IP address
+    /// 10.0.0.N.
     records: BTreeMap<&'static str, u8>,
     lookups: usize,
 }

@@ -19,7 +19,7 @@ pub struct MessageFlags(pub u8);
 impl MessageFlags {
     /// The sender has paused writes, so its offset is final.
     pub const PAUSED: MessageFlags = MessageFlags(1);
-    /// A vote is asked for although the master may be up.
+    /// The sender requests a vote even though its master may not have failed.
     pub const FORCE_ACK: MessageFlags = MessageFlags(2);
     /// The sender understands extensions, and may have sent some.
     pub const EXTENSIONS: MessageFlags = MessageFlags(4);
@@ -121,7 +121,8 @@ impl Header {
         Ok((header, Counts { gossip, extensions }))
     }
 
-    /// Writes the header of a message of this kind. Its total length is left zero.
+    /// Writes the header of a message of this kind. The packet's total length is written as zero, for the caller to
+    /// fill in.
     pub(super) fn emit(&self, kind: u16, counts: Counts, out: &mut Vec<u8>) {
         out.extend_from_slice(SIGNATURE);
         put_u32(out, 0);

@@ -84,13 +84,13 @@ impl StatusFlags {
     }
 }
 
-/// The status of a Russet node. All of it is empty in packets of other servers.
+/// The status of a Russet node. All fields are empty in packets from Redis and Valkey.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub(crate) flags: StatusFlags,
-    /// The sender's process.
+    /// The run ID of the sender's process.
     pub(crate) run: Option<RunId>,
-    /// The master's process that `MASTER_EXITED` or a request for votes refers to.
+    /// The run ID of the master process that `MASTER_EXITED` or a request for votes refers to.
     pub(crate) master_run: Option<RunId>,
 }
 

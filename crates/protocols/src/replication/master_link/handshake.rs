@@ -12,13 +12,13 @@ use super::{MARK_BYTES, Master, Phase, Step, parse_offset, write_request};
 /// The replica's parameters for the handshake.
 #[derive(Clone, Debug, Default)]
 pub struct Greeting {
-    /// masteruser.
+    /// The value of `masteruser`.
     pub user: Vec<u8>,
-    /// masterauth.
+    /// The value of `masterauth`.
     pub password: Vec<u8>,
     /// The port on which clients reach this server.
     pub port: u16,
-    /// replica-announce-ip.
+    /// The value of `replica-announce-ip`.
     pub announced_ip: Vec<u8>,
     /// The Valkey version to announce, which tells the master what RDB format this replica can load.
     pub version: &'static str,
@@ -26,13 +26,13 @@ pub struct Greeting {
     pub replid: String,
     /// This replica's replication offset; None requests a full sync.
     pub offset: Option<ReplOffset>,
-    /// Is the other server asked to become a master?
+    /// Is this handshake part of FAILOVER, so that PSYNC asks the other server to become a master?
     pub is_failover: bool,
-    /// Does this server offer dual-channel sync, in Redis's protocol and in Valkey's?
+    /// Whether this server offers dual-channel sync in Redis's protocol, and whether it offers it in Valkey's.
     pub second_connection: (bool, bool),
     /// What this replica does if the master has lost data.
     pub offers: Offers,
-    /// Set in cluster mode.
+    /// The node IDs and settings to send in cluster mode. None outside cluster mode.
     pub cluster: Option<ClusterGreeting>,
     /// The offer to take part in synchronous replication.
     pub introduction: Introduction,
@@ -158,7 +158,8 @@ impl Master {
         }
     }
 
-    /// Checks that the master's address still belongs to the master, or outside a cluster to the shard of the in-sync set.
+    /// Asks the server at the master's address to confirm that it is the expected cluster node or, outside a cluster,
+    /// that it belongs to this replica's shard. If no check is needed, requests the sync directly.
     fn identify(&mut self, greeting: &Greeting) -> Step {
         if self.early.way.is_some() {
             return self.ask(greeting);
@@ -227,8 +228,8 @@ impl Master {
     }
 
     /// Whether to refuse this PSYNC reply because it would replace an in-sync member's data with that of a server that
-    /// may belong to another shard. An older-version master of the same shard cannot confirm its shard either, but soon
-    /// drops this replica from the set.
+    /// may belong to another shard. An older-version master of the same shard cannot confirm its shard either, but it
+    /// soon drops this replica from the in-sync set, after which the sync is accepted.
     fn refuses_full_sync(&mut self, line: &str, greeting: &Greeting) -> bool {
         let is_full_sync = line.starts_with('+') && !line.starts_with("+CONTINUE");
         if !(is_full_sync && self.is_unconfirmed && greeting.is_member) {
@@ -305,13 +306,13 @@ impl Master {
             }
             Some("+DUALCHANNELSYNC") if self.early.way.is_none() => Some(self.split(Some(Way::Valkey))),
             Some(word) if word.starts_with("$ENDOFF:") => Some(self.ask_for_stream(line)),
-            // Only valid in reply to a request for a partial resync.
+            // `+CONTINUE` is valid only in reply to a request for a partial resync.
             Some("+CONTINUE") if greeting.offset.is_some() && self.early.way.is_none() => {
                 log::notice("Successful partial resynchronization with master.");
                 self.phase = Phase::Connected;
                 Some(Step::Continue(words.next().filter(|replid| replid.len() == 40).map(str::to_owned)))
             }
-            // The master cannot serve for now.
+            // The master is temporarily unable to serve a sync.
             Some("-NOMASTERLINK" | "-LOADING" | "-MASTERDOWN") => {
                 log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
                 Some(Step::GiveUp)

@@ -12,7 +12,7 @@ use crate::base::time::MonoTime;
 #[derive(Debug, Default)]
 pub struct Follower {
     latest: Option<Latest>,
-    /// The offset and stamp of the last acknowledgement.
+    /// The replication offset and the heartbeat timestamp in the last acknowledgement that was sent.
     sent: Option<(ReplOffset, u64)>,
     /// For each master: the term in which this node granted it a lease, and when the lease expires.
     leases: BTreeMap<CopyId, (Term, MonoTime)>,
@@ -58,7 +58,8 @@ impl Follower {
         self.latest.filter(|latest| latest.master == master).map(|latest| latest.at)
     }
 
-    /// Ends the lease granted to a former master, which has introduced itself as a replica and knows of this term.
+    /// Ends the lease granted to the former master `master`, which has introduced itself as a replica. The lease stays
+    /// if its term is higher than `promised`, the term that the former master has promised.
     pub fn release(&mut self, master: CopyId, promised: Term) {
         if self.leases.get(&master).is_some_and(|(term, _)| *term <= promised) {
             self.leases.remove(&master);

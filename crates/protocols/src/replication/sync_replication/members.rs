@@ -36,8 +36,8 @@ struct Peer {
     heard_at: MonoTime,
     /// Whether the committed or the proposed record lists this replica as a member.
     is_listed: bool,
-    /// Set while the master waits for this replica although the record does not list it yet. It holds the offset that
-    /// was committed without the replica.
+    /// Set while the master waits for this replica although the record does not list it yet. The value is the offset up
+    /// to which writes were committed without the replica.
     joins_from: Option<ReplOffset>,
     /// The time from which the replica's lag is measured.
     waited_since: MonoTime,
@@ -72,8 +72,8 @@ impl Members {
         }
     }
 
-    /// Commits the oldest batch if all awaited replicas have acknowledged it. Returns its epoch, and when it was
-    /// pushed.
+    /// Commits the oldest batch if every replica that the master waits for has acknowledged it. Returns the batch's
+    /// epoch, and the time that was given to `push`.
     pub fn poll_commit(&mut self) -> Option<(CommitEpoch, MonoTime)> {
         let end = self.batches.front()?.end;
         let has_batch = |peer: &Peer| peer.acknowledged.is_some_and(|offset| offset >= end);
@@ -173,7 +173,7 @@ impl Members {
         self.peers.get(&copy).is_some_and(|peer| peer.acknowledged.is_some() && now.since(peer.heard_at) <= REPLACED_US)
     }
 
-    /// The replicas that the master does not wait for, however far behind they are.
+    /// The replicas whose acknowledgements the master does not wait for. They are included however far they lag.
     pub fn outsiders(&self) -> impl Iterator<Item = Member> {
         let outsiders = self.peers.iter().filter(|(_, peer)| !peer.is_waited_for() && peer.target.is_some());
         outsiders.map(|(copy, peer)| Member { copy: *copy, address: peer.address.clone() })

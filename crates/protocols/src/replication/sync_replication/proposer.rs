@@ -1,9 +1,10 @@
-//! How a master takes its shard's record and changes it: Paxos over one register, whose value names its own voters.
+//! How a master takes ownership of its shard's in-sync record and changes it. The protocol is Paxos over one register,
+//! whose value, the record, lists its own voters.
 //!
 //! The master first surveys the voters, which does not disrupt the current master. If it is a member of the newest
 //! record, it collects promises for a new term, and stores that record again under the term. From then on it proposes
-//! one change at a time. A master that is not a member does the same if a member sponsors it, and adds itself to the
-//! record.
+//! one change at a time. A master that is not a member does the same if it has all the data of a member (its
+//! `Sponsor`), and adds itself to the record.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,8 @@ pub struct Answer {
     pub sentinel: Option<SentinelView>,
 }
 
-/// An in-sync member whose data a master has in full, whether or not the master had to copy it from that member.
+/// A member of the in-sync set whose data this master has in full, whether or not the master had to copy it. Having a
+/// sponsor allows a master outside the set to take ownership of the record.
 #[derive(Clone, Copy, Debug)]
 pub struct Sponsor {
     pub copy: CopyId,
@@ -107,7 +109,8 @@ impl Proposer {
         self.forced_at = Some(now);
     }
 
-    /// Counts a reply, whose register the caller has merged into its own.
+    /// Records the reply of the voter `name`. The caller must already have merged the reply's register into this node's
+    /// register.
     pub fn handle_answer(&mut self, name: &str, mut answer: Answer) {
         if let Some(earlier) = self.answers.get(name).filter(|earlier| earlier.store == answer.store) {
             (answer.promised, answer.version) =
@@ -116,12 +119,13 @@ impl Proposer {
         self.answers.insert(name.to_owned(), answer);
     }
 
-    /// Forgets the answers of the nodes that `keeps` rejects, such as one that has restarted.
+    /// Forgets the answers of the nodes that `keeps` rejects, such as a node that has restarted.
     pub fn retain_answers(&mut self, keeps: impl Fn(&str, &Answer) -> bool) {
         self.answers.retain(|name, answer| keeps(name, answer));
     }
 
-    /// Advances as far as the answers allow. Returns what to merge into this node's register, if anything.
+    /// Advances the proposer's phase as far as the voters' answers allow. Returns a `Register` that the caller must
+    /// merge into this node's register, if there is a change.
     pub fn advance(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
         if self.term().is_some_and(|term| register.promised > term) {
             let forced_at = self.forced_at;
@@ -223,11 +227,11 @@ impl Proposer {
         }
     }
 
-    /// Proposes `wanted` as the successor of the committed record, if it differs and no proposal is open. Returns what to merge
-    /// into this node's register.
+    /// Proposes `wanted` as the successor of the committed record, if it differs and no proposal is open. Returns a
+    /// `Register` that the caller must merge into this node's register.
     ///
-    /// A quorum must answer a survey first. An isolated master would otherwise store a record without its replicas, which
-    /// disqualifies them if it spreads.
+    /// A quorum must answer a survey first. An isolated master would otherwise store a record without its replicas,
+    /// which would disqualify them from promotion once it reached the voters.
     pub fn propose(&mut self, now: MonoTime, mut wanted: Record) -> Option<Register> {
         let version = self.committed().filter(|_| self.proposed().is_none())?.version;
         if self.committed() == Some(&wanted) {
@@ -250,8 +254,8 @@ impl Proposer {
         Some(Register { promised: version.term, record: Some(wanted) })
     }
 
-    /// Moves a record's voters one step toward the current electors, by joint consensus: first both lists are required,
-    /// then only the new one.
+    /// Moves a record's voters one step toward the current electors, by joint consensus: first a quorum needs a
+    /// majority of both `voters` and `next_voters`, then only of the new list.
     pub fn follow_electors(&self, record: &mut Record, electors: &[Elector]) {
         if !record.next_voters.is_empty() {
             record.voters = std::mem::take(&mut record.next_voters);
@@ -316,7 +320,7 @@ impl Proposer {
         self.asking_since.is_some_and(|since| self.has_heard(record, since))
     }
 
-    /// Has a quorum answered since this time?
+    /// Has a quorum of the voters of `record` answered at or after `since`?
     pub fn has_heard(&self, record: &Record, since: MonoTime) -> bool {
         record.has_quorum(|voter| self.answer_of(voter).is_some_and(|answer| answer.at >= since))
     }
@@ -345,8 +349,8 @@ impl Proposer {
         self.answers.get(&voter.name).filter(|answer| answer.store == voter.store)
     }
 
-    /// Whether every elector has given a wanted answer. A shard's first record needs all electors, because no quorum is
-    /// defined without a record.
+    /// Whether every elector has given an answer that `is_wanted` accepts. A shard's first record needs all electors,
+    /// because no quorum is defined without a record.
     fn have_all(&self, electors: &[Elector], is_wanted: impl Fn(&Answer) -> bool) -> bool {
         !electors.is_empty() && self.answering(electors, is_wanted).len() == electors.len()
     }

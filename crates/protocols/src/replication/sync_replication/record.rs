@@ -83,7 +83,7 @@ pub struct Register {
 }
 
 impl Voter {
-    /// The name of the node or sentinel with this id.
+    /// The voter name of the node or sentinel with this ID: the ID's first 16 bytes.
     pub fn name_of(id: &str) -> &str {
         id.get(..16).unwrap_or(id)
     }
@@ -123,7 +123,7 @@ impl Register {
         self.record.as_ref().map(|record| record.version)
     }
 
-    /// Merges the newer fields of `other`. True if anything changed.
+    /// Merges the newer fields of `other`. Returns true if anything changed.
     pub fn merge(&mut self, other: &Register) -> bool {
         let before = (self.promised, self.version());
         if other.version() > self.version() {

@@ -1,4 +1,5 @@
-//! The content of a node's state file: its identities, the proof of its data, and its registers. The format is JSON.
+//! The content of a node's state file: its `StoreId` and `CopyId`, the `Proof` that its data files are complete, and
+//! its registers. The format is JSON.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub struct Stored {
     format: u32,
     pub store: StoreId,
     pub copy: CopyId,
-    /// The proof of the node's data, which keeps `copy` valid across a restart.
+    /// Identifies the data files that hold every acknowledged write, which keeps `copy` valid across a restart.
     pub proof: Option<Proof>,
     /// This node's shard. In a cluster it is the shard id; under Sentinel it is random.
     pub shard: String,
@@ -27,7 +28,7 @@ pub struct Stored {
 /// The data files that hold every write which this node has acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Proof {
-    /// An AOF that has reached this point. The node acknowledges only what it has fsynced.
+    /// An AOF that has reached at least this position. The node acknowledges only what it has fsynced.
     AofAlways(AofMark),
     /// An AOF with this base and at least this size, after a shutdown.
     AofClosed(AofMark),
@@ -71,7 +72,8 @@ impl Stored {
         self.registers.get(&self.shard).unwrap_or(EMPTY)
     }
 
-    /// Merges a register into that of a shard. True if the file must be written.
+    /// Merges `other` into the stored register of `shard`. Returns true if that changed the register, so that the state
+    /// file must be written.
     pub fn merge(&mut self, shard: &str, other: &Register) -> bool {
         match self.registers.get_mut(shard) {
             Some(register) => register.merge(other),

@@ -1,4 +1,5 @@
-//! The messages of synchronous replication. Those with records are JSON; the frequent ones are short lines.
+//! The messages of synchronous replication. Messages that carry in-sync records are JSON; the frequent messages are
+//! short lines of text.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +35,7 @@ pub enum Kind {
         is_excluded: bool,
     },
     Reply(Option<SentinelView>),
-    /// The sender has imported this slot key by key, and asks its owner to offer it.
+    /// The sender has imported this slot key by key, and asks the slot's owner to offer it in a `Transfer`.
     SlotRequest(u16),
 }
 
@@ -81,8 +82,8 @@ pub struct Introduction {
     pub promised: Term,
     /// May the replica be promoted without an operator?
     pub is_eligible: bool,
-    /// A checksum of the slots that the master must own. If it is set, a master that has all of this replica's data may
-    /// rely on `copy` and `promised`. Older releases omit the field.
+    /// If set, a master that has all of this replica's data may use the replica as its `Sponsor`, relying on `copy` and
+    /// `promised`. The value is a checksum of the slots that such a master must own. Older releases omit the field.
     pub sponsored_slots: Option<u64>,
 }
 
