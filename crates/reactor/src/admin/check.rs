@@ -52,8 +52,8 @@ pub const CODES: [&str; 30] = [
     "not-checked",
 ];
 
-/// This key exists while a restore is incomplete, and holds the fingerprint of its files. It allows the same restore to
-/// be repeated although the cluster already has keys.
+/// The name of a key that exists while a restore is incomplete, and holds the fingerprint of the files being restored.
+/// The key allows the same restore to be repeated although the cluster already has keys.
 pub const RESTORE_MARKER: &str = "russet:restore-in-progress";
 
 const LAG_BYTES_MAX: u64 = 16 << 20;

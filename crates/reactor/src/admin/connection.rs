@@ -39,7 +39,8 @@ pub struct Connection {
     /// How long a read or write may make no progress before it fails.
     pub timeout: Duration,
     pub(crate) reply_bytes_max: usize,
-    /// A token that is dropped with the connection, so that a connector can count its open connections.
+    /// A reference that is dropped with the connection, so that a connector can count its open connections by the
+    /// reference count.
     pub reservation: Option<Arc<()>>,
     /// Called with the size of each allocation for replies. An error aborts the read.
     pub(crate) on_allocate: Option<AllocationHook>,
@@ -81,7 +82,7 @@ impl Connection {
         self.reply().await
     }
 
-    /// Sends encoded requests. Their replies must fit into the node's output buffer.
+    /// Sends encoded requests. No reply is read meanwhile, so all their replies must fit into the node's output buffer.
     pub async fn send(&mut self, requests: &[u8]) -> Result<()> {
         for chunk in requests.chunks(16 * CHUNK_BYTES) {
             let written = timeout(self.timeout, self.stream.write_all(chunk)).await;

@@ -21,8 +21,8 @@ pub fn obstacles(all: &[&Settings<'_>]) -> Vec<String> {
         settings.node.member.master_id.clone().unwrap_or_else(|| settings.node.id().to_owned())
     };
     let mut found = Vec::new();
-    // Nodes with equal credentials get the same result, so only two of them are checked. Two are enough to cover every
-    // target, including each other.
+    // Nodes with equal credentials get the same result, so the proxy connections of only two such nodes are checked.
+    // Two are needed because a node is not checked against itself.
     let mut proxies: Vec<&Settings<'_>> = Vec::new();
     for from in all {
         let peers = || all.iter().filter(|to| to.node.id() != from.node.id());

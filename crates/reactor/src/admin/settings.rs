@@ -73,7 +73,7 @@ impl<'a> Settings<'a> {
         let masterauth = reply.elements().as_chunks().0.iter().find(|[name, _]| name.bytes() == b"masterauth");
         let masterauth = masterauth.map(|[_, value]| value.bytes().to_vec()).unwrap_or_default();
         let mut config = Fields::parse(&reply);
-        // A server without this directive evicts from every database.
+        // A server that lacks this directive evicts from every database, which is what the empty value means.
         config.0.entry("maxmemory-exempt-databases".to_owned()).or_default();
         let mut users = Fields::default();
         for line in client.call(&node.address, &["ACL", "LIST"]).await?.elements().iter().map(FrameExt::text) {

@@ -51,7 +51,7 @@ pub struct SyncStatus {
     /// INFO's `sync_replication_state`.
     pub state: String,
     pub(crate) reason: String,
-    /// The addresses of the in-sync set.
+    /// The addresses of the members of the in-sync set.
     pub set: Vec<String>,
     /// Null unless the node is a master that has committed writes recently.
     pub commit_p50_usec: Option<u64>,

@@ -12,7 +12,7 @@ use crate::base::slot::Slot;
 use crate::cluster::slots::SlotSet;
 
 pub struct Survey {
-    /// Sorted by address.
+    /// All nodes of the cluster, sorted by address.
     pub nodes: Vec<Node>,
 }
 
@@ -75,7 +75,7 @@ impl Survey {
         self.masters().fold(all_slots(), |slots, node| slots.without(&node.member.slots))
     }
 
-    /// Is this a replica whose shard has an in-sync set, and which is not known to be in it?
+    /// Is `replica` a replica whose shard has an in-sync set, but which is not known to be a member of that set?
     pub fn is_outside_in_sync_set(&self, replica: &Node) -> bool {
         let has_set = |node: &Node| !node.info.text("sync_replication_set").is_empty();
         !replica.member.is_master()
@@ -83,7 +83,8 @@ impl Survey {
             && (has_set(replica) || self.master_of(replica).is_some_and(has_set))
     }
 
-    /// How far a connected replica is behind its master.
+    /// How many bytes of the replication stream `replica` is behind its master. None if its link is down or its master
+    /// is unreachable.
     pub fn lag_bytes(&self, replica: &Node) -> Option<u64> {
         let master = self.master_of(replica).filter(|master| master.error.is_none() && replica.is_link_up())?;
         Some(master.info.number("master_repl_offset").saturating_sub(replica.info.number("slave_repl_offset")))
@@ -144,7 +145,8 @@ impl Node {
 
     async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
         let mut result = Node::query_expecting(client, &member.address, &member.id).await;
-        // The seed address is only the fallback, because it may belong to a load balancer.
+        // If the seed node is unreachable at its own address, try the seed address. That address is only the fallback,
+        // because it may belong to a load balancer.
         if result.is_err() && member.has_flag("myself") && *seed != member.address {
             result = Node::query_expecting(client, seed, &member.id).await;
         }

@@ -16,7 +16,7 @@ pub struct Member {
     pub id: String,
     pub address: Address,
     pub bus_port: u16,
-    /// From `cluster-announce-hostname`.
+    /// The node's `cluster-announce-hostname`, if it is set.
     pub hostname: Option<String>,
     flags: String,
     pub master_id: Option<String>,

@@ -21,8 +21,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Returns the caller to assume for one request. A local proxy or sidecar relays requests from anywhere, so the
-    /// address of a relayed request is unknown and must not count as loopback.
+    /// Returns the `Caller` to which access rules are applied for one request. A local proxy or sidecar relays requests
+    /// from anywhere, so the address of a relayed request is unknown and must not count as loopback.
     pub(super) fn for_request(mut self, headers: &HeaderMap) -> Caller {
         let is_relayed = !self.laddr.ip().is_loopback() || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
         if self.is_local() && is_relayed {

@@ -27,7 +27,7 @@ use crate::base::log;
 
 pub(super) const CONNECTIONS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 32 << 10;
-/// The timeout for the TLS handshake, and for receiving the head of each request.
+/// The timeout for the TLS handshake, and for receiving the request line and headers of each request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection is closed after a full period of this length without a new request. This frees a response that the
 /// client does not read.
@@ -70,8 +70,9 @@ impl Listeners {
             .unwrap_or(Poll::Pending)
     }
 
-    /// Registers a connection. At the limit, closes the oldest connection of the address that has the most. If new
-    /// connections were refused instead, idle ones could make the liveness probe fail and get the server killed.
+    /// Registers a connection. At the limit, closes the oldest connection of the IP address that has the most
+    /// connections. If new connections were refused instead, idle ones could make the liveness probe fail and get the
+    /// server killed.
     fn track(&self, ip: IpAddr, task: AbortHandle) {
         let connections = &mut lock(&self.0).connections;
         connections.retain(|(_, task)| !task.is_finished());

@@ -46,7 +46,7 @@ pub struct PendingClient {
     /// The browser's address.
     pub(crate) addr: SocketAddr,
     pub(crate) laddr: SocketAddr,
-    /// Receives the error line if the client is refused.
+    /// Reports to the console whether the client was admitted. A refusal carries the error line.
     pub(crate) admission: oneshot::Sender<Result<(), String>>,
 }
 

@@ -84,7 +84,7 @@ fn is_probe(request: &Request) -> bool {
     matches!(request.uri().path(), "/healthz" | "/readyz")
 }
 
-/// HAProxy's health checks use OPTIONS by default.
+/// Accepts GET and HEAD on every path. The probes also accept OPTIONS, which HAProxy's health checks use by default.
 fn allows_method(request: &Request) -> bool {
     let method = request.method();
     method == Method::GET || method == Method::HEAD || method == Method::OPTIONS && is_probe(request)

@@ -55,7 +55,8 @@ pub(super) struct Member {
     pub(super) is_master: bool,
     /// Does the node respond, and has it identified itself on an open bus link?
     pub(super) is_linked: bool,
-    /// Whether a scan of all keys includes the node. In a cluster, it includes only masters with slots.
+    /// Whether the console must query this node to scan all keys. In a cluster, that is true only for masters with
+    /// slots.
     pub(super) owns_keys: bool,
 }
 

@@ -14,7 +14,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of tracked addresses. Further remote addresses are refused until a window expires.
 const ADDRESSES_MAX: usize = 4096;
 
-/// The start of each address's window, and the failures since.
+/// For each address, the start of its rate-limit window and the number of failed logins since then.
 #[derive(Default)]
 pub(super) struct Throttle(BTreeMap<IpAddr, (Instant, u32)>);
 

@@ -77,7 +77,7 @@ fn changes(
             _ => {}
         }
         match (&old.master, &node.master) {
-            // CLUSTER RESET turns a replica into a master that knows no other node.
+            // This is not a failover: CLUSTER RESET turns a replica into a master that knows no other node.
             (Some(_), None) if before.len() > 1 && after.len() == 1 => {}
             (Some(master), None) => changes.push(("failover", format!("{address} replaced {master} as master"))),
             (_, Some(master)) if old.master != node.master => {

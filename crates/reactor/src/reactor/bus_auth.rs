@@ -34,7 +34,8 @@ const HELLO_PAYLOAD_BYTES: usize = NONCE_BYTES + 2 * TAG_BYTES;
 const SIGNATURE: &[u8; 4] = b"RSau";
 /// The maximum number of plaintext bytes in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 * 1024;
-/// Plaintext kept while the handshake is incomplete. At this bound the session accepts no more until the peer replies.
+/// The maximum number of plaintext bytes that are kept while the handshake is incomplete. At this limit, the session
+/// accepts no more until the peer replies.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// Random bytes that are used for one link only.
@@ -43,7 +44,7 @@ pub(super) type Nonce = [u8; NONCE_BYTES];
 /// The directives that govern bus authentication.
 #[derive(Clone, Default)]
 pub(super) struct Policy {
-    /// At most two, the preferred secret first.
+    /// The shared secrets: at most two, the preferred one first.
     secrets: Vec<Vec<u8>>,
     is_required: bool,
 }
@@ -53,7 +54,7 @@ impl Policy {
         Policy { secrets: Policy::secrets_of(config).cloned().collect(), is_required: config.cluster_bus_require_auth }
     }
 
-    /// Is this still the policy of this configuration?
+    /// Whether this policy still equals the bus authentication directives in `config`.
     pub(super) fn matches(&self, config: &Config) -> bool {
         self.is_required == config.cluster_bus_require_auth && Policy::secrets_of(config).eq(&self.secrets)
     }
@@ -70,7 +71,7 @@ impl Policy {
     }
 }
 
-/// Why a link is closed.
+/// Why a link's authentication failed, which closes the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuthError {
     NotOffered,
@@ -97,9 +98,9 @@ pub(super) struct Session {
     partial: Vec<u8>,
     /// Plaintext to send once the handshake is complete.
     held: Vec<u8>,
-    /// Bytes for the socket.
+    /// Bytes that are ready to be written to the socket.
     pub(super) outgoing: VecDeque<u8>,
-    /// Bytes for the bus protocol.
+    /// Received plaintext that the bus protocol has not read yet.
     pub(super) plaintext: VecDeque<u8>,
 }
 
@@ -134,7 +135,7 @@ impl Session {
         Session { policy, nonce, state: State::AwaitingHello, partial, held, outgoing, plaintext }
     }
 
-    /// Has the peer proven that it knows one of this policy's secrets?
+    /// Has the peer proven that it knows one of the secrets of `policy`?
     pub(super) fn is_authenticated_under(&self, policy: &Policy) -> bool {
         matches!(&self.state, State::Authenticated(keys) if policy.secrets.contains(&keys.secret))
     }
@@ -149,7 +150,8 @@ impl Session {
         if let State::Failed(error) = self.state { Some(error) } else { None }
     }
 
-    /// Queues plaintext for the peer. Returns false, and queues nothing, if it must wait for the handshake.
+    /// Queues plaintext for the peer. Returns false, and queues nothing, if the caller must wait for the handshake to
+    /// complete.
     pub(super) fn send(&mut self, bytes: &[u8]) -> bool {
         match &mut self.state {
             State::Authenticated(keys) => keys.sending.seal(bytes, &mut self.outgoing),
@@ -235,7 +237,8 @@ impl Session {
 
     fn handle_accept(&mut self, input: &[u8]) -> Result<Option<usize>, AuthError> {
         if !may_start_with(input, SIGNATURE) {
-            // The peer has read the plaintext that followed HELLO.
+            // The peer did not reply with ACCEPT, so it has processed the plaintext that followed HELLO. The held copy
+            // must not be sent again.
             self.held.clear();
             return self.continue_unauthenticated(AuthError::NotOffered).map(|()| Some(0));
         }
@@ -430,13 +433,14 @@ mod tests {
                 assert!(fresh.error().is_some() && fresh.plaintext.is_empty());
             }
         }
-        // The initiator's record: reflected to itself, and delivered to the responder a second time.
+        // A record from the initiator must be rejected both when it is reflected to the initiator, and when it is
+        // delivered to the responder a second time.
         let record = &wire[0][wire[0].len() - (2 + message.len() + aead::MAX_TAG_LEN)..];
         for end in &mut ends {
             end.handle_received(record);
             assert_eq!((end.error(), end.plaintext.len()), (Some(AuthError::Corrupt), message.len()));
         }
-        // The tag of ACCEPT, returned as PROOF.
+        // The responder must reject the tag of its own ACCEPT when that tag is returned as PROOF.
         let mut responder = Session::responder(policy, [2; _]);
         responder.handle_received(&wire[0][..hello_prefix().len() + HELLO_PAYLOAD_BYTES]);
         responder.handle_received(&[SIGNATURE, &wire[1][SIGNATURE.len() + NONCE_BYTES..][..TAG_BYTES]].concat());

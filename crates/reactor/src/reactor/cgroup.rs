@@ -56,7 +56,8 @@ impl Mount {
         Some(Mount { is_unified, root: paths.next()?, point: paths.next()? })
     }
 
-    /// The directory of the cgroup on a line of /proc/self/cgroup, if the line is about this hierarchy.
+    /// The directory of the cgroup that `line`, a line of /proc/self/cgroup, names. None if the line describes another
+    /// hierarchy.
     fn directory_of(&self, line: &str) -> Option<PathBuf> {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         let is_meant = if self.is_unified { controllers.is_empty() } else { has_memory(controllers) };

@@ -28,7 +28,7 @@ const REPORT_STACK_BYTES: usize = 1 << 20;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(true);
 static EXITS_ON_PANIC: AtomicBool = AtomicBool::new(false);
-/// The thread that reports a fatal crash; zero if there is none.
+/// The ID of the thread that is reporting a fatal crash; zero if there is none.
 static CRASHED_THREAD: AtomicU32 = AtomicU32::new(0);
 /// Signal handlers start on an alternate stack that is too small for resolving symbols, and switch to this one.
 static REPORT_STACK: Mutex<Option<DefaultStack>> = Mutex::new(None);
@@ -130,7 +130,7 @@ fn write_report(log_cause: impl FnOnce()) {
     emergency(format_args!("=== RUSSET BUG REPORT END ==="));
 }
 
-/// Addresses in the form that addr2line takes.
+/// Formats return addresses in the form that addr2line takes.
 struct Offsets<'a>(&'a [usize]);
 
 impl fmt::Display for Offsets<'_> {

@@ -10,7 +10,8 @@ use super::sys;
 /// File descriptors reserved for links beyond the expected ones: the link to the master, links to a joining node, and
 /// links that are being replaced.
 const SPARE_LINKS: usize = 4;
-/// The limit is raised by this much more where possible, for outbound links that are opened later.
+/// Where possible, the open-file limit is raised by this many descriptors more than needed, for outbound links that are
+/// opened later.
 const HEADROOM: u64 = 1024;
 
 /// Is there a descriptor for another client while `links` links are open?
@@ -26,7 +27,8 @@ pub(super) fn admits_link(server: &Server, links: usize) -> bool {
     links < reserved_links(server) || fits(server, links + 1)
 }
 
-/// Is there a descriptor for another link of the proxy port, without using those of the bus?
+/// Is there a descriptor for another link of the proxy port, without using the descriptors reserved for the cluster
+/// bus?
 pub(super) fn admits_proxy_link(server: &Server, links: usize) -> bool {
     fits(server, links + reserved_links(server) + 1)
 }

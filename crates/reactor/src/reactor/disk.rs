@@ -31,7 +31,7 @@ struct Locked {
 }
 
 impl Locked {
-    /// Whether the path still refers to this file.
+    /// Whether `path` still refers to the open file, rather than to nothing or to a new file.
     fn is_in_place(&self) -> bool {
         let number = |facts: io::Result<fs::Metadata>| facts.map(|facts| (facts.dev(), facts.ino())).ok();
         let ours = number(self.file.metadata());
@@ -126,8 +126,8 @@ impl Disk for RealDisk {
     }
 
     fn unlink(&self, path: &Path) -> io::Result<Unlinked> {
-        // The path may name anything: O_NONBLOCK avoids waiting for the other end of a pipe, O_NOFOLLOW avoids
-        // following a link. A file that cannot be opened is removed anyway.
+        // The path may name any kind of file. O_NONBLOCK avoids waiting for the other end of a pipe, and O_NOFOLLOW
+        // avoids following a symbolic link. A file that cannot be opened is removed anyway.
         let held = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW).open(path);
         fs::remove_file(path)?;
         Ok(Box::new(held.ok()))
@@ -164,14 +164,14 @@ impl Disk for RealDisk {
                 Err(TryLockError::Error(_)) => return Ok(None),
                 Err(TryLockError::WouldBlock) => {
                     let mut owner = String::new();
-                    // Even if the owner's name cannot be read, the file is locked.
+                    // A read error is ignored: the file is locked even if the owner's name cannot be read.
                     let _ = file.take(OWNER_BYTES_MAX).read_to_string(&mut owner);
                     return Err(owner);
                 }
             }
             let mut locked = Locked { file, path: path.to_owned() };
             if locked.is_in_place() {
-                // The owner's name is only for messages; the lock works without it.
+                // A write error is ignored: the owner's name is used only in messages, and the lock works without it.
                 let _ = locked.file.set_len(0).and_then(|()| locked.file.write_all(owner.as_bytes()));
                 return Ok(Some(Box::new(locked)));
             }

@@ -43,7 +43,7 @@ pub struct Clock {
 
 struct ClockState {
     start: Instant,
-    /// Cycles per microsecond; zero if the counter cannot be trusted.
+    /// The rate of the CPU's cycle counter, in cycles per microsecond; zero if the counter cannot be trusted.
     cycles_per_us: u64,
     /// The last reading of the system clock, in microseconds. The next field is the cycle counter's value at that
     /// moment.
@@ -158,7 +158,7 @@ pub struct RealHost {
     pub(super) title: Option<Title>,
     /// Answers the pings of other nodes while the event loop is busy.
     pub(super) ping_responder: Arc<PingResponder>,
-    /// The running child processes, each with its number.
+    /// The running child processes, each with the number by which the node refers to it.
     pub(super) programs: Vec<(u64, Child)>,
     pub(super) is_replica: bool,
     /// The cgroup's state, as last read by `memory_limit`.
@@ -174,8 +174,9 @@ impl RealHost {
     fn listen(&mut self, kind: Kind, config: &Config) -> io::Result<()> {
         let mut changes = self.changes.borrow_mut();
         changes.has_new_listeners = true;
-        // Listeners on the wanted port are closed first: those of this kind, because a wildcard address overlaps a
-        // specific one, and those of the other kind if they are about to move to another port.
+        // Close the listeners on the wanted port before binding. Listeners of the same kind must close because a
+        // wildcard address overlaps a specific one. Listeners of the other kind (TCP or TLS) close only if they are
+        // about to move to another port.
         let leaves = |listener: &Listener| {
             matches!(listener.kind(), Kind::Tcp | Kind::Tls)
                 && kind.ports(config).contains(&listener.port())
@@ -238,7 +239,7 @@ impl Host for RealHost {
         };
         let result = write(&temp);
         if result.is_err() {
-            // The temporary file may not exist. The caller gets the first error.
+            // Ignore a failure to remove the temporary file, which may not exist. The caller gets the original error.
             let _ = fs::remove_file(&temp);
         }
         result
@@ -411,7 +412,7 @@ impl Host for RealHost {
         // Resolve on a separate thread, because the system resolver may be slow and cannot be cancelled.
         let lookup = super::threads::spawn("resolver", move || {
             let found = (name.as_str(), 0).to_socket_addrs().ok().and_then(|mut found| found.next());
-            // The caller may have stopped waiting.
+            // A send error is ignored, because the caller may have stopped waiting.
             let _ = sender.send(found.map(|address| address.ip()));
         });
         lookup.ok()?;
@@ -451,7 +452,7 @@ impl Host for RealHost {
         let Some(config) = config.downcast_ref() else { return };
         for kind in [Kind::Tcp, Kind::Tls] {
             if self.changes.borrow().listeners.iter().all(|listener| listener.kind() != kind) {
-                // A failure is logged.
+                // The result is ignored, because `listen` logs a failure.
                 let _ = self.listen(kind, config);
             }
         }
@@ -468,7 +469,7 @@ static OOM_SCORE_BEFORE: Mutex<Option<i32>> = Mutex::new(None);
 
 /// Turns the allocator's background thread, which returns unused memory, on or off. A failure is logged.
 pub(super) fn set_background_thread(config: &Config) {
-    // On macOS the control does not exist, and the event loop returns the memory.
+    // Ignore `NotFound`: on macOS, jemalloc has no background thread, and the event loop returns unused memory instead.
     if let Err(error) = alloc::set_background_thread(config.jemalloc_bg_thread)
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -535,7 +536,7 @@ mod tests {
             us: Cell::new(1),
             cycles: Cell::new(cycles),
         };
-        // The counter was far behind, or has started again from zero.
+        // Simulate a cycle counter that has jumped far ahead, and one that has gone backwards, as after a reset.
         for cycles in [sys::cycles().wrapping_sub(u64::MAX / 2), sys::cycles().wrapping_add(1 << 40)] {
             let clock = Clock { state: Rc::new(state(cycles)) };
             let first = clock.mono_us();

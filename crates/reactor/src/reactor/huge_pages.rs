@@ -12,7 +12,8 @@ const HEAP_BYTES_MIN: usize = 128 << 20;
 /// Huge pages are allowed while resident memory exceeds allocated memory by at most an eighth plus this many bytes.
 /// Beyond that, the kernel would make the gaps left by deleted keys resident again.
 const SLACK_BYTES: usize = 32 << 20;
-/// Huge pages are allowed only while an eighth of the process's memory limit is free, and at least this many bytes.
+/// Huge pages are allowed only while an eighth of the process's memory limit is free, and the free memory is at least
+/// this many bytes.
 const HEADROOM_MIN: usize = 96 << 20;
 /// Returning an unused page to the kernel splits the huge page around it, so up to `1 / UNUSED_DIVISOR` of the heap is
 /// kept for reuse.
@@ -71,7 +72,8 @@ impl HugePages {
         if self.decide(now_us, limit, sample) != was_allowed {
             sys::allow_huge_pages(self.is_allowed);
         }
-        // The threshold for retaining unused pages again is lower, so that a decay that has started can make progress.
+        // Once the allocator has begun to return unused pages, it resumes keeping them only at half the threshold, so
+        // that its decay can make progress.
         let unused_max = sample.used / UNUSED_DIVISOR / if self.keeps_unused { 1 } else { 2 };
         let keeps_unused = self.is_allowed && alloc::dirty_bytes() <= unused_max;
         if std::mem::replace(&mut self.keeps_unused, keeps_unused) != keeps_unused {

@@ -27,7 +27,7 @@ const LONG_YIELD_US: u64 = 1000;
 const YIELD_DIVISOR: u64 = 10;
 const YIELD_WINDOW_US: u64 = 500_000;
 
-/// The state that jobs and the loop share.
+/// The state that background jobs share with the event loop.
 pub(super) struct Jobs {
     /// Wakes the loop's poll.
     waker: Arc<mio::Waker>,
@@ -37,7 +37,7 @@ pub(super) struct Jobs {
     allows_scheduling_hints: bool,
 }
 
-/// Whether the loop's thread was woken.
+/// The wake-up state of the event loop's thread.
 #[derive(Default)]
 struct Woken {
     /// Set by the job that wakes the event loop's thread, and cleared by that thread after it has waited.
@@ -58,7 +58,7 @@ struct LastCpus {
 /// always yields would get only microseconds for each of that process's time slices.
 struct YieldBudget {
     start: Instant,
-    /// No thread yields before this time since `start`.
+    /// No thread yields until this many microseconds after `start`.
     resume_at_us: AtomicU64,
 }
 
@@ -88,8 +88,8 @@ impl YieldBudget {
     }
 }
 
-/// Records this thread's CPU, and returns whether the other thread was last seen on the same CPU. Without yielding, two
-/// busy threads on one CPU alternate in slices of several milliseconds.
+/// Records this thread's CPU in `own`, and returns whether it equals the CPU in `other`. If so, the caller should
+/// yield, because two busy threads on one CPU would otherwise alternate in slices of several milliseconds.
 fn meet(own: &AtomicUsize, other: &AtomicUsize) -> bool {
     let Some(cpu) = sys::current_cpu() else { return false };
     own.store(cpu + 1, Ordering::Relaxed);
@@ -97,7 +97,7 @@ fn meet(own: &AtomicUsize, other: &AtomicUsize) -> bool {
 }
 
 impl Jobs {
-    /// Jobs that wake the poll with this waker.
+    /// Creates the shared state. Jobs wake the event loop's poll with `waker`.
     pub(super) fn new(waker: mio::Waker) -> Jobs {
         let allows_scheduling_hints = sys::allows_scheduling_hints();
         Jobs {
@@ -182,7 +182,8 @@ impl Jobs {
 mod tests {
     use super::*;
 
-    /// The percentage of time that is lost by a thread that offers to yield after every 100 us of work.
+    /// The percentage of time that is lost by a thread that offers to yield after every 100 us of work, if each yield
+    /// takes `yield_us`.
     fn lost_percent(yield_us: u64) -> u64 {
         let (budget, mut now_us, mut lost_us) = (YieldBudget::new(), 0, 0);
         while now_us < 10_000_000 {

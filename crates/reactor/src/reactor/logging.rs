@@ -113,7 +113,7 @@ pub(super) fn start(config: &Config, role: Role) {
 /// standard error if the log file cannot be written.
 pub(super) fn emergency(message: fmt::Arguments<'_>) {
     let Some(destination) = DESTINATION.get() else { return };
-    // The last byte stays zero, for syslog.
+    // The buffer's last byte stays zero, because syslog needs a NUL-terminated string.
     let mut text_buffer = [0; EMERGENCY_BYTES_MAX + 1];
     let text = format_into(&mut text_buffer[..EMERGENCY_BYTES_MAX], message);
     let formats = FORMAT.try_lock().map_or((LogFormat::Legacy, LogTimestampFormat::Legacy), |formats| *formats);

@@ -77,7 +77,7 @@ impl PingResponder {
         self.has_acted.load(Ordering::Acquire)
     }
 
-    /// Called before the loop reads all links without waiting for poll events.
+    /// Clears `has_acted`. The event loop calls this before it reads all links without waiting for poll events.
     pub(super) fn take_over(&self) {
         self.has_acted.store(false, Ordering::Release);
     }

@@ -52,7 +52,8 @@ mod linux {
         child > 0 && unsafe { libc::waitpid(child, &mut status, 0) } == child && status == 0
     }
 
-    /// Limits the bytes that a TCP socket queues beyond its peer's window. Has no effect on other descriptors.
+    /// Limits the unsent bytes that a TCP socket queues beyond its peer's receive window (`TCP_NOTSENT_LOWAT`). Has no
+    /// effect on other descriptors.
     pub fn limit_unsent(fd: i32, bytes: i32) {
         let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
         // SAFETY: the pointer is to a live integer of that length.
@@ -65,7 +66,8 @@ mod linux {
         // SAFETY: the arguments are plain integers; zero names the calling thread. Lowering the priority is always
         // allowed, and a failure is harmless.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
-        // musl's `sched_setscheduler` always fails, and its `sched_param` has more fields than the kernel's one integer.
+        // Make the system call directly, because musl's `sched_setscheduler` always fails, and musl's `sched_param` has
+        // more fields than the kernel's one integer.
         let priority: libc::c_int = 0;
         // SAFETY: the pointer is to live parameters; zero names the calling thread. A failure is harmless.
         unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &priority) };
@@ -138,7 +140,8 @@ mod linux {
         byte_count(result as isize).map(drop)
     }
 
-    /// Puts references to `bytes` into a pipe, and returns how many fitted. The reader sees any later change to them.
+    /// Puts references to `bytes` into a pipe, and returns the number of bytes that fitted. The bytes are not copied,
+    /// so the pipe's reader sees any later change to them.
     pub fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
         let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         // SAFETY: the iovec describes live memory. The caller passes a pipe's write end, so the kernel only reads it.
@@ -153,7 +156,7 @@ mod linux {
         byte_count(unsafe { libc::splice(pipe.as_raw_fd(), no_offset, socket.as_raw_fd(), no_offset, count, flags) })
     }
 
-    /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. False if it fails.
+    /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. Returns false on failure.
     pub fn replace_pages(pages: &mut [u8]) -> bool {
         pages.len().is_multiple_of(sys::page_bytes())
             // SAFETY: the slice is borrowed exclusively and zeros are valid bytes. The call refuses an unaligned start, and the
@@ -194,7 +197,7 @@ mod linux {
                 .is_ok_and(|text| text.contains(" constant_tsc") && text.contains(" nonstop_tsc"))
     }
 
-    /// The kernel's id of this thread. That of the main thread equals the process id.
+    /// The kernel's id of this thread. The main thread's id equals the process id.
     pub fn thread_id() -> u32 {
         // SAFETY: the call takes no arguments and has no side effects.
         unsafe { libc::syscall(libc::SYS_gettid) as u32 }
@@ -418,7 +421,7 @@ mod portable {
         !(1..=0x10000).contains(&code)
     }
 
-    /// All time counts as user mode.
+    /// This thread's CPU seconds in kernel and user mode. The fallback reports all CPU time as user mode.
     pub(crate) fn thread_cpu_seconds() -> [f64; 2] {
         [0.0, sys::thread_cpu_us().unwrap_or(0) as f64 / 1e6]
     }

@@ -34,7 +34,7 @@ use super::supervisor::Supervisor;
 use super::title::Title;
 use super::{affinity, crash, logging, sys, tls};
 
-/// The server's name on error pages.
+/// The product name and version, as start-up errors and the start-up banner show them.
 pub const PRODUCT: &str = concat!("Russet ", env!("CARGO_PKG_VERSION"));
 /// Descriptors that are needed besides those of clients.
 pub(super) const RESERVED_FILES: u64 = 32;
@@ -134,7 +134,7 @@ fn start(
         (config.save, config.appendonly, config.cluster_enabled) = (Default::default(), false, false);
         config.save.0.clear();
     }
-    // `dir` is stored as an absolute path, because backup scripts ask for it.
+    // `dir` is stored as an absolute path, because backup scripts read it with CONFIG GET.
     let here = std::env::current_dir().map_err(|error| reason(&error))?;
     config.dir = Text(here.into_os_string().into_vec());
     let supervisor = Supervisor::find(config.supervised);
@@ -451,8 +451,8 @@ fn open_sockets(
     Ok((listeners, signals))
 }
 
-/// Makes a signal write its number into the stream. A SIGINT during a shutdown that a signal requested terminates the
-/// process immediately, because the loop may be busy with the last save.
+/// Makes a signal write its number to `writer`. If a signal has already requested a shutdown, a SIGINT terminates the
+/// process immediately, because the event loop may be busy with the final save.
 fn register_signal(
     signal: i32,
     writer: std::os::unix::net::UnixStream,
@@ -467,7 +467,7 @@ fn register_signal(
         while reader.read_exact(&mut byte).is_ok() {
             if shutting_down.swap(true, Ordering::Relaxed) && signal == libc::SIGINT {
                 log::warning("You insist... exiting now.");
-                // The file exists if the last save was being written.
+                // Remove the temporary RDB file, which exists if the final save was being written.
                 let _ = std::fs::remove_file(format!("temp-{}.rdb", std::process::id()));
                 sys::exit_at_once(1);
             }

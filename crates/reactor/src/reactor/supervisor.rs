@@ -1,5 +1,5 @@
 //! Notifies the supervisor that started this process when the server is ready. systemd is notified by a datagram, and
-//! upstart by the process stopping itself. The caller passes `name` on to INFO.
+//! upstart by the process stopping itself. INFO reports the result of `Supervisor::name`.
 
 use std::ffi::OsString;
 use std::io;
@@ -45,7 +45,8 @@ impl Supervisor {
         self.name() != "no"
     }
 
-    /// Announces that loading begins. Upstart considers a process ready when it stops itself, and then resumes it.
+    /// Notifies the supervisor that loading begins. Under upstart, the process stops itself with SIGSTOP; upstart then
+    /// considers it ready and resumes it.
     pub(super) fn begin(&self) {
         match self.name() {
             "upstart" => {

@@ -4,7 +4,7 @@ use crate::config::Config;
 
 use super::sys;
 
-/// The process title, and the values other than directives that its template can refer to.
+/// The process title, with the values that `proc-title-template` can refer to in addition to the directives.
 pub(super) struct Title {
     area: sys::TitleArea,
     /// The name under which the program was called.

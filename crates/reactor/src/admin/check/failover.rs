@@ -102,7 +102,8 @@ mod tests {
         Fields(pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect())
     }
 
-    /// The warnings for masters on these hosts, which all have these directives and INFO fields.
+    /// The failover warnings for a cluster with one master on each host `192.0.2.N`, for each N in `hosts`. Every
+    /// master has `values` as its directives and as its INFO fields.
     fn warnings(hosts: &[u8], values: &[(&str, &str)]) -> String {
         let nodes = hosts.iter().zip(7000..).map(|(host, port)| {
             let address = format!("192.0.2.{host}:{port}").parse().expect("an address");

@@ -42,8 +42,8 @@ pub(super) enum Target {
 }
 
 impl Dialer {
-    /// Whether this session may connect to other nodes. With a password it may not unless the cluster bus is
-    /// authenticated, because anyone could join the bus and would then receive the password.
+    /// Whether this session may connect to other nodes. A session with a password may do so only if the cluster bus is
+    /// authenticated. Otherwise anyone could join the cluster and would then receive the password.
     pub(super) fn may_contact_peers(&self, state: &State) -> bool {
         self.password.is_empty() || state.policy.is_bus_authenticated
     }

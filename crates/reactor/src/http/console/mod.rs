@@ -42,7 +42,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Console {
     sessions: Mutex<Sessions>,
-    /// Counts the connections to nodes: each holds a clone, so the reference count is their number plus one.
+    /// Counts the connections to nodes: each connection holds a clone of this `Arc`, so its reference count is the
+    /// number of connections plus one.
     links: Arc<()>,
 }
 

@@ -58,7 +58,7 @@ const UNSUPPORTED: &[&str] = &[
     "bzpopmax",
     "bzmpop",
 ];
-/// Commands after which the connection is not reused.
+/// Commands that may change the connection's state, so that the connection is not reused after them.
 const STATEFUL: &[&str] = &["client", "readonly", "asking", "debug"];
 /// Commands that a node may allow only from loopback.
 const PRIVILEGED_ON_LOOPBACK: &[&str] = &["debug", "module", "config set"];

@@ -1,4 +1,4 @@
-//! The metrics of CACHE.STATS. The report names only configured prefixes.
+//! The metrics of CACHE.STATS. The metrics name only the key prefixes that the operator has configured.
 
 use russet_data::internal::cache_stats::{FACTORS, Figure, Figures, Report};
 

@@ -235,7 +235,7 @@ struct Exposition {
     /// The family's type and help text. They are written before its first sample, so that a family without samples is
     /// omitted.
     header: Option<(Kind, &'static str)>,
-    /// How often each series of the family has occurred, by its name and labels.
+    /// How often each series of the current metric family has been written, keyed by the series' name and labels.
     series: BTreeMap<String, usize>,
 }
 

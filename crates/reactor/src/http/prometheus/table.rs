@@ -37,7 +37,8 @@ impl Metric {
     }
 }
 
-/// Lines such as `cmdstat_get:calls=1,usec=2`. Each yields one sample of every metric.
+/// A group of INFO lines that start with `prefix`, such as `cmdstat_get:calls=1,usec=2`. Each line yields one sample of
+/// every metric in `metrics`.
 pub(super) struct List {
     pub(super) prefix: &'static str,
     pub(super) labels: &'static [(&'static str, Label)],
@@ -47,7 +48,7 @@ pub(super) struct List {
 /// The part of a list's line that is the value of a label.
 pub(super) enum Label {
     Name,
-    /// The name without the prefix.
+    /// The line's field name without the list's `prefix`.
     Suffix,
     Attribute(&'static str),
 }

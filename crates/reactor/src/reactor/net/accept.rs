@@ -16,10 +16,11 @@ use crate::reactor::tls::stream::TlsStream;
 use crate::reactor::{descriptors, sys};
 use crate::server::ClientIndex;
 
-/// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost three times as
-/// much again.
+/// Under overload, accepting connections gets about `1 / OVERLOAD_DIVISOR` of a turn. Reading and closing those
+/// connections costs a further three times as much.
 const OVERLOAD_DIVISOR: u64 = 16;
-/// The smaller fraction while clients time out. They reconnect, so accepting them faster only causes more timeouts.
+/// Replaces `OVERLOAD_DIVISOR` while clients time out, which gives accepting a smaller share. Such clients reconnect,
+/// so accepting them faster only causes more timeouts.
 const TIMEOUT_DIVISOR: u64 = 96;
 
 impl MainLoop {
@@ -27,7 +28,8 @@ impl MainLoop {
     pub(super) fn accept(&mut self, turn_start_us: u64) {
         let now_us = self.clock.mono_us();
         let is_shedding = self.node.is_shedding_load();
-        // The poll does not report a connection again after accepting it has failed.
+        // After a failed accept, the poll does not report the waiting connection again, so the event loop must retry by
+        // itself.
         let had_failed = self.accept_failed.take().is_some();
         let changes = self.changes.clone();
         for listener in &changes.borrow().listeners {
@@ -61,8 +63,8 @@ impl MainLoop {
         }
     }
 
-    /// The fraction of a turn that a listener gets under overload. The smaller one applies only where
-    /// `priority-subnets` keeps the listen queue short for operators.
+    /// Under overload, a listener of this kind gets `1 / divisor` of a turn. `TIMEOUT_DIVISOR` applies only to
+    /// listeners on which `priority-subnets` keeps the listen queue short for operators.
     fn divisor(&self, kind: Kind) -> u64 {
         let is_reserved = matches!(kind, Kind::Tcp | Kind::Tls) && !self.config().priority_subnets.networks.is_empty();
         if is_reserved && has_client_timeouts(&self.node.server) { TIMEOUT_DIVISOR } else { OVERLOAD_DIVISOR }
@@ -121,8 +123,8 @@ impl MainLoop {
         let (client, index) = match accepted {
             Ok(added) => added,
             Err(line) => {
-                // The connection is closed whether or not the client gets the line. Before a TLS handshake it cannot be
-                // sent.
+                // A write error is ignored: the connection is closed whether or not the client gets the error line. The
+                // line cannot be sent before a TLS handshake.
                 let _ = socket.write_vectored(&[io::IoSlice::new(line.as_bytes())]);
                 return;
             }

@@ -11,7 +11,7 @@ use super::connection::Socket;
 use super::line::Line;
 use crate::reactor::bus_auth::{Nonce, Policy, RECORD_BYTES_MAX, Session};
 
-/// The interval between counts of unauthenticated links.
+/// The interval, in microseconds, at which the unauthenticated links are counted for INFO.
 const COUNT_US: u64 = 100_000;
 /// The minimum interval between warnings, since a rejected node retries ten times a second.
 const WARNING_US: u64 = 10_000_000;
@@ -46,8 +46,9 @@ impl MainLoop {
         Ok(AuthLayer(Some(Box::new(start(policy, nonce)))))
     }
 
-    /// After a change of the directives, closes the bus links that are not authenticated by a current secret; the cluster then
-    /// reconnects under the new policy. Otherwise counts such links for INFO.
+    /// After a change of the directives, closes the bus links that are not authenticated by a current secret; the
+    /// cluster then reconnects under the new policy. If the directives have not changed, only counts such links for
+    /// INFO.
     pub(super) fn apply_bus_policy(&mut self, now_us: u64) {
         let (auth, config) = (&mut self.bus_auth, &self.node.server.config);
         let has_changed = !auth.policy.matches(config);
@@ -94,7 +95,7 @@ impl MainLoop {
 pub(super) struct AuthLayer(Option<Box<Session>>);
 
 impl AuthLayer {
-    /// Reads the socket at most once. `Interrupted` means that this produced no plaintext yet.
+    /// Reads the socket at most once. The error `Interrupted` means that the read has produced no plaintext yet.
     pub(super) fn read(&mut self, socket: &mut Socket, buf: &mut [u8]) -> io::Result<usize> {
         let Some(session) = &mut self.0 else { return socket.read(buf) };
         if session.plaintext.is_empty() && session.error().is_none() {
@@ -112,8 +113,8 @@ impl AuthLayer {
         }
     }
 
-    /// Accepts at most one record, and only once the previous one is fully written to the socket: the rest stays in the
-    /// link's queue, where `cluster-link-sendbuf-limit` counts it.
+    /// Accepts at most one record, and only once the previous one is fully written to the socket. The remaining bytes
+    /// stay in the link's queue, where `cluster-link-sendbuf-limit` counts them.
     pub(super) fn write_vectored(&mut self, socket: &mut Socket, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(session) = &mut self.0 else { return socket.write_vectored(slices) };
         let mut record = Vec::new();

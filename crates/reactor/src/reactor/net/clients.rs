@@ -21,7 +21,8 @@ use crate::time_share;
 const POOL_MAX: usize = 256;
 const POOL_BUFFER_MAX: usize = 64 * 1024;
 const POOL_BUFFER_FIRST: usize = 1024;
-/// A buffer is pooled only if a pool of buffers of its size would stay below this many bytes.
+/// A buffer is pooled only while its capacity, multiplied by the number of buffers in the pool, is below this many
+/// bytes.
 const POOL_BYTES: usize = 1 << 20;
 /// In each turn, one client may be sent this much in a single write if that completes its output. It fits a value of 1
 /// MiB and its header.
@@ -55,8 +56,8 @@ impl MainLoop {
             || event.is_readable()
                 && !self.connections.get(index.as_usize()).and_then(Option::as_ref).is_some_and(was_read)
         {
-            // Closing a connection takes time that `seems_turn_spent` does not account for, so in that case the clock
-            // is read.
+            // Closing a connection takes time that `seems_turn_spent` does not account for, so read the clock with
+            // `is_turn_spent` if the peer has closed.
             let is_spent = if ended { self.node.is_turn_spent() } else { self.node.seems_turn_spent() };
             if is_spent || self.last_spent_turn == self.turns {
                 self.read_later(index);
@@ -113,7 +114,8 @@ impl MainLoop {
         self.connections.get_mut(index.as_usize())?.as_mut().filter(|connection| connection.client == id)
     }
 
-    /// Reads a connection. If the read ends within a long argument, its next part is read without another poll.
+    /// Reads a connection. If the read ends within a long argument, the argument's next part is read without another
+    /// poll.
     fn read(&mut self, index: ClientIndex) {
         if !self.read_once(index) {
             return;
@@ -232,7 +234,7 @@ impl MainLoop {
         }
     }
 
-    /// Returns the output buffer of a client that has nothing to send to the pool.
+    /// If a client has nothing to send, returns its output buffer to the pool.
     #[inline]
     pub(super) fn reclaim(&mut self, index: ClientIndex) {
         let Some(client) = self.node.server.clients.at(index) else { return };
@@ -258,8 +260,8 @@ impl MainLoop {
         }
     }
 
-    /// Writes to the cluster replicas in `pending` before any client, which maintains the guarantee that they have
-    /// every acknowledged write (`in_sync`).
+    /// Writes to the cluster replicas in `pending` before any client, so that they have every write before it is
+    /// acknowledged to a client (see `in_sync`).
     fn write_tracked_replicas(&mut self, pending: &mut Vec<ClientIndex>) {
         // Iterate backwards, because a failed write removes the replica from the list.
         for index in (0..self.node.server.replication.replicas.tracked.len()).rev() {
@@ -291,7 +293,7 @@ impl MainLoop {
         let (sent_before, mut deferred) = (self.node.server.stats.total_net_output_bytes, 0);
         for &index in &pending {
             if russet_server::internal::defers_send(&self.node.server, index, sent_before) {
-                // The next turn begins with these clients.
+                // Move the deferred client to the front of the list, so that it is written first in the next turn.
                 self.node.server.pending_writes.insert(deferred, index);
                 deferred += 1;
                 continue;
@@ -305,7 +307,7 @@ impl MainLoop {
             }
         }
         if self.node.server.pending_writes.is_empty() {
-            // Keep the allocation.
+            // Put the vector back, so that its allocation is reused.
             self.node.server.pending_writes = pending;
             self.node.server.pending_writes.clear();
         }
@@ -317,7 +319,7 @@ impl MainLoop {
         let takes_more = self.write_output(index);
         let server = &mut self.node.server;
         if server.clients.at(index).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
-            // Check for the pause before `note_output_sent`, which may lift it.
+            // Check `OUTPUT_PAUSED` before calling `note_output_sent`, which may clear the flag.
             if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
             {
                 crate::reactor::sys::limit_unsent(client.fd as i32, PAUSED_UNSENT_MAX);
@@ -437,7 +439,7 @@ impl MainLoop {
         let must_reset = russet_server::internal::must_reset(&self.node.server.memory, id);
         connection.set_reset_on_close(must_reset || self.node.server.replication.replicas.tracked.contains(&id.0));
         connection.send_close_notify();
-        // Closing the socket deregisters it in any case.
+        // An error is ignored, because closing the socket deregisters it in any case.
         let _ = self.poll.registry().deregister(connection.socket.source());
         self.node.detach(id);
     }

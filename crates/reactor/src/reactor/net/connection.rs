@@ -64,7 +64,8 @@ impl Socket {
         }
     }
 
-    /// As `write_vectored`, for `offered` bytes of replies. `string_at` returns the shared string that a slice is a part of.
+    /// Like `write_vectored`, for replies that total `offered` bytes. `string_at` returns the shared string that a
+    /// slice is a part of.
     #[inline]
     pub(super) fn write_replies<'a>(
         &mut self,
@@ -128,7 +129,7 @@ impl Socket {
         matches!(self, Socket::Tls(stream) if stream.wants_write())
     }
 
-    /// Sends the bytes of the TLS session.
+    /// Sends the encrypted bytes that the TLS session has buffered. Does nothing on other sockets.
     #[inline]
     pub fn flush(&mut self) -> io::Result<()> {
         match self {
@@ -165,14 +166,15 @@ pub struct Connection {
     pub(crate) client: ClientId,
     /// Whether the socket is registered for writability events.
     pub(crate) wants_write: bool,
-    /// Close once everything is written.
+    /// Whether the connection is closed once all its output is written.
     pub(crate) closing: bool,
     /// Is the connection in the list of connections that must be read without a new event?
     pub(crate) more_to_read: bool,
     /// Whether the poll has reported that the peer closed its side. That is reported only once, so the connection is
     /// read until EOF.
     pub(crate) ended: bool,
-    /// Whether a write has failed. The requests that the socket still holds are read, and after that reading fails too.
+    /// Whether a write has failed. The requests that the socket still holds are read first; the next read after them
+    /// fails.
     pub(crate) is_broken: bool,
     /// The last turn in which the connection was read from the `unread` list. An event in the same turn needs no second
     /// read.
@@ -231,7 +233,8 @@ impl Connection {
         }
     }
 
-    /// As `read`, but stops early if another long argument follows, which would have to be copied out of the buffer.
+    /// Like `read`, but reads only `HEAD_BYTES` first, and stops there if they start another long argument. Bytes of
+    /// such an argument would otherwise have to be copied out of the batch's buffer.
     fn read_head(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
         let result = self.socket.read(&mut batch.buffer()[..HEAD_BYTES]);
         let (count, end) = self.classify(result, HEAD_BYTES);

@@ -71,7 +71,7 @@ impl MainLoop {
             }
             self.add_local(index, Connection::new(Socket::Unix(UnixStream::from_std(stream)), id));
         }
-        // If the request has timed out, the client reads an EOF.
+        // A send error means that the HTTP request has timed out. The new client's connection then reads an EOF.
         let _ = admission.send(accepted.map(drop));
     }
 }

@@ -19,9 +19,9 @@ const AHEAD_MAX: usize = 1 << 20;
 /// A link's socket and its buffers.
 pub(in crate::reactor) struct Line {
     pub(super) socket: Socket,
-    /// All reads and writes of the socket pass through here.
+    /// The bus authentication layer, through which all reads and writes of the socket pass.
     pub(super) auth: AuthLayer,
-    /// The output queue, and how much of its first buffer has been sent.
+    /// The output queue. The next field is the number of bytes of its first buffer that have been sent.
     out: VecDeque<Vec<u8>>,
     sent: usize,
     pub(super) queued: usize,
@@ -86,7 +86,8 @@ impl Line {
         !self.out.is_empty() || self.auth.wants_write() || self.socket.wants_write()
     }
 
-    /// Writes as much as the socket accepts. Returns the bytes sent since the loop's last call.
+    /// Writes as much as the socket accepts. Returns the number of bytes sent since the event loop's last call,
+    /// including those that the ping responder sent, and any write error.
     pub(super) fn write(&mut self) -> (usize, io::Result<()>) {
         let mut written = std::mem::take(&mut self.sent_beside);
         let mut result = self.auth.flush(&mut self.socket);
@@ -155,7 +156,7 @@ impl Line {
             pings += messages.pass(&step[..count]);
             self.ahead.extend(&step[..count]);
         }
-        // The read-ahead buffer is full, so assume that a ping is waiting behind it.
+        // If the read-ahead buffer is full, assume that a ping is among the bytes that cannot be read.
         if self.ahead.len() >= AHEAD_MAX {
             pings = pings.max(1);
         }
@@ -174,7 +175,7 @@ struct Messages {
     head: Vec<u8>,
     /// The bytes of the current message that have not arrived yet.
     left: usize,
-    /// The stream is malformed: the loop will close the link.
+    /// Whether the stream is malformed. The event loop will then close the link.
     is_broken: bool,
     /// Was one of the messages MFSTART?
     has_mfstart: bool,

@@ -38,7 +38,7 @@ struct Link {
     /// The connection deadline; None once connected.
     deadline: Option<u64>,
     wants_write: bool,
-    /// Close once everything is written.
+    /// Whether the link is closed once all its output is written.
     closing: bool,
     may_hold_more: bool,
     /// Has the poll reported the end of the connection?
@@ -60,7 +60,7 @@ pub(super) struct Links {
     by_id: BTreeMap<LinkId, usize>,
     resolved: Receiver<Resolved>,
     resolver: Sender<Resolved>,
-    /// Names that are being looked up.
+    /// The links whose hostnames are being resolved.
     resolving: BTreeMap<LinkId, ()>,
     connecting: usize,
 }
@@ -182,7 +182,7 @@ impl MainLoop {
 
     fn add_link(&mut self, id: LinkId, socket: Socket, deadline: Option<u64>) -> io::Result<usize> {
         let wants_write = deadline.is_some();
-        // Cluster pings arrive on inbound links.
+        // The ping responder watches only inbound bus links, because other nodes send their pings on those.
         let is_heard = id.owner == LinkOwner::Bus && !wants_write;
         let auth =
             self.auth_layer(id.owner, if deadline.is_some() { Session::initiator } else { Session::responder })?;
@@ -387,7 +387,8 @@ impl MainLoop {
                 false
             }
             Ok(count) => {
-                // A short read has drained the socket, which saves the proxy port a system call for each batch.
+                // A short read of an unbuffered socket has drained it, so no further read is needed. This saves the
+                // proxy port a system call for each batch.
                 link.may_hold_more = !is_unbuffered || link.has_ended || count == READ_BYTES_MAX;
                 self.node.link_received(id, &self.read_buffer[..count]);
                 true
@@ -432,7 +433,8 @@ impl MainLoop {
         let (written, result) = line.write();
         let closing = link.closing;
         if result.is_err() && !closing {
-            // Input that the peer sent before closing may still be buffered. Reading reaches the EOF after it.
+            // Keep reading the link, because input that the peer sent before closing may still be buffered. The EOF is
+            // reached after that input.
             line.forget_output();
             link.may_hold_more = true;
         }
@@ -482,7 +484,7 @@ impl MainLoop {
             let mut line = link.line.lock();
             self.report_auth_failure(&mut line);
             line.socket.send_close_notify();
-            // Closing the socket deregisters it in any case.
+            // An error is ignored, because closing the socket deregisters it in any case.
             let _ = self.poll.registry().deregister(line.socket.source());
         }
     }

@@ -143,15 +143,16 @@ pub(super) fn listen_at<T>(
     Ok(listeners)
 }
 
-/// Does the server start without the address that failed with this error?
+/// May the server start without listening at an address whose bind failed with `error`? `optional` is true if the
+/// address has the prefix `-`.
 fn may_be_absent(error: &io::Error, optional: bool) -> bool {
     let unknown_family = [libc::EAFNOSUPPORT, libc::EPFNOSUPPORT, libc::ESOCKTNOSUPPORT, libc::EPROTONOSUPPORT];
     let is_unknown = error.raw_os_error().is_some_and(|code| unknown_family.contains(&code));
     is_unknown || (optional && error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
-/// The address for a name of `bind`. If the name has several addresses, IPv4 is preferred, because all clients try
-/// IPv4.
+/// Resolves `name`, an entry of the `bind` directive, to a socket address. If the name has several addresses, IPv4 is
+/// preferred, because all clients try IPv4.
 fn address_of(name: &str, port: u16) -> io::Result<SocketAddr> {
     let found: Vec<SocketAddr> = (name, port).to_socket_addrs()?.collect();
     let first = found.iter().find(|address| address.is_ipv4()).or(found.first());

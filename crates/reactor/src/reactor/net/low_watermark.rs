@@ -67,7 +67,8 @@ impl Watermarks {
 }
 
 impl MainLoop {
-    /// Reads the connections whose awaited bytes have not arrived in time.
+    /// Removes the watermarks that have expired, and reads their connections, whose awaited bytes have not arrived in
+    /// time.
     pub(super) fn expire_watermarks(&mut self, now_us: u64) {
         while let Some(expiry) = self.watermarks.0.pop_front_if(|expiry| expiry.at_us <= now_us) {
             if let Some(Some(connection)) = self.connections.get_mut(expiry.index.as_usize())

@@ -64,7 +64,7 @@ const WRITES_AT_END: u32 = 64;
 const ACCEPT_AGAIN_US: u64 = 50_000;
 /// Turns that take longer than this many microseconds are recorded with their cause.
 const STALL_US: u64 = 1000;
-/// The allocator's decay advances in steps of this many microseconds.
+/// The interval, in microseconds, at which the allocator's decay is advanced, which returns unused pages to the kernel.
 const DECAY_US: u64 = 50_000;
 
 const SIGNALS: Token = Token(usize::MAX);
@@ -376,7 +376,7 @@ impl MainLoop {
             return;
         }
         for (index, listener) in changes.listeners.iter_mut().enumerate() {
-            // This fails for new listeners, which the poll does not know yet.
+            // An error is ignored: deregistering fails for new listeners, which the poll does not know yet.
             let _ = self.poll.registry().deregister(listener.source());
             let token = Token(FIRST_LISTENER + index);
             if let Err(error) = self.poll.registry().register(listener.source(), token, Interest::READABLE) {

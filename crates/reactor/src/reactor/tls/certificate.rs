@@ -11,7 +11,7 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{KeyUsage, SubjectAltName};
 use x509_cert::name::Name;
 
-/// String types whose bytes are the text.
+/// The ASN.1 string types whose encoded bytes are the text itself.
 const STRINGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 
 /// The first common name of the subject.
@@ -82,7 +82,8 @@ pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
     seconds(parse(certificate)?.validity.not_after)
 }
 
-/// `der` rejects times before 1970, such as the year 1 that Go writes by default. They count as zero.
+/// Converts a certificate's time to seconds since 1970. Earlier times, such as the year 1 that Go writes by default,
+/// count as zero, because `der` rejects them.
 fn seconds(time: AnyRef<'_>) -> Option<i64> {
     let since_1970 = match (time.tag(), time.value()) {
         (Tag::UtcTime, [b'5' | b'6', ..]) => return Some(0),
@@ -109,8 +110,9 @@ struct Certificate<'a> {
     signature: AnyRef<'a>,
 }
 
-/// RFC 5280, section 4.1, with fields decoded on demand. `x509_cert::Certificate` rejects a whole certificate for one
-/// field that it cannot represent, such as a long serial number, although OpenSSL and rustls accept it.
+/// The signed part of a certificate (RFC 5280, section 4.1), with fields decoded on demand. `x509_cert::Certificate`
+/// rejects a whole certificate for one field that it cannot represent, such as a long serial number, although OpenSSL
+/// and rustls accept it.
 #[derive(Sequence)]
 struct TbsCertificate<'a> {
     #[asn1(context_specific = "0", optional = "true")]
@@ -142,7 +144,8 @@ struct Extension<'a> {
     value: &'a OctetStringRef,
 }
 
-/// The type in `x509-cert` rejects path lengths above 255, which some tools write to mean unlimited.
+/// The basic constraints extension. It is defined here because the type in `x509-cert` rejects path lengths above 255,
+/// which some tools write to mean unlimited.
 #[derive(Sequence)]
 struct BasicConstraints<'a> {
     ca: Option<bool>,
@@ -205,7 +208,7 @@ mod tests {
     #[test]
     fn unusual_fields_do_not_invalidate_an_authority() {
         let mut params = rcgen::CertificateParams::default();
-        // CA:TRUE, pathlen:2147483647
+        // The DER encoding of the basic constraints `CA:TRUE, pathlen:2147483647`.
         let constraints = vec![0x30, 9, 1, 1, 0xff, 2, 4, 0x7f, 0xff, 0xff, 0xff];
         params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 19], constraints));
         params.serial_number = Some(vec![0x11; 32].into());

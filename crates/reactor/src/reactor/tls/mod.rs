@@ -35,7 +35,7 @@ use crate::server::certificates::{Certificate, Certificates};
 
 use trust::{ClientVerifier, Trusted, verify_peer_name};
 
-/// The number of remembered sessions if the directive sets no limit.
+/// The maximum number of cached TLS sessions if `tls-session-cache-size` sets no limit.
 const SESSIONS_MAX: usize = 1 << 20;
 /// The maximum size of a certificate or key file. It is limited because no client is served while a file is read.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -96,7 +96,7 @@ impl<'a> TlsSettings<'a> {
         self.client_with(self.client_identity()?)
     }
 
-    /// The configurations for both directions, and the certificates for INFO.
+    /// Builds the inbound and outbound TLS configurations, and the certificates for INFO.
     fn sides(&self, times: Vec<Option<SystemTime>>) -> Result<Configured, String> {
         let (server, client) = (self.server_identity()?, self.client_identity()?);
         let shown = |identity: &CertifiedKey| identity.cert.first().and_then(|first| facts(first));
@@ -180,8 +180,8 @@ impl<'a> TlsSettings<'a> {
         Ok(Arc::new(client))
     }
 
-    /// The configuration for incoming bus links. No password protects the bus, so a certificate is always mandatory. Sessions are
-    /// not resumed: every link passes the checks.
+    /// The configuration for incoming bus links. No password protects the bus, so a certificate is always mandatory.
+    /// Sessions are not resumed, so that the certificate of every link is verified.
     fn bus_with(&self, identity: CertifiedKey) -> Result<Arc<ServerConfig>, String> {
         let names = expected_names(&self.config.tls_expected_peer_name.display())?;
         let verifier = ClientVerifier::for_bus(self.trusted.clone(), self.provider.clone(), names);
@@ -237,7 +237,7 @@ pub(super) fn is_wanted(config: &Config) -> bool {
         || config.http_tls
 }
 
-/// The configurations for both directions, the certificates for INFO, and the modification times of the files.
+/// The inbound and outbound TLS configurations, the certificates for INFO, and the modification times of the files.
 pub(super) struct Configured {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
@@ -322,8 +322,8 @@ fn facts(of: &CertificateDer<'_>) -> Option<Certificate> {
     Some(Certificate { serial: certificate::serial(of)?, not_after: certificate::not_after(of)? })
 }
 
-/// The user names in a client's certificate, taken from the field that the directive selects; None if the directive is
-/// off.
+/// The user names in a client's certificate, taken from the field that `tls-auth-clients-user` selects. None if that
+/// directive is off.
 pub(super) fn user_names(field: TlsAuthClientsUser, certificate: &[u8]) -> Option<Vec<Vec<u8>>> {
     match field {
         TlsAuthClientsUser::Off => None,
@@ -332,7 +332,7 @@ pub(super) fn user_names(field: TlsAuthClientsUser, certificate: &[u8]) -> Optio
     }
 }
 
-/// The modification times of the files, which show that a certificate was renewed.
+/// The modification times of the certificate, key and CA files, which show whether a certificate was renewed.
 pub(super) fn file_times(config: &Config) -> Vec<Option<SystemTime>> {
     let files = [
         &config.tls_cert_file,

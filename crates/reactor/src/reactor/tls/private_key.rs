@@ -90,7 +90,7 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// A key in one of the forms that OpenSSL writes.
+    /// Reads the test key `name`, which is in one of the formats that OpenSSL writes.
     fn file(name: &str) -> Vec<u8> {
         let path = format!("{}/../../tests/data/keys/{name}.pem", env!("CARGO_MANIFEST_DIR"));
         std::fs::read(path).expect("a file of the tests")
@@ -147,7 +147,7 @@ mod tests {
             for at in 0..whole.len() {
                 let mut changed = whole.clone();
                 changed[at] ^= 1;
-                // Deriving a key takes long, so these inputs fail before that step.
+                // The pass phrase is empty so that parsing fails before the key derivation, which is slow.
                 let _ = (parse(&whole[..at], b""), parse(&changed, b""));
             }
         }

@@ -130,7 +130,7 @@ impl TlsStream {
                 Ok((0, _)) => break,
                 Ok((count, offered)) => (taken, was_short) = (taken + count, count < offered),
                 Err(error) if filled == 0 => return Err(error),
-                // A fatal error is reported again by the next read.
+                // The error is dropped here, because the next read reports a fatal error again.
                 Err(_) => break,
             }
         }
@@ -202,7 +202,7 @@ impl TlsStream {
     }
 }
 
-/// Records the size of the buffer that the session reads into.
+/// A reader that records in `offered` the size of the buffer that the TLS session reads into.
 struct Offering<'a> {
     stream: &'a mut TcpStream,
     offered: usize,

@@ -195,7 +195,7 @@ impl ClientCertVerifier for ClientVerifier {
             return Ok(ClientCertVerified::assertion());
         }
         let signers = Arc::new(self.trusted.signers(end_entity, now));
-        // Building the verifier fails if no authority is valid.
+        // Building the verifier fails if no CA certificate is currently valid, which is reported as an unknown issuer.
         let verifier = WebPkiClientVerifier::builder_with_provider(signers, self.provider.clone())
             .build()
             .map_err(|_| CertificateError::UnknownIssuer)?;

@@ -1,5 +1,5 @@
 //! Detects when many connections of an I/O thread are active at once. Only then is it worth waiting for a batch to
-//! grow: with only a few clients, all would be waiting for their replies and none would send more.
+//! grow: with only a few clients, all of them would be waiting for their replies, and none would send another request.
 
 use std::time::{Duration, Instant};
 

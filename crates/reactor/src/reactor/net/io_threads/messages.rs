@@ -37,14 +37,15 @@ pub(super) struct Inbound {
     /// Connection events, which are handled after the reads.
     pub(super) reports: Vec<(Address, Report)>,
     pub(super) progress: Progress,
-    /// Set by the main thread: connections of `batch` that wait for `Order::Resume`.
+    /// The connections of `batch` that the I/O thread must not read until it receives `Order::Resume`. The main thread
+    /// fills this in.
     pub(super) paused: Vec<Address>,
 }
 
 /// An event on a connection. After reporting it, the I/O thread does not read the connection until it receives
 /// `Order::Resume`.
 pub(super) enum Report {
-    /// The TLS handshake has finished, or failed for this reason.
+    /// The TLS handshake has completed, or has failed for the reason in `Err`.
     Handshake(Result<Peer, String>),
     /// The long argument that `Order::Resume` passed to the thread, with more bytes read into it.
     Argument(Box<Incoming>),
@@ -64,11 +65,11 @@ pub(super) struct Outbound {
     /// The memory charges for long arguments of closed clients. The I/O thread holds those arguments until it has
     /// executed `Order::Close`.
     pub(super) charges: Vec<Charge>,
-    /// Does the main thread need this batch back to send the next one?
+    /// Is the main thread waiting for this batch to be returned before it can send the next batch?
     pub(super) is_awaited: bool,
     /// Is the process about to exit?
     pub(super) is_last: bool,
-    /// This batch's part of `Server::pooled_bytes`.
+    /// The bytes that this batch contributes to `Server::pooled_bytes`.
     pub(super) pooled_bytes: usize,
     /// The I/O thread's progress report, which it fills in before returning the batch.
     pub(super) progress: Progress,
@@ -85,7 +86,7 @@ pub(super) enum Order {
     /// Return the connection to the main thread. All its output has been written.
     Return,
     Close,
-    /// Close, and discard the bytes that the socket has not sent.
+    /// Close the connection with a reset, which discards the bytes that the socket has not sent.
     Reset,
 }
 

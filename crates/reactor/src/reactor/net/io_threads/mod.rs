@@ -58,7 +58,7 @@ struct Thread {
     waker: Waker,
     backlog: Arc<Backlog>,
     /// The batch that collects new orders. While `spare` is empty it cannot be sent and keeps growing, by at most one
-    /// output window per client.
+    /// output window (`WINDOW_BYTES`) per client.
     next: Box<Outbound>,
     spare: VecDeque<Box<Outbound>>,
     /// Has a message been sent since the last wake-up?

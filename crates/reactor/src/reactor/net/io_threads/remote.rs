@@ -11,10 +11,11 @@ use crate::server::client::UNREPORTED_BYTES_MAX;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::time_share;
 
-/// No further output of a client is passed to its I/O thread while the thread holds this many of its bytes.
+/// The output window. The main thread passes no further output of a client to its I/O thread while that thread holds
+/// this many bytes of the client's output.
 const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
-/// Short pieces, including shared messages, are copied into the batch. Beyond this many copied bytes, each client adds
-/// only one slice.
+/// Short pieces of output, including shared messages, are copied into the outbound batch. Once the batch holds this
+/// many copied bytes, each client adds only one slice.
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -22,7 +23,7 @@ pub(super) struct Remote {
     client: ClientId,
     thread: u16,
     phase: Phase,
-    /// Close once everything is written.
+    /// Whether the connection is closed once all its output is written.
     is_closing: bool,
     /// Has a write failed?
     is_broken: bool,
@@ -74,7 +75,8 @@ impl MainLoop {
         self.io.order(thread, Address { index, client }, Order::Adopt(Box::new(connection)));
     }
 
-    /// Executes at least one read of a batch. True if the batch is finished.
+    /// Executes at least one read of an inbound batch, and more while the turn has time left. Returns true if the batch
+    /// is finished.
     pub(super) fn execute_inbound(&mut self, thread: usize, inbound: &mut Inbound) -> bool {
         while let Some(read) = inbound.batch.take() {
             let address = Address { index: read.index, client: read.client };
@@ -111,7 +113,7 @@ impl MainLoop {
             }
             Report::Handshake(Err(why)) => self.abort_handshake(index, id, &why),
             Report::Argument(argument) => self.node.return_argument(address.index, *argument),
-            // Ignored: the main thread will see the EOF itself once it has the connection back.
+            // Ignore the EOF of a connection that is returning to the main thread, which will read the EOF itself.
             Report::Eof if remote.phase == Phase::Returning => {}
             Report::Eof => {
                 remote.phase = Phase::Eof;
@@ -237,7 +239,7 @@ impl MainLoop {
         false
     }
 
-    /// Closes the connection once its output is written. False if no I/O thread serves it.
+    /// Closes the connection once its output is written. Returns false if no I/O thread serves the connection.
     pub(in crate::reactor::net) fn flush_and_close_remote(&mut self, index: ClientIndex, client: ClientId) -> bool {
         let Some(remote) = self.io.remote(Address { index, client }) else { return false };
         remote.is_closing = true;

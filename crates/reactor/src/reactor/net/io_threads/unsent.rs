@@ -23,7 +23,7 @@ pub(super) struct Unsent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Written {
     All,
-    /// The limit of one turn was reached.
+    /// Output remains, because the per-turn write limit was reached.
     Partly,
     /// The socket is full.
     Blocked,
@@ -31,7 +31,8 @@ pub(super) enum Written {
 }
 
 impl Unsent {
-    /// Writes chunks of a batch and queues the rest. Returns None if all must wait behind earlier output.
+    /// Writes the chunks in `range` of `output`, and queues what remains unwritten. Returns None, without writing, if
+    /// earlier output is still queued.
     pub(super) fn write_new(
         &mut self,
         socket: &mut Socket,
@@ -58,7 +59,7 @@ impl Unsent {
         self.is_report_requested = true;
     }
 
-    /// True once after `request_report`, when everything has been written.
+    /// Returns true once for each call of `request_report`, as soon as all output has been written.
     pub(super) fn take_requested_report(&mut self, socket: &Socket) -> bool {
         self.queue.is_empty() && !socket.wants_write() && std::mem::take(&mut self.is_report_requested)
     }
@@ -76,7 +77,8 @@ impl Unsent {
     }
 }
 
-/// Writes up to a turn's limit, advances the chunks and adds the bytes to `total`.
+/// Writes `chunks` up to the per-turn limit, advances them past the written bytes, and adds the number of those bytes
+/// to `total`.
 fn write(socket: &mut Socket, mut chunks: &mut [Chunk], copied: &[u8], total: &mut usize) -> Written {
     let mut budget = WRITTEN_PER_TURN + REMAINDER_MAX;
     loop {

@@ -25,7 +25,8 @@ use crate::storage::{Incoming, alloc};
 pub(super) const WAKE: Token = Token(usize::MAX);
 /// The memory of a thread's read buffers.
 pub(super) const BUFFER_BYTES: usize = INBOUND_BATCHES * (BATCH_BYTES + READ_BYTES_MAX);
-/// A batch is full when it reaches this many bytes, or the limit on reads or reports below. An EOF counts as a read.
+/// A batch is full when it reaches this many bytes, or one of the limits on reads and reports that follow. An EOF
+/// counts as a read.
 const BATCH_BYTES: usize = 192 * 1024;
 const BATCH_READS_MAX: usize = 128;
 const BATCH_REPORTS_MAX: usize = 8;
@@ -46,7 +47,7 @@ pub(super) struct Worker {
     readable: Readable,
     writable: Vec<Address>,
     handshakes: ReadyHandshakes<Address>,
-    /// The batches that the main thread does not hold. The first is being filled.
+    /// The inbound batches that the main thread does not hold. The first one is being filled.
     free: VecDeque<Box<Inbound>>,
     gathering_since: Option<Instant>,
     activity: Activity,
@@ -222,8 +223,8 @@ impl Worker {
         }
     }
 
-    /// Writes as much as the sockets still accept. They stay open until the process exits, like those of the main
-    /// thread.
+    /// Writes as much as the sockets still accept. The sockets stay open until the process exits, like those of the
+    /// main thread.
     fn finish(&mut self, outbound: Box<Outbound>) -> ! {
         (0..WRITES_AT_END).for_each(|_| self.write_unsent());
         self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.send_close_notify());
@@ -316,7 +317,8 @@ impl Worker {
         }
     }
 
-    /// Reads the ready connections into the current batch. Sends it once no further input is ready.
+    /// Reads the ready connections into the current batch. Sends the batch to the main thread once no further input is
+    /// ready.
     fn read_batch(&mut self) {
         let Some(mut inbound) = self.free.pop_front() else { return };
         let reads_before = inbound.batch.reads.len();
@@ -406,7 +408,8 @@ impl Worker {
 
     fn send(&self, message: Message) {
         alloc::publish_thread();
-        // The queue has space for every batch. The receiver is dropped only while the process exits.
+        // A send error is ignored: the queue has space for every batch, and the receiver is dropped only while the
+        // process exits.
         let _ = self.to_main.send(message);
     }
 }
