@@ -20,9 +20,9 @@ pub type Words = Vec<Vec<u8>>;
 /// The definitions of all indexes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
-    /// In a cluster, the number of changes so far. Zero elsewhere.
+    /// In a cluster, the number of changes to the catalog so far. Zero outside cluster mode.
     pub version: u64,
-    /// Sorted by index name. The aliases of each index are sorted too.
+    /// The index definitions, sorted by index name. The aliases of each index are sorted too.
     definitions: Vec<Definition>,
 }
 
@@ -131,10 +131,9 @@ impl Catalog {
         Ok(&self.definitions[self.resolve(name)?])
     }
 
-    /// Applies a command, given its arguments. Returns the schema of the index that it concerns.
+    /// Applies the command `change` with the arguments `args`. Returns the schema of the affected index.
     ///
-    /// # Errors
-    /// The command's error. The catalog is then unchanged.
+    /// # Errors The command's error. The catalog is then unchanged.
     pub fn apply(&mut self, change: Change, args: &[&[u8]]) -> Result<Arc<Schema>, CommandError> {
         let [name, rest @ ..] = args else { return Err(CommandError::Syntax) };
         let position = match (change, rest) {
@@ -199,7 +198,7 @@ impl Catalog {
         commands
     }
 
-    /// The command that passes the version to replicas and the AOF.
+    /// The command that passes the catalog's version to replicas and the AOF.
     pub fn version_command(&self) -> Words {
         vec![b"_FT.VERSION".to_vec(), self.version.to_string().into_bytes()]
     }

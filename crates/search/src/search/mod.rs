@@ -48,7 +48,8 @@ impl Budget {
         self.0 = self.0.saturating_sub(estimated_ns);
     }
 
-    /// Accounts for the work of a JSON path in `evaluate`, on a document of `bytes`.
+    /// Runs `evaluate`, which evaluates a JSON path on a document of `bytes` bytes, and charges its work to this
+    /// budget.
     fn spend_on_path<R>(&mut self, bytes: usize, evaluate: impl FnOnce(&mut json::Budget) -> R) -> R {
         const STEP_NS: usize = 10;
         let mut limit = json::Budget::for_input(bytes);

@@ -128,10 +128,9 @@ impl Plan {
 }
 
 impl Collector {
-    /// Continues for about `budget`. Returns the result once it is complete.
+    /// Continues the query on this shard for about `budget`. Returns the result once it is complete.
     ///
-    /// # Errors
-    /// If the result exceeds a limit, or an expression fails.
+    /// # Errors If the result exceeds a limit, or an expression fails.
     pub fn step(
         &mut self,
         index: &Index,

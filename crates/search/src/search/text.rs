@@ -18,7 +18,7 @@ pub fn words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
     tokens(Language::default(), text).map(|(_, word)| word)
 }
 
-/// The words of a text in a language, each with the bytes that it was made from.
+/// The words of a text in a language, each with its byte range in `text`.
 pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Cow<'_, [u8]>)> {
     let (mut rest, mut ideograph_end) = (text, None);
     std::iter::from_fn(move || {
@@ -96,8 +96,8 @@ fn first_character(text: &[u8]) -> Option<char> {
     text[..text.len().min(4)].utf8_chunks().next()?.valid().chars().next()
 }
 
-/// Consumes an ideograph, a word of another script, or a separator, for which the result is empty. Line ends and the
-/// punctuation of all scripts are separators, and full-width letters and digits become ASCII.
+/// Consumes and returns an ideograph or a word of another script. A separator is consumed too, and returned as an empty
+/// word. Line ends and the punctuation of all scripts are separators, and full-width letters and digits become ASCII.
 fn take_chinese_word<'a>(rest: &mut &'a [u8]) -> Cow<'a, [u8]> {
     let (mut len, mut word) = (0, Vec::new());
     while let tail @ [_, ..] = &rest[len..] {

@@ -21,7 +21,7 @@ pub struct Arguments<'a> {
     pub cursor: Option<CursorOptions>,
     pub adds_scores: bool,
     pub loads_all: bool,
-    /// WITHCOUNT: the total counts all rows, even if a LIMIT needs fewer.
+    /// Whether WITHCOUNT is given. The reply's total then counts all rows, even if a LIMIT needs fewer.
     pub with_count: bool,
     pub clauses: Vec<Clause<'a>>,
 }
@@ -48,7 +48,7 @@ pub enum Clause<'a> {
 
 #[derive(Default)]
 pub struct Arrangement<'a> {
-    /// The properties of SORTBY, each with whether it is descending.
+    /// The properties of SORTBY, each paired with true if its order is descending.
     pub keys: Option<Vec<(&'a [u8], bool)>>,
     pub offset: usize,
     pub count: Option<usize>,
@@ -58,12 +58,12 @@ pub struct Arrangement<'a> {
 pub struct Reduction<'a> {
     pub operation: Operation,
     pub property: Option<&'a [u8]>,
-    /// The property that orders FIRST_VALUE, and whether it is descending.
+    /// The property that orders FIRST_VALUE, paired with true if the order is descending.
     pub by: Option<(&'a [u8], bool)>,
     pub name: Vec<u8>,
 }
 
-/// The arguments that remain.
+/// The arguments that remain to be parsed.
 type Args<'a> = &'a [&'a [u8]];
 
 impl<'a> Arguments<'a> {

@@ -12,7 +12,7 @@ use crate::resp::CommandError;
 use crate::search::arguments::check_limit;
 use crate::search::{Budget, Progress};
 
-/// The estimated time of an operation on the heap.
+/// The estimated time of an operation on the heap, in nanoseconds.
 const HEAP_NS: usize = 150;
 
 /// A step that keeps a range of the rows.
@@ -36,10 +36,10 @@ pub struct SortKey {
 pub struct Sorter {
     /// A max-heap: the row that sorts last is on top.
     heap: BinaryHeap<Entry>,
-    /// Rows taken from the heap, last first.
+    /// The rows that `sort` has taken from the heap, in reverse sort order.
     sorted: Vec<Entry>,
     bytes: usize,
-    /// The sort key of the row that was last offered.
+    /// The encoded sort key of the row that was last passed to `offer`.
     buffer: Vec<u8>,
 }
 
@@ -74,7 +74,8 @@ impl Sorter {
         Ok(self.heap.len() < capacity || self.heap.peek().is_some_and(|last| &self.buffer[..] <= last.key()))
     }
 
-    /// Adds the row that was last offered, and drops the last row if there are more than `capacity`.
+    /// Adds `row`, which must be the row that was last passed to `offer`. Drops the row that sorts last if there are
+    /// then more than `capacity` rows.
     pub fn insert(&mut self, capacity: usize, row: &[Value], budget: &mut Budget) -> Result<(), CommandError> {
         row[ID_SLOT].encode(&mut self.buffer)?;
         let key_len = self.buffer.len();

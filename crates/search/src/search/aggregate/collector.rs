@@ -16,7 +16,7 @@ use crate::search::results::{Loaded, all_fields};
 use crate::search::{Budget, Progress, Scope, Shards};
 use crate::storage::EntryRef;
 
-/// The estimated times to fill one slot of a row, and to look up a key.
+/// The estimated time to fill one slot of a row, in nanoseconds. The next constant is the time to look up a key.
 const LOAD_NS: usize = 30;
 const LOOKUP_NS: usize = 200;
 
@@ -79,7 +79,7 @@ impl Collector {
         Ok(Collector { matcher: Some(matcher), sink })
     }
 
-    /// Continues the work, and returns the result once it is complete.
+    /// Continues the aggregation on this shard for about `budget`, and returns the shard's result once it is complete.
     pub fn step(
         &mut self,
         index: &Index,
@@ -120,7 +120,7 @@ impl Collector {
 }
 
 impl Sink {
-    /// Processes a match. False if no further match can change the result.
+    /// Processes a matching document. Returns false if no further match can change the result.
     fn add(
         &mut self,
         request: &Request,
@@ -190,7 +190,7 @@ impl Sink {
         self.records.push(&self.buffer)
     }
 
-    /// Moves the sorted rows or the groups into the records.
+    /// Moves the sorted rows or the groups into `records`, which become the shard's partial result.
     fn drain(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         loop {
             self.buffer.clear();

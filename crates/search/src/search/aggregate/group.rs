@@ -36,7 +36,8 @@ pub struct Grouper {
 }
 
 impl Grouper {
-    /// Adds a row to its group. If properties are lists, the row joins the group of each combination of their values.
+    /// Adds a row to its group. If the row's GROUPBY properties are lists, the row joins the group of each combination
+    /// of their values.
     pub fn add(&mut self, group: &Group, row: &[Value], work: &mut Work) -> Result<(), CommandError> {
         let choices = |slot: &usize| match &row[*slot] {
             Value::List(values) if values.is_empty() => &[Value::Null],
@@ -67,7 +68,8 @@ impl Grouper {
         if reader.0.is_empty() { Ok(()) } else { Err(malformed()) }
     }
 
-    /// Moves the first group, or a bounded part of its states, into a record. False if no group remains.
+    /// Moves the first group, or a bounded part of its reducer states, into `record`. Returns false if no group
+    /// remains.
     pub fn take_record(&mut self, record: &mut Vec<u8>, budget: &mut Budget) -> bool {
         let Some(mut first) = self.groups.first_entry() else { return false };
         write_sized(first.key(), record);
@@ -109,7 +111,8 @@ impl Grouper {
         if self.is_empty() { 0 } else { self.bytes }
     }
 
-    /// Changes each state of the group with the current key, creating the group if necessary.
+    /// Applies `change` to each reducer state of the group whose encoded key is `self.key`, creating the group if
+    /// necessary.
     fn update(
         &mut self,
         group: &Group,

@@ -35,7 +35,7 @@ pub struct Merger {
 struct Pipeline {
     stages: Vec<Stage>,
     output: Records,
-    /// The number of rows that were put into `output`, and that were taken from it.
+    /// The number of rows that were put into `output`. The next field is the number that were taken from it.
     produced: usize,
     written: usize,
     /// The bytes of the property names that the replies will repeat in each row.
@@ -81,7 +81,7 @@ impl Merger {
         })
     }
 
-    /// Continues the pipeline. Once it is done, writing the reply cannot fail.
+    /// Continues the pipeline for about `budget`. Once this returns `Done`, writing the reply cannot fail.
     pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         let (request, pipeline) = (&*self.request, &mut self.pipeline);
         let (plan, split, mut row) = (&request.plan, request.plan.split(), Vec::new());
@@ -106,7 +106,8 @@ impl Merger {
         }
     }
 
-    /// Writes the next part of the reply. With a cursor it is one page, without the outer array and the cursor id.
+    /// Writes the next part of the reply. With a cursor, the reply is one page, without the outer array and the cursor
+    /// id.
     pub fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
         if !std::mem::replace(&mut self.is_header_written, true) {
             self.page_rows = self.page_len.min(self.pipeline.produced - self.pipeline.written);
@@ -164,7 +165,7 @@ impl Merger {
 }
 
 impl Pipeline {
-    /// Passes a row through the steps from `first` on, until a step drops or keeps it.
+    /// Passes a row through the steps from `first` on, until a step drops or buffers it.
     fn push(
         &mut self,
         request: &Request,
@@ -230,7 +231,8 @@ impl Pipeline {
 }
 
 impl Stage {
-    /// Runs a step on a row. True if the row continues to the next step at once.
+    /// Runs a step on a row. Returns true if the row continues to the next step immediately, and false if it is dropped
+    /// or buffered.
     fn push(
         &mut self,
         step: &Step,

@@ -1,8 +1,9 @@
 //! FT.AGGREGATE: a pipeline of steps over the rows of the matching documents.
 //!
-//! Each shard's `Collector` runs the steps up to the first GROUPBY, SORTBY or LIMIT, and that step on its own rows, so
-//! its `Partial` holds reducer states or the best rows only. The `Merger` completes that step and runs the others. A
-//! KNN query has an implicit first step that keeps the k nearest rows, so its whole pipeline runs in the merger.
+//! Each shard's `Collector` runs the pipeline on its own rows, up to and including the first GROUPBY, SORTBY or LIMIT,
+//! so its `Partial` holds only reducer states or the best rows. The `Merger` completes that step across the shards, and
+//! runs the remaining steps. A KNN query has an implicit first step that keeps the k nearest rows, so its whole
+//! pipeline runs in the merger.
 //!
 //! Deliberately absent: the table of cursors and all timing, which belong to the caller.
 
@@ -38,7 +39,7 @@ pub const BYTES_MAX: usize = 256 << 20;
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of bytes that functions, comparisons and grouping may read or produce for one row.
 pub const ROW_WORK_MAX: usize = 16 << 20;
-/// The maximum number of steps of a pipeline, and the maximum number of GROUPBY steps among them.
+/// The maximum number of steps of a pipeline. The next constant is the maximum number of GROUPBY steps among them.
 pub const STEPS_MAX: usize = 256;
 pub const GROUPINGS_MAX: usize = 16;
 /// The maximum number of properties of a row, and the maximum number of arguments of a step.
@@ -68,7 +69,7 @@ pub struct CursorOptions {
 }
 
 impl Request {
-    /// Parses the arguments from the query text on.
+    /// Parses the arguments of FT.AGGREGATE. `argv` starts with the query text.
     pub fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
         let Some(text) = argv.first() else { return Err(error("No query string provided")) };
         let arguments = Arguments::parse(argv)?;

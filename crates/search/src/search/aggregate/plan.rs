@@ -57,7 +57,7 @@ pub struct Load {
 pub enum Source {
     Key,
     Score,
-    /// The vector distance with this alias.
+    /// The vector distance that the query names with this alias.
     Distance(Vec<u8>),
     /// The value that the index holds for sorting.
     Stored(FieldId),
@@ -108,7 +108,7 @@ impl Plan {
 }
 
 impl Step {
-    /// Runs the step on a row if it is APPLY or FILTER. False if the row is filtered out.
+    /// Runs the step on a row if it is APPLY or FILTER. Returns false if the row is filtered out.
     pub fn evaluate(&self, row: &mut [Value], work: &mut Work) -> Result<bool, CommandError> {
         match self {
             Step::Apply { expression, slot } => row[*slot] = expression.evaluate(row, work)?,

@@ -18,7 +18,8 @@ const CHUNK_BYTES: usize = 32 << 10;
 pub struct Partial {
     /// The number of rows that reached the shard's SORTBY or LIMIT.
     pub(super) seen: u64,
-    /// The number of leading rows that the shard omitted for LIMIT. It does so only if it is the only shard.
+    /// The number of leading rows that the shard omitted for LIMIT. A shard omits rows only if the query has no other
+    /// shard.
     pub(super) skipped: u64,
     pub(super) chunks: Vec<Chunk>,
 }

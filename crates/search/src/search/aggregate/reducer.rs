@@ -14,14 +14,14 @@ use crate::resp::CommandError;
 use crate::search::Budget;
 use crate::search::arguments::check_limit;
 
-/// COUNT_DISTINCTISH keeps this many of the smallest hashes. It is exact below that count, and has a standard error of
-/// 1/64 above.
+/// COUNT_DISTINCTISH keeps this many of the smallest hashes. Its result is exact for fewer distinct values than that,
+/// and otherwise has a standard error of 1/64.
 const SKETCH_LEN: usize = 4096;
 /// The seed is fixed, because all shards must compute the same hash for a value.
 const HASH_SEED: u64 = 0;
 /// A state with more than this many bytes of items is split across several records.
 const RECORD_BYTES: usize = 4096;
-/// The estimated memory of an item apart from long content, and of a map with one item.
+/// The estimated memory of an item, apart from long content. The next constant is that of a map with one item.
 const ITEM_BYTES: usize = 56;
 const MAP_BYTES: usize = 400;
 /// The estimated time to insert or remove an item.
@@ -46,7 +46,7 @@ pub enum Operation {
 
 pub struct Reducer {
     pub operation: Operation,
-    /// The slot of the argument.
+    /// The row slot of the property that is reduced.
     pub slot: usize,
     /// The order of FIRST_VALUE. If None, the first row that arrives is chosen.
     pub by: Option<SortKey>,
@@ -71,7 +71,8 @@ pub struct Numbers {
     rest: f64,
 }
 
-/// A multiset of byte strings: hashes of values, numbers, values, or values prefixed with the hash of their row.
+/// A multiset of byte strings. Depending on the reducer, they are hashes of values, numbers, values, or values prefixed
+/// with the hash of their row.
 #[derive(Default)]
 pub struct Items {
     counts: BTreeMap<SmallVec<[u8; 16]>, u64>,
@@ -176,7 +177,7 @@ impl Reducer {
         }
     }
 
-    /// Writes the item that a row contributes. False if it contributes none.
+    /// Writes to `item` the multiset entry that `row` contributes. Returns false if the row contributes none.
     fn encode_item(&self, row: &[Value], item: &mut Vec<u8>) -> Result<bool, CommandError> {
         let mut hash = |value: &Value| {
             value.encode(item)?;
@@ -209,7 +210,7 @@ impl Reducer {
 }
 
 impl State {
-    /// Moves a bounded part of the state into a record for `Reducer::merge`. True if more remains.
+    /// Moves a bounded part of the state into a record for `Reducer::merge`. Returns true if more of the state remains.
     pub fn take_part(&mut self, out: &mut Vec<u8>, budget: &mut Budget) -> bool {
         match self {
             State::Numbers(numbers) => {
@@ -253,7 +254,7 @@ impl Numbers {
         match operation {
             Operation::Min => self.value = self.value.min(other.value),
             Operation::Max => self.value = self.value.max(other.value),
-            // The pairwise update of Chan, Golub and LeVeque.
+            // Merge the means and squared deviations with the pairwise formula of Chan, Golub and LeVeque.
             Operation::Stddev => {
                 let (delta, own, others) = (other.value - self.value, self.count as f64, other.count as f64);
                 self.value += delta * others / (own + others);

@@ -38,7 +38,7 @@ pub enum Value {
     Missing,
     Null,
     Number(f64),
-    /// A number that replies show as this text, such as `[1.5]` in dialect 3.
+    /// A number with the text that replies show for it, such as `[1.5]` in dialect 3.
     Formatted(f64, Rc<[u8]>),
     Text(Rc<[u8]>),
     List(Rc<[Value]>),
@@ -176,7 +176,7 @@ impl<'a> Reader<'a> {
         self.nested_value(0)
     }
 
-    /// Replaces `row` with the remaining values, of which there must be `width`.
+    /// Decodes the remaining values into `row`, replacing its content. There must be exactly `width` values.
     pub fn row(mut self, width: usize, row: &mut Vec<Value>) -> Result<(), CommandError> {
         row.clear();
         for _ in 0..width {

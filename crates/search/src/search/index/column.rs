@@ -1,7 +1,7 @@
 //! Sparse arrays indexed by document or term id. They grow and shrink by pages, so no change moves a whole array.
 
 const PAGE_CELLS: usize = 1024;
-/// A page becomes dense once 1/N of its cells are occupied, and sparse again below half of that share.
+/// A page becomes dense once `1 / DENSE_ONE_IN` of its cells are occupied, and sparse again below half of that share.
 const DENSE_ONE_IN: usize = 4;
 const INLINE_BYTES_MAX: usize = 22;
 
@@ -130,7 +130,8 @@ impl<T: Cell> Page<T> {
         self.sparse.binary_search_by_key(&offset, |(offset, _)| usize::from(*offset))
     }
 
-    /// Adds the cell if necessary. If it is or becomes vacant, the caller must call `note_vacancy`.
+    /// Returns the cell at `offset`, adding it if necessary. If the cell is or becomes vacant, the caller must call
+    /// `note_vacancy`.
     fn cell_mut(&mut self, offset: usize) -> &mut T {
         if offset >= self.dense.len() && !self.dense.is_empty() {
             let len = (offset + 1).next_power_of_two();

@@ -25,10 +25,10 @@ pub struct Dictionary {
 #[repr(C, packed(2))]
 pub struct Posting {
     pub doc: DocId,
-    /// The bits of the TEXT fields that contain the term.
+    /// A bitmask of the TEXT fields that contain the term.
     pub fields: u8,
-    /// The weighted number of occurrences. It saturates; the exact number can be computed from the document's word
-    /// record.
+    /// The weighted number of occurrences. It saturates at 255; the exact number can then be computed from the
+    /// document's record of words (see `full_text`).
     pub frequency: u8,
 }
 
@@ -63,7 +63,7 @@ impl Dictionary {
         self.order.runs_from(compare_with(&self.terms, from)).flatten().map(|entry| entry.id)
     }
 
-    /// The id of a term, and whether the term is new.
+    /// Adds a term if it is absent. Returns its ID, and whether the term is new.
     pub fn intern(&mut self, bytes: &[u8]) -> (TermId, bool) {
         let (id, is_new) = self.terms.intern(bytes);
         if is_new {
@@ -135,7 +135,7 @@ impl Postings {
         }
     }
 
-    /// The postings of the documents from `doc` on.
+    /// The postings of the documents whose ID is at least `doc`, as consecutive slices.
     #[inline]
     pub fn runs_from(&self, doc: DocId) -> Runs<'_, Posting> {
         match self {
@@ -147,7 +147,7 @@ impl Postings {
         }
     }
 
-    /// The first posting of a document from `doc` on.
+    /// The first posting whose document ID is at least `doc`.
     pub fn first_from(&self, doc: DocId) -> Option<Posting> {
         self.runs_from(doc).next().map(|run| run[0])
     }

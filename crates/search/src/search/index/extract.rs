@@ -14,7 +14,7 @@ use crate::types::geo::Point;
 use crate::types::hash::HashRef;
 use crate::types::json::{self, Path, Value};
 
-/// For a hash with at most this many fields, the time at which its last field expires is computed.
+/// The time at which a hash's last field expires is computed only for hashes with at most this many fields.
 const EXPIRING_FIELDS_MAX: usize = 128;
 /// An error message quotes at most this many bytes of a value.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -155,7 +155,8 @@ fn parse_blob(spec: &VectorSpec, blob: &[u8]) -> Result<Vec<f32>, String> {
     Ok(vector::components(spec.element, blob))
 }
 
-/// A single match may be a scalar or an array of scalars. Several matches are treated as the elements of an array.
+/// Converts the matches of a field's JSON path to its values. A single match may be a scalar or an array of scalars.
+/// Several matches are treated as the elements of an array.
 fn from_json<'a>(field: &Field, matches: &[Value<'a>]) -> Result<Values<'a>, String> {
     let mut values = Values { is_present: !matches.is_empty(), ..Values::default() };
     match (&field.kind, matches) {

@@ -81,7 +81,7 @@ pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
         Language::Catalan => Algorithm::Catalan,
         Language::Chinese => return word.into(),
         Language::Danish => Algorithm::Danish,
-        // Snowball 3 has another default for Dutch. RediSearch uses this one.
+        // Use the Porter stemmer for Dutch, as RediSearch does, although Snowball 3 has a different default.
         Language::Dutch => Algorithm::DutchPorter,
         Language::Finnish => Algorithm::Finnish,
         Language::French => Algorithm::French,
@@ -183,7 +183,7 @@ impl TextIndex {
         self.records.get(doc).as_deref().map_or(0, <[u8]>::len)
     }
 
-    /// Like `values`, with the position of each value's first word in the whole document.
+    /// Like `values`, but also yields the position of each value's first word in the whole document.
     pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
         let (mut previous, mut end) = (None, 0);
         self.values(doc).map(move |(field, words)| {
@@ -273,7 +273,8 @@ impl TextIndex {
         }
     }
 
-    /// The distinct words and stems of a document, by ascending id.
+    /// Returns the counts of a document's distinct words, and those of its distinct stems. Both lists are sorted by
+    /// term ID.
     fn counts(&self, doc: DocId) -> (Vec<Count>, Vec<Count>) {
         let (mut words, mut stems) = (Vec::new(), Vec::new());
         for (field, ids) in self.values(doc) {

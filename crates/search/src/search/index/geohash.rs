@@ -1,4 +1,4 @@
-//! Points as the 52-bit geohashes of GEOADD, and the geohashes that lie in a circle.
+//! Encodes points as the 52-bit geohashes of GEOADD, and finds the geohashes that lie in a circle.
 
 use std::ops::RangeInclusive;
 
@@ -18,7 +18,7 @@ pub struct Circle {
     /// The sine of the centre's latitude.
     sine: f64,
     cosine: f64,
-    /// The haversines of angles slightly less and slightly greater than the radius.
+    /// The haversine of an angle slightly less than the radius. The next field is that of a slightly greater angle.
     inner: f64,
     outer: f64,
 }
@@ -32,8 +32,8 @@ impl Circle {
         Circle { centre, radius_m, sine, cosine, inner: haversine(radius_m - 1.0), outer: haversine(radius_m + 1.0) }
     }
 
-    /// Whether the circle contains a point. Taylor bounds on the haversine formula decide most points without
-    /// trigonometry.
+    /// Whether the circle contains the point whose geohash is `hash`. Taylor bounds on the haversine formula decide
+    /// most points without trigonometry.
     pub fn contains(&self, hash: f64) -> bool {
         let point = Point::from_score(hash);
         let north = (point.latitude - self.centre.latitude).to_radians();

@@ -74,7 +74,7 @@ impl IdSet {
         self.block(id).contains(id)
     }
 
-    /// The members in the block of `id`.
+    /// The bitmap of the block that contains `id`.
     #[inline]
     pub fn block(&self, id: u32) -> &Bitmap {
         match self.blocks.get((id / BLOCK_IDS) as usize) {

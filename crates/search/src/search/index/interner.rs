@@ -53,7 +53,7 @@ impl Interner {
         self.end
     }
 
-    /// The string of an id; empty if the id is free.
+    /// The string with this ID; empty if the ID is free.
     #[inline]
     pub fn bytes(&self, id: u32) -> &[u8] {
         self.slots.get(id).bytes.as_deref().unwrap_or_default()
@@ -68,7 +68,7 @@ impl Interner {
         self.find_hashed(bytes, self.hash(bytes) as u32)
     }
 
-    /// The id of a string, and whether the string is new.
+    /// Adds a string if it is absent. Returns its ID, and whether the string is new.
     pub fn intern(&mut self, bytes: &[u8]) -> (u32, bool) {
         let hash = self.hash(bytes) as u32;
         if let Some(id) = self.find_hashed(bytes, hash) {
@@ -133,7 +133,7 @@ impl Interner {
         }
     }
 
-    /// The ids in use. Panics unless each is found by its string.
+    /// The ids in use. Panics unless looking up each ID's string returns that ID.
     #[cfg(test)]
     pub fn checked_ids(&self) -> Vec<u32> {
         let ids: Vec<u32> = self.slots.checked_cells().into_iter().map(|(id, _)| id).collect();

@@ -39,7 +39,8 @@ use interner::Interner;
 use numbers::NumberIndex;
 use tags::TagIndex;
 
-/// An index with this many documents, or a dictionary with this many terms, fails to index further documents.
+/// The maximum number of documents in an index, and of terms in a dictionary. At either limit, indexing further
+/// documents fails.
 pub const IDS_MAX: usize = 1 << 30;
 /// The estimated time to add or remove one posting.
 const POSTING_NS: usize = 150;
@@ -79,7 +80,7 @@ pub struct IndexStats {
     pub memory_bytes: usize,
     pub vector_bytes: usize,
     pub failures: u64,
-    /// The reason for the last failure, and its key.
+    /// The reason for the last indexing failure, and the key that could not be indexed.
     pub last_error: Option<(String, Vec<u8>)>,
 }
 
@@ -120,8 +121,8 @@ struct FieldIndex {
 }
 
 enum Structure {
-    /// No per-field structure: a TEXT field, which is in the shared `TextIndex`, or a NOINDEX field that is not
-    /// NUMERIC.
+    /// The field has no structure of its own. It is either a TEXT field, which is in the shared `TextIndex`, or a
+    /// NOINDEX field that is not NUMERIC.
     None,
     Tags(Box<TagIndex>),
     Numbers(Box<NumberIndex>),
@@ -156,7 +157,8 @@ impl Index {
         self.add_fields();
     }
 
-    /// Updates the document of a covered key from its entry. Unchanged fields cost little.
+    /// Updates the document of a key that has one of the index's prefixes, from the key's entry. Unchanged fields cost
+    /// little.
     ///
     /// The document is removed if the key has no entry or has another type. It is also removed if a value cannot be
     /// indexed, which counts as an indexing failure.
@@ -196,7 +198,7 @@ impl Index {
         self.documents.keys.find(key).is_some()
     }
 
-    /// The documents from an id on, in ascending order.
+    /// The documents whose ID is at least `from`, in ascending order.
     pub fn documents_from(&self, from: DocId) -> impl Iterator<Item = DocId> {
         std::iter::successors(self.documents.live.next(from), |doc| self.documents.live.next(doc + 1))
     }

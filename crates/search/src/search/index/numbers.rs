@@ -49,7 +49,7 @@ impl NumberIndex {
         }
     }
 
-    /// The keys and documents from `from` on, in order.
+    /// The entries that are not less than `from`, in order. Each is a value's `key_of` key with its document ID.
     pub fn runs_from(&self, from: KeyedId) -> Runs<'_, KeyedId> {
         self.order.runs_from(|entry| entry.cmp(&from))
     }

@@ -49,7 +49,7 @@ impl<T: Copy> SortedList<T> {
         self.len
     }
 
-    /// The items that are not less than the target.
+    /// The items that are not less than the target of `compare`, as consecutive slices.
     #[inline]
     pub fn runs_from(&self, compare: impl Fn(&T) -> Ordering) -> Runs<'_, T> {
         let Some((chunk, rest)) = self.chunks[self.chunk_of(&compare)..].split_first() else { return Runs::of(&[]) };

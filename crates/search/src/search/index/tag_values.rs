@@ -22,7 +22,7 @@ pub struct Partial(VecDeque<Vec<u8>>);
 /// Finds the tags of the documents that a query could match.
 pub struct Collector {
     field: FieldId,
-    /// The next posting to visit.
+    /// The tag and the document ID of the next posting to visit.
     position: (Vec<u8>, DocId),
     tags: Partial,
     bytes: usize,
@@ -49,10 +49,9 @@ impl Collector {
         Collector { field, position: (Vec::new(), 0), tags: Partial::default(), bytes: 0 }
     }
 
-    /// Continues for about `budget`. Returns the result once it is complete.
+    /// Continues collecting tags for about `budget`. Returns the result once it is complete.
     ///
-    /// # Errors
-    /// If the result exceeds its limit.
+    /// # Errors If the result exceeds its limit.
     pub fn step(
         &mut self,
         index: &Index,

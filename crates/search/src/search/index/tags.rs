@@ -11,7 +11,7 @@ use crate::search::{Budget, text};
 
 pub struct TagIndex {
     dictionary: Dictionary,
-    /// The ascending ids of each document's tags.
+    /// For each document, the IDs of its tags in ascending order.
     records: Column<Option<SmallBytes>>,
     separator: Option<u8>,
     is_case_sensitive: bool,

@@ -1,5 +1,5 @@
-//! The integers of per-document records: seven bits per byte, low bits first, with the high bit set on all but the
-//! last.
+//! The variable-length integers (varints) of per-document records: seven bits per byte, low bits first, with the high
+//! bit set on all but the last.
 
 /// For a needle of at most this many bytes, a linear-time search is not worth its setup.
 const SHORT_NEEDLE_BYTES_MAX: usize = 16;

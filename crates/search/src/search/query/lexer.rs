@@ -4,7 +4,7 @@ use super::TOKENS_MAX;
 use crate::resp::CommandError;
 use crate::search::arguments::{check_limit, is_keyword};
 
-/// A token with its offset in the query.
+/// A token with its byte offset in the query text.
 #[derive(Clone, Copy, Debug)]
 pub struct Located<'a> {
     pub token: Token<'a>,
@@ -26,7 +26,7 @@ pub enum Token<'a> {
     End,
 }
 
-/// A value, with the asterisks that make it a pattern.
+/// A word, number, quoted string or parameter, with any leading or trailing asterisk that makes it a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term<'a> {
     pub form: Form,
@@ -52,9 +52,9 @@ struct Lexer<'a> {
     text: &'a [u8],
     offset: usize,
     dialect: u8,
-    /// Inside square brackets, a number may begin with its decimal point.
+    /// Whether the lexer is inside square brackets, where a number may begin with its decimal point.
     is_in_brackets: bool,
-    /// Inside the braces of tags, the sign of a number is part of the tag.
+    /// Whether the lexer is inside the braces of a tag list, where the sign of a number is part of the tag.
     is_in_tags: bool,
 }
 
@@ -178,7 +178,7 @@ fn word_len(text: &[u8]) -> usize {
 
 /// The length of the decimal number at the start, or zero.
 fn number_len(text: &[u8], allows_fraction: bool) -> usize {
-    // The end of the digits at `start`, if there are any.
+    // Returns the offset after the digits that begin at `start`, or None if there are no digits.
     let digits = |start: usize| {
         let count = text.iter().skip(start).take_while(|byte| byte.is_ascii_digit()).count();
         (count > 0).then_some(start + count)

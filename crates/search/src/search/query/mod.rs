@@ -30,7 +30,7 @@ pub const SUBSTITUTED_BYTES_MAX: usize = 4 << 20;
 pub const PARAMETERS_MAX: usize = 16_384;
 /// The largest k of a KNN search.
 pub const K_MAX: usize = 1_000_000;
-/// The maximum number of distances that a query names.
+/// The maximum number of vector distances to which a query gives an alias.
 pub const DISTANCES_MAX: usize = 64;
 /// The maximum number of operands of an intersection with SLOP or INORDER.
 pub const NEAR_OPERANDS_MAX: usize = 256;
@@ -160,7 +160,7 @@ impl Query {
         };
     }
 
-    /// The names of the distances that the query yields, that of KNN first.
+    /// The aliases of the vector distances that the query yields. The KNN clause's alias comes first.
     pub fn distance_aliases(&self) -> Vec<&[u8]> {
         let mut aliases: Vec<&[u8]> = self.knn.iter().map(|knn| &knn.alias[..]).collect();
         self.filter.visit(&mut |node| {
@@ -182,7 +182,8 @@ impl Query {
 }
 
 impl Node {
-    /// Applies the query's SLOP and INORDER to every intersection. The slop of an attribute takes precedence.
+    /// Applies the query's SLOP and INORDER to every intersection. An intersection's own `$slop` attribute takes
+    /// precedence.
     fn apply_proximity(&mut self, default: Proximity) -> Result<(), CommandError> {
         if let Node::And(children) = self
             && default != Proximity::default()

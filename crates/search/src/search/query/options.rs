@@ -57,7 +57,8 @@ impl Default for QueryOptions {
 }
 
 impl QueryOptions {
-    /// Consumes the shared option at the head of `args`, if it is one.
+    /// Consumes the option at the head of `args` if FT.SEARCH and FT.AGGREGATE share it. Returns whether it was
+    /// consumed.
     pub fn take(&mut self, args: &mut &[&[u8]]) -> Result<bool, CommandError> {
         let Some((option, mut rest)) = args.split_first() else { return Ok(false) };
         match &option.to_ascii_uppercase()[..] {

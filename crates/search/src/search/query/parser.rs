@@ -86,7 +86,7 @@ impl<'a> Parser<'a> {
         if self.is_dialect_1() { self.intersection(scope, b"") } else { self.union(scope) }
     }
 
-    /// Operands separated by `|`.
+    /// Parses operands that are separated by `|`.
     fn union(&mut self, scope: TextScope<'_>) -> Parsed {
         let mut children = Vec::new();
         loop {
@@ -100,7 +100,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Adjacent operands, up to one that begins with a symbol in `terminators`.
+    /// Parses adjacent operands, and stops before an operand that begins with a symbol in `terminators`.
     fn intersection(&mut self, scope: TextScope<'_>, terminators: &[u8]) -> Parsed {
         let mut children = Vec::new();
         loop {
@@ -137,7 +137,7 @@ impl<'a> Parser<'a> {
         self.with_attributes(node)
     }
 
-    /// The operand of `-` or `~`, which in dialect 1 extends up to one of the `terminators`.
+    /// Parses the operand of `-` or `~`. In dialect 1, the operand extends up to one of the `terminators`.
     fn unary(&mut self, scope: TextScope<'_>, terminators: &[u8]) -> Parsed {
         self.advance();
         if self.is_dialect_1() { self.intersection(scope, terminators) } else { self.operand(scope) }
@@ -151,7 +151,7 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// One term; in dialect 1, a run of bare words.
+    /// Parses one term or, in dialect 1, a run of bare words.
     fn words(&mut self, scope: TextScope<'_>) -> Parsed {
         if !self.is_dialect_1() || !self.is_at_bare_word() {
             return self.text_term(scope.fields);
@@ -180,7 +180,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Consumes the rest of `@a|b:`, and returns those of the fields that are in scope.
+    /// Consumes the part of a field modifier such as `@a|b:` that follows its first field, `first`. Returns the named
+    /// fields that are also in `scope`.
     fn text_fields(&mut self, first: Located<'_>, scope: TextScope<'_>) -> Result<Vec<FieldId>, CommandError> {
         let mut named = vec![self.resolve(first, "TEXT")?];
         while self.take(b'|') {

@@ -34,7 +34,7 @@ impl Node {
 }
 
 impl Parser<'_> {
-    /// Consumes `:[…]`.
+    /// Consumes the `:[…]` that follows the field `name`.
     pub fn range(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
         self.expect(b':')?;
         self.expect(b'[')?;
@@ -82,7 +82,7 @@ impl Parser<'_> {
         Ok((id, vector))
     }
 
-    /// One or two bounds of a numeric range, or a circle.
+    /// Parses one or two bounds of a numeric range, or the center and radius of a geo circle.
     fn numbers(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
         let min = self.bound("lower")?;
         let is_single = !self.is_dialect_1() && matches!(min, Bound::Included(_)) && self.peek() == Token::Symbol(b']');
@@ -130,7 +130,8 @@ impl Parser<'_> {
     }
 }
 
-/// As in dialect 1, an option that names an unsuitable field matches nothing.
+/// The field that a FILTER or GEOFILTER option names. None if it is unknown, NOINDEX or not of type `kind`; as in
+/// dialect 1, the option then matches nothing.
 fn filtered_field(schema: &Schema, name: &[u8], kind: &FieldKind) -> Option<FieldId> {
     schema.field(name).filter(|(_, field)| field.kind == *kind && !field.no_index).map(|(id, _)| id)
 }

@@ -64,7 +64,7 @@ impl Parser<'_> {
             if term.form == Form::Bare && term.is_whole() && !self.is_ignored(&lowercase(&unescape(term.text))))
     }
 
-    /// Consumes `:{a | b}`.
+    /// Consumes the tag list, such as `:{a | b}`, that follows the field `name`.
     pub fn tags(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
         let resolved = self.resolve(name, "TAG")?;
         let is_case_sensitive = resolved.is_some_and(|(_, field)| field.is_case_sensitive());

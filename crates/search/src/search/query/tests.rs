@@ -23,7 +23,8 @@ fn options(line: &str) -> Result<QueryOptions, CommandError> {
     Ok(options)
 }
 
-/// The tree of a query in the syntax of dialect 2, with every operator in parentheses; or the error.
+/// Parses a query and prints its tree in the syntax of dialect 2, with every operator in parentheses. Returns the
+/// error's text if the query is invalid.
 fn explain(text: &str, option_line: &str) -> String {
     let (schema, options) = (schema(), options(&format!("PARAMS 6 p xy k 2 s Foo-b {option_line}")).unwrap());
     match Query::parse(text.as_bytes(), &schema, &options) {
@@ -220,7 +221,7 @@ fn russet_differs_from_redisearch_2_10() {
     check("DIALECT 1", &[("@zz:{x} | @t:[1 2] | @g:aa", "(nothing|nothing|nothing)")]);
 }
 
-/// In dialect 1, RediSearch drops the plus sign of a number.
+/// Unlike Russet, RediSearch in dialect 1 drops the plus sign of a number.
 #[test]
 fn a_tag_keeps_the_sign_of_a_number() {
     let cases = [

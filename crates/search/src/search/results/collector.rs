@@ -30,7 +30,7 @@ pub struct Collector {
     /// The keys of the rows so far, to remove duplicates. Needed only if matching took several steps, because a key
     /// that changed meanwhile may have matched twice.
     seen_keys: Option<BTreeSet<Vec<u8>>>,
-    /// The rows before the page that remain to be dropped.
+    /// The number of rows before the offset of LIMIT that remain to be dropped.
     skip_count: usize,
     partial: Partial,
     partial_bytes: usize,
@@ -85,7 +85,7 @@ impl Collector {
         Ok(None)
     }
 
-    /// One step of the matcher.
+    /// Runs one step of the matcher, and keeps the best matches.
     fn select(&mut self, index: &Index, scope: Scope<'_>, budget: &mut Budget) -> Result<Progress, CommandError> {
         let (matcher, request) = (&mut self.matcher, &*self.request);
         let is_listed = |key: &[u8]| {
@@ -134,7 +134,8 @@ impl Collector {
         Ok(progress)
     }
 
-    /// Appends a row to the result, unless it precedes the page, is a duplicate, or its key has vanished.
+    /// Appends a row to the result, unless it precedes the offset of LIMIT, is a duplicate, or its key no longer
+    /// exists.
     fn add_row(
         &mut self,
         mut row: Row,
@@ -217,7 +218,7 @@ impl Collector {
     }
 }
 
-/// The distance with this position in `Query::distance_aliases`; NaN if it does not apply.
+/// The distance whose alias has the index `alias` in `Query::distance_aliases`; NaN if it does not apply.
 #[inline]
 fn distance(positions: &[Option<usize>], distances: &[f64], alias: usize) -> f64 {
     positions[alias].map_or(f64::NAN, |position| distances[position])

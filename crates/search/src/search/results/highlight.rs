@@ -11,7 +11,7 @@ use crate::search::index::Word;
 use crate::search::schema::{FieldId, Language, Schema};
 use crate::search::text;
 
-/// Both options of a query.
+/// The HIGHLIGHT and SUMMARIZE options of a query.
 #[derive(Default)]
 pub(super) struct Markup {
     highlight: Option<Highlight>,
@@ -38,7 +38,7 @@ struct Fields(BTreeSet<FieldId>);
 /// A word of the text in the reply.
 struct Token<'a> {
     bytes: Range<usize>,
-    /// The indexed word, if it matches.
+    /// The indexed form of the word, if it matches the query.
     matched: Option<&'a [u8]>,
 }
 
@@ -75,7 +75,7 @@ impl Markup {
         }
     }
 
-    /// Does either option apply to this TEXT field?
+    /// Does HIGHLIGHT or SUMMARIZE apply to this TEXT field?
     pub fn applies_to(&self, field: FieldId) -> bool {
         self.highlight_of(field).is_some() || self.summary_of(field).is_some()
     }
@@ -182,7 +182,8 @@ fn tokens<'a>(language: Language, field: FieldId, text: &[u8], words: &[Word<'a>
     tokens.collect()
 }
 
-/// Appends a part of the text, with tags around the matches among its tokens. Adjacent ideographs share their tags.
+/// Appends the range `bytes` of `text`, with highlight tags around the matching tokens. Adjacent matching ideographs
+/// share one pair of tags.
 fn write_marked(
     out: &mut Vec<u8>,
     text: &[u8],

@@ -28,7 +28,7 @@ pub enum Loaded {
 }
 
 enum Source {
-    /// A name that no document has.
+    /// A name that cannot refer to a field of any document.
     Absent,
     Key,
     HashText(Vec<u8>),

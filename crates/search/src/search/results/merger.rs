@@ -21,7 +21,8 @@ pub struct Merger {
     incoming: Vec<std::vec::IntoIter<Row>>,
     /// The keys seen so far, to remove duplicates: a key may be on two shards while its slot migrates.
     seen_keys: BTreeSet<Vec<u8>>,
-    /// The k nearest rows by distance and id, if KNN results are ranked by something else.
+    /// The k nearest rows by distance and id, used only if the KNN results are sorted by something other than their
+    /// distance.
     nearest: BTreeSet<(u64, u32, Row)>,
     /// The best rows, up to the end of the page.
     ranked: BTreeSet<Row>,
@@ -53,7 +54,7 @@ impl Merger {
         })
     }
 
-    /// Continues to merge. Once it is done, writing the reply cannot fail.
+    /// Continues merging for about `budget`. Once this returns `Done`, writing the reply cannot fail.
     pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         while !budget.is_spent() {
             budget.spend(if self.is_page { WRITE_NS } else { MERGE_NS });

@@ -45,7 +45,7 @@ pub(super) enum Order {
 /// The fields that the reply shows for each document.
 pub(super) struct Layout {
     pub columns: Vec<(Vec<u8>, Column)>,
-    /// Without RETURN, the columns are followed by all other fields of the document.
+    /// Whether the columns are followed by all other fields of the document, as they are without RETURN.
     pub has_all_fields: bool,
     /// The TEXT fields that are highlighted or summarized, by their names in the reply.
     pub marked: BTreeMap<Vec<u8>, FieldId>,
@@ -75,7 +75,7 @@ struct Clauses<'a, 'b> {
 }
 
 impl Request {
-    /// Parses FT.SEARCH, from the query text on.
+    /// Parses the arguments of FT.SEARCH. `argv` starts with the query text.
     pub fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
         let mut args = argv;
         let text = take_value(&mut args, "the query")?;
@@ -140,7 +140,7 @@ impl Request {
 }
 
 impl<'a, 'b> Clauses<'a, 'b> {
-    /// Consumes the option at the head of `args`, if FT.SEARCH has it.
+    /// Consumes the option at the head of `args`. Returns false if it is not one of FT.SEARCH's own options.
     fn take(&mut self, args: &mut Arguments<'a, 'b>, schema: &Schema) -> Result<bool, CommandError> {
         let option = take_value(args, "FT.SEARCH")?;
         match &option.to_ascii_uppercase()[..] {

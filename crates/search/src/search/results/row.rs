@@ -34,20 +34,20 @@ pub(super) struct Row {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Position<'a> {
     pub rank: Rank<'a>,
-    /// The KNN distance as `ordered_bits`, or zero.
+    /// The KNN distance as `ordered_bits`; zero if the query has no KNN clause.
     pub distance: u64,
     /// The tie-breaker: the document's ID, or its complement for SORTBY DESC.
     pub tie: u32,
 }
 
-/// A score or sort value, with its direction applied.
+/// A score or sort value, transformed so that the best match compares as smallest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Rank<'a> {
     /// The number as `ordered_bits`, complemented for descending order.
     Number(u64),
     Ascending(Cow<'a, [u8]>),
     Descending(Reverse<Cow<'a, [u8]>>),
-    /// Sorts last in both ascending and descending order.
+    /// The document has no sort value. It sorts last in both ascending and descending order.
     Missing,
 }
 
@@ -116,7 +116,7 @@ impl<'a> Rank<'a> {
         Some(f64::from_bits(if bits & SIGN_BIT == 0 { !bits } else { bits ^ SIGN_BIT }))
     }
 
-    /// Empty unless the rank is a text.
+    /// The sort value's text. Empty if the rank is a number or missing.
     pub fn text(&self) -> &[u8] {
         match self {
             Rank::Ascending(text) | Rank::Descending(Reverse(text)) => text,

@@ -89,7 +89,7 @@ fn small_budget() -> Budget {
     Budget(2000)
 }
 
-/// The reply on one line, without the lengths of bulk strings.
+/// Merges the partial results, and returns the reply on one line, without the lengths of bulk strings.
 fn merge(request: Rc<Request>, partials: Vec<Partial>, proto: Proto) -> Result<String, CommandError> {
     let mut merger = Merger::new(request, partials)?;
     while merger.step(&mut small_budget())? == Progress::More {}
@@ -99,7 +99,8 @@ fn merge(request: Rc<Request>, partials: Vec<Partial>, proto: Proto) -> Result<S
     Ok(String::from_utf8_lossy(&out.into_vec()).lines().filter(|line| !is_length(line)).collect::<Vec<_>>().join(" "))
 }
 
-/// The reply or the error for `query // options`.
+/// Runs FT.SEARCH on `shards`, and returns the reply on one line, or the error's text. `line` is the query text,
+/// optionally followed by ` // ` and space-separated options.
 fn search(shards: &[Shard], line: &str, proto: Proto) -> String {
     let reply = shards[0].request(line).and_then(|request| {
         let count = if shards.len() == 1 { Shards::One } else { Shards::Several };
@@ -119,7 +120,7 @@ fn check(shard: Shard, proto: Proto, cases: &[(&str, &str)]) {
     }
 }
 
-/// The total and the keys of a reply to NOCONTENT.
+/// Extracts the total and the keys from the reply to a query with NOCONTENT.
 fn keys(reply: &str) -> (usize, Vec<String>) {
     let mut words = reply.split(' ').skip(1);
     (words.next().unwrap()[1..].parse().expect(reply), words.map(str::to_owned).collect())

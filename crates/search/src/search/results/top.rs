@@ -1,8 +1,9 @@
 //! Selects the best matches of a shard.
 //!
-//! Most matches cost one comparison with the cutoff. The others enter the `Batch` of the current step, which borrows
-//! their sort values and has no keys. Only the batch's survivors are copied, at the end of the step, because their ids
-//! may be reused afterwards. So even input in the worst order copies few keys. The kept matches are always sorted.
+//! Most matches are rejected by one comparison with the cutoff, the worst match that is still needed. The others enter
+//! the `Batch` of the current step, which borrows their sort values and does not hold their keys. Only the matches that
+//! survive the batch's pruning are copied. That happens at the end of the step, because their document IDs may be
+//! reused afterwards. So even input in the worst order copies few keys. The kept matches are always sorted.
 
 use std::collections::BTreeMap;
 

@@ -14,12 +14,12 @@ const UNSUPPORTED_OPTIONS: [&str; 7] =
     ["FILTER", "LANGUAGE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "NOOFFSETS", "NOFIELDS", "NOFREQS"];
 
 impl Schema {
-    /// Parses FT.CREATE, from the index name on.
+    /// Parses the arguments of FT.CREATE. `argv` starts with the index name.
     pub fn parse(argv: &[&[u8]]) -> Result<Schema, CommandError> {
         parse_create(argv)?.checked()
     }
 
-    /// The schema after FT.ALTER, whose arguments follow the index name.
+    /// Returns the schema that results from FT.ALTER. `argv` holds the arguments after the index name.
     pub fn altered(&self, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
         check_size(argv)?;
         if take_keyword(&mut argv, "SKIPINITIALSCAN") {
@@ -198,7 +198,7 @@ pub(super) mod tests {
     use crate::base::rng::Rng;
     use crate::search::schema::{Algorithm, Element, FieldKind, Metric, VectorSpec};
 
-    /// Random arguments of FT.CREATE, valid only in some cases.
+    /// Generates random arguments of FT.CREATE, which may or may not be valid.
     pub fn random_line(rng: &mut Rng) -> String {
         let options = "ON JSON|ON hash|PREFIX 2 a: b:|PREFIX 0|LANGUAGE German|SCORE 0.25|SCORE 1e-30|SCORE_FIELD s\
             |STOPWORDS 0|STOPWORDS 3 b A a|SKIPINITIALSCAN|NOHL|PREFIX 99|SCORE";

@@ -147,7 +147,8 @@ pub(super) fn check_identifier(identifier: &[u8], key_type: KeyType) -> Result<(
     Ok(())
 }
 
-/// Consumes an option, unless the argument is the identifier of the next field: `option AS name type`.
+/// Consumes the keyword `option` if it is next, and returns whether it was consumed. It is not consumed if `AS name
+/// type` follows, because it is then the identifier of the next field.
 fn take_option(args: &mut Arguments<'_, '_>, option: &str) -> bool {
     let is_identifier = matches!(args, [_, b"AS", _, kind, ..] if TYPES.iter().any(|name| is_keyword(kind, name)));
     !is_identifier && take_keyword(args, option)

@@ -21,7 +21,7 @@ pub struct Summary {
     /// The message and the key of the last failure.
     pub last_error: Option<(String, Vec<u8>)>,
     pub is_indexing: bool,
-    /// The progress of the backfill, from 0 to 1. It is ignored unless `is_indexing`.
+    /// The progress of indexing the existing keys, from 0 to 1. It is ignored unless `is_indexing`.
     pub percent_indexed: f64,
     pub cursors: u64,
 }

@@ -21,9 +21,9 @@ use super::{
 use crate::search::arguments::{excerpt, keyword_of, lookup};
 use crate::storage::module::{FieldReader, FieldWriter};
 
-/// The version of RediSearch 2.8 and 2.10, which Redis 8 loads too.
+/// The record's encoding version in RediSearch 2.8 and 2.10, which Redis 8 loads too.
 pub const VERSION_WRITTEN: u64 = 23;
-/// The versions that `load` reads: RediSearch 2.2 to Redis 8.10.
+/// The encoding versions that `load` reads: those of RediSearch 2.2 to Redis 8.10.
 pub const VERSIONS_LOADED: RangeInclusive<u64> = 18..=27;
 
 const MALFORMED: &str = "a malformed search index definition";
@@ -91,11 +91,11 @@ struct Loader<'a> {
     buffer: Vec<u8>,
     /// The first unsupported feature that would change the results of queries.
     blocker: Option<&'static str>,
-    /// Features that are ignored.
+    /// The unsupported features that are ignored, because they change no query result.
     ignored: Vec<&'static str>,
 }
 
-/// Writes the fields of the record that follow its "when" integer.
+/// Writes the body of the module AUX record, which follows the record's "when" integer.
 pub fn save(definitions: &[Definition], out: &mut dyn FieldWriter) {
     out.number(definitions.len() as u64);
     for definition in definitions {
@@ -104,8 +104,8 @@ pub fn save(definitions: &[Definition], out: &mut dyn FieldWriter) {
     }
 }
 
-/// Reads the fields of the record that follow its "when" integer. An index with an unsupported feature is left out, or
-/// loaded without the feature if no result changes. `warnings` reports both.
+/// Reads the body of the module AUX record, which follows the record's "when" integer. An index with an unsupported
+/// feature is left out, or loaded without the feature if no result changes. Both cases add a message to `warnings`.
 pub fn load(
     fields: &mut dyn FieldReader,
     version: u64,

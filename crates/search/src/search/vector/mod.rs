@@ -33,7 +33,7 @@ const PAGE_LEN: usize = 256;
 pub struct VectorIndex {
     spec: VectorSpec,
     set: UnnamedSet,
-    /// For each document, its first element.
+    /// For each document, its first element. An element is one vector in `set`.
     first: Table,
     /// For each element, its document.
     owner: Table,
@@ -46,7 +46,7 @@ pub struct VectorIndex {
     rng: Rng,
 }
 
-/// A query vector, prepared for comparisons.
+/// A query vector, prepared for comparisons. It holds None if the vector has no defined distance.
 #[derive(Clone, Debug)]
 pub struct Probe(Option<Stored>);
 
@@ -112,7 +112,7 @@ impl VectorIndex {
         self.first.get(doc) != NONE
     }
 
-    /// Prepares a query vector of the field's size.
+    /// Prepares the query vector `blob`, which must have the field's dimension and element type.
     pub fn probe(&self, blob: &[u8]) -> Probe {
         Probe(self.set.store(&components(self.spec.element, blob)))
     }
@@ -135,7 +135,8 @@ impl VectorIndex {
         distances.reduce(f32::min).map(f64::from).filter(|&distance| distance <= limit)
     }
 
-    /// Sets a bit for each of the `WINDOW` documents from `start` on that may be within `limit`. `start` is a multiple of `WINDOW`.
+    /// Returns a bitmask with one bit for each of the `WINDOW` documents from `start` on. A bit is set if the document
+    /// may be within the distance `limit` of `probe`. `start` must be a multiple of `WINDOW`.
     fn may_be_within(&self, probe: &Probe, start: u32, limit: f64, budget: &mut Budget) -> u64 {
         budget.spend(WINDOW);
         let Some(Some(page)) = self.first.pages.get(start as usize / PAGE_LEN) else { return 0 };
@@ -206,7 +207,7 @@ impl VectorIndex {
         std::iter::successors(element(self.first.get(doc)), move |&id| element(self.next.get(id)))
     }
 
-    /// Puts an element between two others in the list of a document.
+    /// Links the element `id` into the element list of `doc`, between `previous` and `next`.
     fn attach(&mut self, id: u32, doc: u32, previous: u32, next: u32) {
         self.owner.set(id, doc);
         self.previous.set(id, previous);
@@ -265,7 +266,7 @@ impl Table {
         }
     }
 
-    /// Every entry from this index on is `NONE`.
+    /// The index after the table's last page. Every entry from that index on is `NONE`.
     fn end(&self) -> usize {
         self.pages.len() * PAGE_LEN
     }

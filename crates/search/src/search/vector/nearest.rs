@@ -23,10 +23,11 @@ const OFFERED_MAX: usize = 8192;
 const OFFERED_SHARE_MAX: usize = 2;
 /// A scan keeps this many documents beyond `k`, to replace results that are removed before it completes.
 const EXTRA_CANDIDATES: usize = 8;
-/// The estimated time of a call to the filter, and of an operation on the heap.
+/// The estimated time of a call to the filter, in nanoseconds. The next constant is that of an operation on the heap.
 const ACCEPT_NS: usize = 10;
 const HEAP_NS: usize = 60;
-/// The time limit of the filter in a graph search, which runs in one step. A slower filter falls back to a scan.
+/// The time limit of the filter in a graph search, which runs in one step. If the filter takes longer, the search falls
+/// back to a scan.
 const GRAPH_FILTER_NS_MAX: usize = 2_000_000;
 
 /// A filter on documents, which accounts for its own work.
@@ -56,8 +57,8 @@ enum Phase {
     Graph {
         ef: usize,
     },
-    /// `remaining` has a bit for each document of the window that is still to be compared. None until the window has
-    /// been prefiltered by approximate distance.
+    /// Scanning the window of documents that begins at `start`. `remaining` has a bit for each document of the window
+    /// that is still to be compared. It is None until the window has been prefiltered by approximate distance.
     Scan {
         start: u32,
         remaining: Option<u64>,
@@ -119,7 +120,8 @@ impl Nearest {
         }
     }
 
-    /// Runs the graph search. Returns `k` documents, or else selects the next phase of the search.
+    /// Runs the graph search. Returns the `k` nearest documents with their distances. If it cannot find them, it
+    /// returns None and sets `phase` to the next phase of the search.
     fn search_graph(
         &mut self,
         index: &VectorIndex,
@@ -214,7 +216,7 @@ impl Nearest {
         farthest.map_or(f64::INFINITY, |farthest| farthest.distance)
     }
 
-    /// Records an answer of the filter and returns it.
+    /// Counts the filter's answer in `accepted` or `rejected`, and returns that answer.
     fn count(&mut self, is_accepted: bool) -> bool {
         *(if is_accepted { &mut self.accepted } else { &mut self.rejected }) += 1;
         is_accepted

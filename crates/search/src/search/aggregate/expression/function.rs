@@ -155,7 +155,7 @@ fn contains(call: &mut Call<'_>) -> Result<Value, CommandError> {
     Ok(Value::Number(count.into()))
 }
 
-/// A negative offset counts from the end, and a negative count omits that many bytes at the end.
+/// Implements `substr`. A negative offset counts from the end, and a negative count omits that many bytes at the end.
 fn substr(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let (text, offset, count) = (call.text(0)?, call.integer(1)?, call.integer(2)?);
     let len = text.len() as i64;
@@ -182,7 +182,8 @@ fn format(call: &mut Call<'_>) -> Result<Value, CommandError> {
     Ok(Value::Text(out.into()))
 }
 
-/// Splits at any byte of the second argument, strips the bytes of the third, and leaves out empty parts.
+/// Implements `split`. Splits the first argument at every byte that occurs in the second, strips the bytes of the third
+/// argument from each part, and omits empty parts.
 fn split(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let set = |bytes: &[u8]| {
         let mut set = [false; 256];

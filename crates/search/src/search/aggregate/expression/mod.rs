@@ -59,7 +59,7 @@ impl Expression {
         parser::parse(text, resolve)
     }
 
-    /// The value for a row. Reading a missing property is an error, except in `exists`.
+    /// Evaluates the expression on `row`. Reading a missing property is an error, except in `exists`.
     pub fn evaluate(&self, row: &[Value], work: &mut Work) -> Result<Value, CommandError> {
         work.charge(NODE_NS)?;
         match self {
@@ -130,7 +130,7 @@ impl Operator {
 }
 
 /// The order of two values, if they are comparable. Null is less than all other values. Text that is compared with a
-/// number is parsed; the error holds the text that is not a number.
+/// number is parsed as a number. If that fails, the text is returned as the error.
 fn compare<'a>(left: &'a Value, right: &'a Value) -> Result<Option<Ordering>, &'a [u8]> {
     Ok(match (left, right) {
         (Value::Null, _) | (_, Value::Null) => Some(matches!(right, Value::Null).cmp(&matches!(left, Value::Null))),

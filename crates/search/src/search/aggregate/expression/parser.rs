@@ -47,7 +47,7 @@ pub fn parse(text: &[u8], resolve: Resolve<'_>) -> Result<Expression, CommandErr
 }
 
 impl<'a> Parser<'a, '_> {
-    /// Parses an expression whose operators have at least this precedence.
+    /// Parses an expression whose operators have a precedence of at least `strength_min`.
     fn expression(&mut self, strength_min: u8) -> Result<Expression, CommandError> {
         check_limit(self.depth + 1, EXPRESSION_DEPTH_MAX, "levels of nesting in an expression")?;
         self.depth += 1;

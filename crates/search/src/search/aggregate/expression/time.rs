@@ -92,7 +92,8 @@ impl DateTime {
         }
     }
 
-    /// The value of a numeric conversion, with its width and padding flag.
+    /// The value, the field width and the padding flag for a numeric conversion such as `%Y`. None for other
+    /// conversions.
     fn number(&self, conversion: u8) -> Option<(i64, usize, u8)> {
         let (hour, days_since_monday) = (self.unix.rem_euclid(DAY) / HOUR, (self.weekday() + 6) % 7);
         // A week belongs to the ISO 8601 year of its Thursday.

@@ -43,7 +43,7 @@ const SPANS_NS_PER_RECORD_BYTE: usize = 500;
 pub struct Match<'a> {
     pub doc: DocId,
     pub score: f64,
-    /// In the order of `Matcher::distance_names`; NaN where a distance does not apply.
+    /// The document's vector distances, in the order of `Matcher::distance_names`; NaN where a distance does not apply.
     pub distances: &'a [f64],
 }
 
@@ -71,7 +71,7 @@ struct Filter {
     /// Whether the query can match an absent field, so that the expiry of a hash field can make a document match.
     matches_absence: bool,
     expansions_left: usize,
-    /// The rest of the current window.
+    /// The document IDs of the current window that have not been visited yet.
     window: Range<DocId>,
     candidates: Bitmap,
     /// The distances of the document that was visited last.
@@ -129,7 +129,7 @@ impl Matcher {
             distances: vec![f64::NAN; compiler.distance_names.len()],
             is_aborted: false,
         };
-        // A KNN query without a condition has no score.
+        // A KNN query without a filter condition is not scored, unless the scorer is DOCSCORE.
         let scorer =
             scorer.filter(|&scorer| scorer == Scorer::DocScore || knn.as_ref().is_none_or(KnnSearch::has_filter));
         let scoring = scorer.map(|scorer| Scoring::new(index, scorer));
@@ -141,8 +141,8 @@ impl Matcher {
         &self.distance_names
     }
 
-    /// Passes the unexpired, allowed matches to `sink`, which may spend budget too. KNN matches are passed nearest
-    /// first, and `scope` filters the documents before the k nearest are chosen.
+    /// Passes each match that has not expired and that `scope` allows to `sink`, which may spend budget too. KNN
+    /// matches are passed nearest first, and `scope` filters the documents before the k nearest are chosen.
     pub fn step(
         &mut self,
         index: &Index,
@@ -192,7 +192,7 @@ impl Matcher {
 }
 
 impl Filter {
-    /// Continues the scan until it is complete, the budget is spent, or the sink breaks.
+    /// Continues the scan until it is complete, the budget is spent, or `sink` returns `Break`.
     fn scan(
         &mut self,
         index: &Index,
@@ -259,7 +259,8 @@ impl Filter {
         true
     }
 
-    /// The score of a document if it matches, and the estimated time of the check.
+    /// Evaluates the query on `doc`. Returns the document's score, or None if it does not match, and the estimated time
+    /// of the evaluation in nanoseconds.
     #[inline(always)]
     fn visit(
         &mut self,
@@ -306,7 +307,8 @@ impl Filter {
     }
 }
 
-/// Could a query match the value that the index holds for this field of a document?
+/// Whether a query may match the indexed value of `field` in `doc`: neither the key nor the field has expired, and
+/// `scope` allows the key.
 pub(super) fn has_value(index: &Index, scope: Scope<'_>, doc: DocId, field: FieldId) -> bool {
     scope.now_ms <= index.documents.expiries.get(doc).0
         && !is_field_expired(due_expiries(index, doc, scope.now_ms), field, scope.now_ms)

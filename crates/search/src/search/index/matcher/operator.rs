@@ -34,7 +34,7 @@ pub struct Operator {
 /// The estimates for a prepared operator.
 #[derive(Clone, Copy)]
 pub struct Plan {
-    /// An upper bound of the number of documents in its bitmaps.
+    /// An upper bound on the number of documents in the operator's bitmaps.
     pub estimate: usize,
     /// The total number of postings that the operator reads.
     pub postings: usize,
@@ -55,7 +55,7 @@ enum Kind {
     Terms(Box<TermScan>),
     Range(Box<RangeScan>),
     Missing(FieldId),
-    /// A vector range condition. `slot` is the position of its alias among the distances.
+    /// A vector range condition. `slot` is the index in `Match::distances` of the distance that its alias names.
     VectorRange {
         field: FieldId,
         probe: Probe,
@@ -68,7 +68,7 @@ pub struct Compiler<'a> {
     pub index: &'a Index,
     pub language: Language,
     pub distance_names: Vec<Vec<u8>>,
-    /// Is there a negation or a test for a missing field?
+    /// Does the query have a negation or a test for a missing field?
     pub matches_absence: bool,
 }
 
@@ -227,7 +227,8 @@ impl Operator {
         self.plan.is_none_or(|plan| !plan.is_exact)
     }
 
-    /// Expands patterns and collects narrow ranges. At most `bound` documents will be candidates.
+    /// Expands the operator's patterns into terms, and collects the documents of its narrow ranges. `bound` is an upper
+    /// bound on the number of candidate documents. `expansions` is what remains of the query's limit on expansions.
     pub fn prepare(&mut self, index: &Index, bound: usize, expansions: &mut usize, budget: &mut Budget) -> Progress {
         if self.plan.is_none() && !budget.is_spent() {
             self.plan = self.try_plan(index, bound, expansions, budget);
@@ -346,7 +347,8 @@ impl Operator {
         }
     }
 
-    /// The operator's share of the score if the document matches; zero without `scoring`.
+    /// The operator's contribution to the document's score, or None if the document does not match. The contribution is
+    /// zero without `scoring`.
     #[inline]
     pub fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<f64> {
         visit.cost_ns += 4;
@@ -365,8 +367,8 @@ impl Operator {
         Some(self.weight * score?)
     }
 
-    /// The operands for the proximity penalty of the legacy scorers, and the number of operands that the penalty
-    /// assumes.
+    /// Returns the operands between which the legacy scorers compute their proximity penalty (see `score::slop`), and
+    /// the operand count that the penalty uses if there are no distances.
     pub fn parts(&mut self) -> (&mut [Operator], usize) {
         match &mut self.kind {
             Kind::And(children) => {
@@ -418,7 +420,8 @@ impl Operator {
         }
     }
 
-    /// Do the words of an intersection satisfy SLOP and INORDER, provided that it matches?
+    /// Do the operands of this intersection satisfy SLOP and INORDER? The result is meaningful only if the intersection
+    /// matches the document.
     fn is_near(&mut self, visit: &mut Visit<'_>, proximity: Proximity) -> bool {
         let mut children: Vec<_> = self.parts().0.iter_mut().collect();
         children.sort_unstable_by_key(|child| child.ordinal);

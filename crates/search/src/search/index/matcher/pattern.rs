@@ -96,7 +96,8 @@ fn parse_wildcard(mut text: &[u8]) -> TermPattern {
     TermPattern::Wildcard(prefix, symbols)
 }
 
-/// On a mismatch, it is enough to backtrack to the last `*` and let it match one more character.
+/// Whether `text` matches the wildcard pattern `symbols`. On a mismatch, it is enough to backtrack to the last `*` and
+/// let it match one more character.
 fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
     let mut retry = None;
     loop {
@@ -113,8 +114,8 @@ fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
     }
 }
 
-/// Is the Levenshtein distance between the texts, in characters, within the limit? A common prefix needs no edit, so
-/// the search branches only at the first difference.
+/// Is the Levenshtein distance between `left` and `right`, counted in characters, at most `edits`? A common prefix
+/// needs no edit, so the search branches only at the first difference.
 fn is_within_edits(mut left: &[u8], mut right: &[u8], edits: usize) -> bool {
     loop {
         let (left_rest, right_rest) = (after_character(left), after_character(right));

@@ -22,7 +22,7 @@ pub fn normalized(mut spans: Spans) -> Spans {
     spans
 }
 
-/// Can one span of each operand be chosen so that they satisfy `proximity`? Every operand has a span.
+/// Can one span of each operand be chosen so that they satisfy `proximity`? Every operand must have at least one span.
 pub fn holds(proximity: Proximity, operands: &[Spans]) -> bool {
     let slop = proximity.slop.unwrap_or(usize::MAX);
     match operands {

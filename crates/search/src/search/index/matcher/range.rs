@@ -17,7 +17,7 @@ use crate::search::index::{DocId, Index};
 use crate::search::schema::FieldId;
 use crate::types::geo::Point;
 
-/// A numeric range is narrow if it matches at most 1/N of the documents.
+/// A numeric range is narrow if it matches at most `1 / NARROW_SHARE` of the documents.
 const NARROW_SHARE: usize = 4;
 const DISTANCE_NS: usize = 40;
 
@@ -153,7 +153,7 @@ fn span(min: f64, max: f64) -> RangeInclusive<KeyedId> {
     KeyedId { key: key_of(min), id: 0 }..=KeyedId { key: key_of(max), id: DocId::MAX }
 }
 
-/// The entries of a span, in slices that are not empty.
+/// The entries of `numbers` that lie within `span`, as non-empty slices.
 fn runs_in<'a>(numbers: &'a NumberIndex, span: &RangeInclusive<KeyedId>) -> impl Iterator<Item = &'a [KeyedId]> {
     numbers.runs_from(*span.start()).map_while(move |run| {
         let is_inside = |entry: &KeyedId| entry <= span.end();

@@ -8,7 +8,8 @@ use crate::search::query::Scorer;
 // The BM25 parameters. RediSearch stores them in single precision, which affects its scores.
 const K1: f64 = 1.2f32 as f64;
 const K1_PLUS_ONE: f64 = 2.2f32 as f64;
-/// The weight of the document's length in BM25STD, and of the average length in the legacy BM25.
+/// The weight of the document's length in BM25STD. The next constant is the weight of the average length in the legacy
+/// BM25.
 const B: f64 = 0.75;
 const LEGACY_B: f64 = 0.5;
 
@@ -58,7 +59,7 @@ impl Scoring {
         if self.scorer == Scorer::DisMax { left.max(right) } else { left + right }
     }
 
-    /// The score of a document, from the sum of the query's operators. Never NaN.
+    /// The final score of a document, computed from `sum`, the total of the operators' scores. It is never NaN.
     #[inline]
     pub fn finish(&self, root: &mut Operator, visit: &mut Visit<'_>, sum: f64) -> f64 {
         let index = visit.index;
@@ -87,8 +88,8 @@ impl Scoring {
     }
 }
 
-/// The proximity penalty: the Euclidean norm of the minimum distances between successive parts of the query. Without
-/// any distance, it is the number of parts minus one.
+/// The proximity penalty: the Euclidean norm of the minimum distances between successive parts of the query. If there
+/// is no such distance, the penalty is the number of parts minus one.
 fn slop(root: &mut Operator, visit: &mut Visit<'_>) -> f64 {
     let (parts, count) = root.parts();
     let (mut previous, mut squares) = (Vec::new(), 0.0);

@@ -51,7 +51,7 @@ pub struct TermScan {
     fields: Vec<FieldId>,
     /// The fields' bits in `Posting::fields`.
     field_bits: u8,
-    /// Is one of those bits shared with a field that the query does not search?
+    /// Is one of the bits in `field_bits` shared with a field that the query does not search?
     has_shared_bit: bool,
     selector: Selector,
     state: State,
@@ -103,7 +103,8 @@ pub struct Concordance {
 pub struct Phrase {
     fields: Vec<FieldId>,
     words: Vec<Vec<u8>>,
-    /// The encoded ids of the words at a version of the index; none if a word is unknown.
+    /// An index version, and the encoded IDs of the phrase's words at that version. The inner None means that a word is
+    /// not in the dictionary.
     resolved: Option<(u64, Option<Vec<u8>>)>,
 }
 
@@ -165,7 +166,7 @@ impl TermScan {
         matches!(self.selector, Selector::Pattern(_))
     }
 
-    /// Selects the terms. None if the budget is spent first.
+    /// Selects the dictionary terms that the operator matches. Returns None if the budget is spent first.
     pub fn prepare(
         &mut self,
         index: &Index,
@@ -191,7 +192,8 @@ impl TermScan {
         matches!(self.state, State::Selected).then_some(plan)
     }
 
-    /// Appends to `terms`, and returns the next state.
+    /// Appends the selected terms of `dictionary` to `terms`, as far as the budget allows, and returns the scan's next
+    /// `State`.
     fn select(
         &mut self,
         dictionary: &Dictionary,
@@ -304,8 +306,8 @@ impl TermScan {
         from_hits.or_else(|| self.score_posting(visit, scoring).unwrap_or_else(|| self.score_record(visit, scoring)))
     }
 
-    /// Looks a single word up in its postings, which is faster than reading a long text. None if the postings are
-    /// inconclusive.
+    /// Looks a single word up in its postings, which is faster than reading a long text. Returns None if the postings
+    /// cannot decide, `Some(None)` if the document does not match, and otherwise the score.
     #[inline(never)]
     fn score_posting(&self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<Option<f64>> {
         let (Source::Words | Source::Stems, Selector::Exact(terms)) = (self.source, &self.selector) else {
@@ -478,8 +480,8 @@ struct Occurrence {
     is_in_fields: bool,
 }
 
-/// Reads a term's postings in the window, and passes on those of candidate documents. Returns a lower bound on the
-/// term's first document after the window.
+/// Reads a term's postings in the window, and passes the postings of the documents in `candidates` to the callback.
+/// Returns a lower bound on the term's first document after the window.
 #[inline]
 fn read_window(
     postings: &Postings,

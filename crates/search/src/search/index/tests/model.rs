@@ -1,4 +1,5 @@
-//! Compares random queries, after and during random writes, with an evaluation of every document.
+//! Compares random queries, after and during random writes, with a simple model that evaluates the query on every
+//! document.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
@@ -360,7 +361,7 @@ impl Document {
             Node::Word { fields, pattern, stems } => fields.iter().any(|field| {
                 words(field).any(|word| match pattern {
                     Pattern::Exact(text) if *stems && *field != NO_STEM => {
-                        // Short words of a document have no stems.
+                        // A document's words of fewer than four bytes are not stemmed.
                         let word = word.as_bytes();
                         word == text || if word.len() < 4 { word } else { stem(word) } == stem(text)
                     }
@@ -387,7 +388,7 @@ impl Document {
         }
     }
 
-    /// The weighted number of the words that a function accepts.
+    /// The number of the document's words for which `accepts` returns true, weighted by their fields.
     fn frequency(&self, accepts: impl Fn(&str) -> bool) -> f64 {
         let count = |values: &Vec<Value>| values.iter().flat_map(Value::words).filter(|word| accepts(word)).count();
         self.fields.iter().zip(WEIGHTS).map(|(values, weight)| count(values) as f64 * f64::from(weight)).sum()
@@ -447,7 +448,8 @@ fn standard_scores_follow_the_bm25_formula() {
         Node::Optional(Node::Weighted(3.0, word(&TEXTS, Pattern::Prefix(b"fl".into())).into()).into()),
         word(&TEXTS, Pattern::Exact(b"cat".into())),
     ]);
-    // KNN results are scored without the bitmaps.
+    // Run the query with and without KNN, because KNN results are scored on a separate path that does not use the
+    // bitmaps.
     let knn = Knn { field: id_of(VECTOR), vector: blob([0.0; 2]), k: 200, ef_runtime: None, alias: b"d".into() };
     for knn in [None, Some(knn)] {
         let (found, _) = model.run(&Query { filter: filter.clone(), knn }, Some(Scorer::Bm25Std), 0);
