@@ -3,8 +3,8 @@
 //! This crate contains only the command line (`cli`), and re-exports the modules of the crates in `crates/`. `main`,
 //! the integration tests, the benchmarks and the fuzz targets call it.
 //!
-//! Every public path is a promise to users, which `scripts/check-api` enforces. A module that is not named here, such as a
-//! crate's `internal`, is not part of it.
+//! Every public path is a promise to users, which `scripts/check-api` enforces. A module that is not named here, such
+//! as a crate's `internal`, is not part of the public API.
 #![forbid(unsafe_code)]
 
 pub mod cli;

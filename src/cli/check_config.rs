@@ -38,7 +38,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         if !dir.is_dir() {
             bail!("{directive}: {} is not a directory", dir.display());
         }
-        // Looking up any name in a directory needs the same permission as entering it.
+        // Test the directory without entering it: looking up `.` in it needs the same permission.
         if let Err(error) = dir.join(".").metadata() {
             bail!("{directive}: cannot enter {}: {}", dir.display(), reason(&error));
         }
@@ -54,7 +54,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     Ok(outcome.with("warnings", warnings))
 }
 
-/// Returns the warnings that a server would log.
+/// Runs the server's start-up checks on `loaded`, and returns the warnings that the server would log.
 pub(super) fn validate(loaded: &Loaded, role: Role) -> Result<Vec<String>> {
     let (sender, logged) = std::sync::mpsc::channel();
     log::set_sink(Box::new(move |level, text| {

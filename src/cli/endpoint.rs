@@ -76,7 +76,7 @@ impl FromStr for Endpoint {
         if host.contains('#') {
             return Err(INVALID);
         }
-        // A URL escapes the % before an IPv6 zone.
+        // In a URL, the `%` before an IPv6 zone ID is written as `%25`.
         let host = host.replace("%25", "%");
         let address = if host.contains(':') { parse_address(&host) } else { format!("{host}:{DEFAULT_PORT}").parse() };
         let db = (!db.is_empty()).then(|| db.parse()).transpose().map_err(|_| INVALID)?;

@@ -25,7 +25,8 @@ pub(super) fn ask(prompt: &str) -> Result<Vec<u8>> {
     Ok(line)
 }
 
-/// Hides the credentials in a message that may quote the command line, which need not be valid.
+/// Hides the credentials in `message`, which may quote the command-line `arguments`. This also works if the arguments
+/// are invalid.
 pub(super) fn redact(message: &str, arguments: &[String]) -> String {
     let mut message = message.to_owned();
     for argument in arguments {

@@ -122,7 +122,8 @@ impl Session<'_> {
         let (mut deadline, mut reported_at) = (self.options.deadline(), Instant::now());
         loop {
             let survey = match self.survey(seed).await {
-                // The node may be freeing its old data before a full sync.
+                // Retry after a timeout, because the node may be blocked while it frees its old data before a full
+                // sync.
                 Err(error) if error.message.contains("no reply within") => {
                     deadline.retry(error).await?;
                     continue;
@@ -227,7 +228,7 @@ impl Deadline {
         }
     }
 
-    /// Sleeps until the next attempt, or fails with `cause`.
+    /// Sleeps until the next attempt. Fails with `cause` if the time limit has passed.
     pub(super) async fn pause(&self, cause: &str) -> Result<()> {
         if self.limit.is_zero() {
             bail!("{cause}");
@@ -265,7 +266,7 @@ impl Deadline {
     }
 }
 
-/// How many bytes the slowest replica in a master's INFO is behind this offset.
+/// How many bytes the slowest replica that a master's INFO lists is behind the replication offset `goal`.
 pub(super) fn unacknowledged_bytes(info: &Fields, goal: u64) -> u64 {
     replica_fields(info, "offset=").map(|offset| goal.saturating_sub(offset.parse().unwrap_or(0))).max().unwrap_or(0)
 }

@@ -44,7 +44,7 @@ struct Level {
     kind: Aggregate,
     /// The index of the current element.
     index: usize,
-    /// On a terminal, the column at which the elements' numbers start. The next field is their width.
+    /// On a terminal, the column at which the elements' numbers start. The next field is the width of those numbers.
     indent: usize,
     digits: usize,
 }
@@ -136,7 +136,7 @@ impl Printer<'_> {
 
 pub(super) fn write(bytes: &[u8]) -> Result<()> {
     match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
-        // The reader, such as `head`, has closed the pipe.
+        // A broken pipe means that the reader, such as `head`, has closed it. Exit quietly, as if killed by SIGPIPE.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(128 + libc::SIGPIPE),
         result => result.map_err(|error| format!("cannot write the reply: {}", reason(&error)).into()),
     }

@@ -69,7 +69,7 @@ impl Help {
         matches.map(|candidate| if word == upper { candidate.to_owned() } else { candidate.to_lowercase() }).collect()
     }
 
-    /// A hint with the arguments that may follow. There is no hint once their position is ambiguous.
+    /// A hint with the arguments that may follow. There is no hint once it is ambiguous which argument comes next.
     pub(super) fn hint(&self, line: &str) -> Option<String> {
         let (entry, typed_count) = self.find(line)?;
         let (typed, rest) = entry.arguments.split_at_checked(typed_count)?;

@@ -87,7 +87,7 @@ impl Link {
             Err(error) if error.kind == ErrorKind::Connection => {
                 let was_in_transaction = self.is_in_transaction();
                 self.disconnect();
-                // A successful SHUTDOWN has no reply.
+                // A successful SHUTDOWN closes the connection without a reply, so that is not an error.
                 if name == "SHUTDOWN" && error.message.contains(" closed ") {
                     return Ok(());
                 }

@@ -34,7 +34,7 @@ pub(super) async fn run(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
     let mut editor =
         config.and_then(|config| Editor::<Help, FileHistory>::with_config(config.build())).map_err(terminal_error)?;
     editor.set_helper(Some(fetch_help(link).await));
-    // The client works without a history file, for example in a read-only container.
+    // Errors are ignored, because the client must work without a history file, for example in a read-only container.
     let history = history_path();
     let _ = history.as_ref().map(|path| editor.load_history(path));
     let interrupted = Arc::new(AtomicBool::new(false));

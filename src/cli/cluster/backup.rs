@@ -68,7 +68,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     discard()?;
     let started_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let files = collect(session, survey, dir).await.map_err(|error| {
-        // Deleting the partial backup frees space if the disk is full. Files that remain are marked as incomplete.
+        // Deleting the partial backup frees space if the disk is full. If some files cannot be deleted, the partial
+        // manifest stays and marks them as incomplete.
         let _ = discard().and_then(|()| fs::remove_file(&partial).at(&partial));
         error.with_hint("No backup was written.")
     })?;
@@ -165,7 +166,7 @@ async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Resul
     }
 }
 
-/// Chooses a master for each missing slot. If two claim a slot, the newer claim wins.
+/// Chooses a master for each missing slot. If two masters claim a slot, the newer claim wins.
 fn assign<'a>(survey: &'a Survey, missing: &SlotSet) -> Vec<(&'a Node, SlotSet)> {
     let mut unassigned = survey.masters().fold(missing.clone(), |slots, node| slots.without(&node.member.open_slots()));
     let mut owners: Vec<&Node> = survey.owners().collect();
@@ -254,7 +255,8 @@ async fn download(connection: &mut Connection, header: &str, path: &Path, progre
     }
 }
 
-/// Makes a file durable, and verifies that `restore` can decode it. Returns its entry and the slots that it holds.
+/// Makes a file durable, and verifies that `restore` can decode it. Returns the file's manifest entry and the slots
+/// that the file holds.
 fn verify(path: &Path, name: String, slots: &SlotSet, source: &Address) -> Result<(Entry, SlotSet)> {
     sync(path)?;
     let bytes = fs::metadata(path).at(path)?.len();

@@ -11,7 +11,8 @@ const EPSILON: f64 = 1e-6;
 /// Which masters may lose slots.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
-    /// All masters, unless each is within this fraction of its target share.
+    /// All masters may lose slots. Nothing moves if every master is within the fraction `threshold` of its target
+    /// share.
     All { threshold: f64 },
     /// Only masters of weight zero.
     Drain,

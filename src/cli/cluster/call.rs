@@ -101,7 +101,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         }
         reply::send(&mut connection, &request).await?;
         match Reply::read(&mut connection).await {
-            // A successful SHUTDOWN has no reply.
+            // A successful SHUTDOWN closes the connection without a reply, so that is not an error.
             Err(error) if name == "shutdown" && error.message.contains(" closed ") => {
                 Ok(Reply(vec![Token::Status("OK".into())]))
             }

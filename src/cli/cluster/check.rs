@@ -55,7 +55,7 @@ async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<(Out
     Ok((Outcome { text, json: json!({ "state": state, "findings": findings }), exit_code }, may_improve))
 }
 
-/// Appends the announced hostname to each address.
+/// Appends the node's announced hostname to each node address in `message`.
 fn with_hostnames(survey: &Survey, message: &str) -> String {
     let expand = |word: &str| {
         let (address, punctuation) = word.split_at(word.trim_end_matches([':', ',', ';']).len());

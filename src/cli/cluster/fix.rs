@@ -138,8 +138,8 @@ async fn assign(session: &Session<'_>, node: &Node, slots: &SlotSet) -> Result<(
     for range in slots.ranges() {
         let [first, last] = [range.start(), range.end()].map(ToString::to_string);
         match client.call(address, &["CLUSTER", "ADDSLOTSRANGE", &first, &last]).await {
-            // Fall back to SETSLOT, the only command that works while the node still attributes a slot to a former
-            // owner.
+            // Fall back to SETSLOT, which is the only command that works while the node still attributes a slot to a
+            // former owner.
             Err(error) if error.kind == ErrorKind::Reply => {
                 for slot in range {
                     client.call(address, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", node.id()]).await?;
@@ -163,7 +163,7 @@ fn involved_masters(survey: &Survey) -> impl Iterator<Item = &Node> {
         .filter(move |node| needs_all || node.error.is_none() || !node.member.slots.is_empty() || is_target(node))
 }
 
-/// Is `node` importing the slot from a shard that no longer owns it?
+/// Is `node` importing `slot` from a shard other than that of the slot's current `owner`?
 fn imports_elsewhere(survey: &Survey, node: &Node, slot: Slot, owner: &Node) -> bool {
     let source = node.member.importing.iter().find(|(open, _)| *open == slot).and_then(|(_, id)| survey.node(id));
     source
@@ -176,7 +176,7 @@ impl<'a> Repair<'a> {
     fn plan(survey: &'a Survey, slot: Slot, owner: &'a Node, holders: &[&'a Node]) -> Result<Repair<'a>> {
         let is_other = |node: &&Node| node.id() != owner.id();
         let marked = owner.member.migrating.iter().find(|(open, _)| *open == slot).and_then(|(_, id)| survey.node(id));
-        // The target that the MIGRATING state names may have failed over.
+        // The target that the MIGRATING state names may have failed over, so use the current master of its shard.
         let marked = marked.map(|node| survey.master_of(node).unwrap_or(node)).filter(is_other);
         let target = marked.or(holders.iter().copied().find(is_other));
         if let Some(replaced) = target.filter(|node| marked.is_none() && imports_elsewhere(survey, node, slot, owner)) {

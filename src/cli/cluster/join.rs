@@ -59,7 +59,7 @@ pub(super) fn form_shards(nodes: &[Node], replicas: u16) -> Result<Vec<usize>> {
     Ok(spread(nodes, nodes.len() / shard_size))
 }
 
-/// Like `form_shards`, for a number of shards that is at most the number of nodes.
+/// Like `form_shards`, but forms `shard_count` shards. `shard_count` must not exceed the number of nodes.
 pub(in crate::cli) fn spread(nodes: &[Node], shard_count: usize) -> Vec<usize> {
     let location = |node: &Node| Location {
         host: node.member.address.host.clone(),
@@ -73,7 +73,8 @@ pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {
     format!("make {} a replica of {}{remark}", replica.address, master.address)
 }
 
-/// Warnings about settings that differ between `node` and `reference`, whose clients it may take over.
+/// Returns warnings about the settings in which `node` differs from `reference`. They matter because `node` may take
+/// over clients of `reference`.
 pub(super) async fn warn_of_differences(session: &Session<'_>, reference: &Node, node: &Node) -> Vec<String> {
     let found = differences(&session.client, reference, node).await;
     let found = found.unwrap_or_else(|error| vec![format!("users and directives were not compared: {error}")]);

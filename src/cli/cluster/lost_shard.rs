@@ -29,8 +29,8 @@ pub(super) fn is_lost(survey: &Survey, node: &Node) -> bool {
     is_gone(master) && survey.replicas_of(master).all(is_gone)
 }
 
-/// Describes a seemingly lost node that some master still considers healthy. It may be that only this tool cannot reach
-/// it.
+/// Describes a node that `is_lost` reports as lost, but that some master still considers healthy. Such a node may be
+/// unreachable only from this tool.
 pub(super) fn unconfirmed(survey: &Survey) -> Result<Option<String>> {
     if survey.owners().count() > 0 && survey.owners().all(|node| node.error.is_some()) {
         bail!("no master with slots is left; create a new cluster");

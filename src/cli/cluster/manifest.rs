@@ -32,11 +32,11 @@ pub(super) struct Entry {
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) sha256: String,
-    /// Ranges such as `0-5460 9000`.
+    /// The slots that the manifest assigns to this file, as ranges such as `0-5460 9000`.
     pub(super) slots: String,
-    /// The number of keys in those slots.
+    /// The number of the file's keys that are in `slots`.
     pub(super) keys: u64,
-    /// The master's address, for information.
+    /// The address of the master that produced the file. It is informational only.
     pub(super) source: String,
 }
 

@@ -27,7 +27,7 @@ use crate::resp::client::write_request;
 
 const BATCH_SLOTS: usize = 1024;
 const ATTEMPTS_MAX: u64 = 4;
-/// Added to each slot's key count, so that empty slots are spread too.
+/// A load that is added to each slot's key count, so that empty slots are distributed evenly too.
 const EMPTY_SLOT_LOAD: f64 = 0.001;
 
 #[derive(Args)]
@@ -231,7 +231,8 @@ pub(super) async fn apply(session: &Session<'_>, moves: &[Move<'_>], options: &M
 
 async fn migrate(session: &Session<'_>, source: &Node, target: &Node, slots: &SlotSet) -> Result<()> {
     let client = &session.client;
-    // The target of a failed migration may briefly claim the slots too, so the source must agree.
+    // The target of a failed migration may briefly claim the slots too, so the migration is done only once both the
+    // source and the target assign them to the target.
     let is_done = async || -> Result<bool> {
         for node in [source, target] {
             let view = View::fetch(client, &node.address).await?;

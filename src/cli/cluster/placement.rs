@@ -27,8 +27,8 @@ pub(super) fn place(nodes: &[Location], master_count: usize) -> Vec<usize> {
     for (replica, master) in replicas.iter().zip(masters.iter().cycle()) {
         master_of[*replica] = *master;
     }
-    // Start with a low weight. With the final weight alone, no single swap could separate replicas that share hosts in
-    // pairs.
+    // Start with a low `master_weight`. With only the final weight, no single swap could separate replicas that share
+    // hosts in pairs.
     for master_weight in [1, 10] {
         swap_replicas(nodes, &replicas, &mut master_of, master_weight);
     }

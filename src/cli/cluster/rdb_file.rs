@@ -45,8 +45,8 @@ impl RdbFile {
         })
     }
 
-    /// The next key, expired or not, and its slot on the node that wrote the file.
-    /// None once the file's checksum has been verified.
+    /// Returns the next key, even if it has expired, with its slot on the node that wrote the file. Returns None at the
+    /// end of the file, after its checksum has been verified.
     pub(in crate::cli) fn next_key(&mut self) -> Result<Option<(Slot, LoadedKey)>> {
         loop {
             match self.loader.next_item().map_err(|error| format!("{}: {error}", self.path.display()))? {
@@ -58,7 +58,8 @@ impl RdbFile {
                 }
                 Some(Item::Function(code)) => self.libraries.push(code),
                 Some(Item::Catalog(catalog)) => self.catalog = catalog,
-                // The node was importing these slots, and had only some of their keys.
+                // The node was importing these slots and had only some of their keys, so they are removed from the
+                // selected slots.
                 Some(Item::Arrival(_, ranges)) => {
                     let indexes = ranges.into_iter().flat_map(|(first, last)| first..=last.min(SLOTS as u64));
                     indexes.filter_map(Slot::new).for_each(|slot| self.slots.remove(slot));

@@ -72,7 +72,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 
     let moved = migrate::apply(session, &moves, &arguments.migration).await?;
     tokio::time::sleep(REDIRECT_PERIOD).await;
-    // A failover since the plan may have given slots to a leaving node.
+    // Survey the cluster again, because a failover since the plan was made may have given slots to a leaving node.
     let survey = migrate::settled(session, seed).await?;
     if let Some(node) = survey.owners().find(|node| !stays(node)) {
         bail!("{} owns slots again, so no node was removed; repeat the command", node.address);
@@ -120,7 +120,7 @@ async fn detach(session: &Session<'_>, survey: &Survey, leaving: &[&str], seed: 
         survey.reachable().partition(|node| leaving.contains(&node.id()));
     removed.sort_by_key(|node| node.member.is_master());
     for node in &removed {
-        // A drained master may still be deleting the migrated keys.
+        // Retry the reset until the deadline, because a drained master may still be deleting the migrated keys.
         session.options.deadline().call(session, &node.address, &["CLUSTER", "RESET", "SOFT"]).await?;
     }
     lost_shard::forget(session, remaining, leaving, seed).await?;

@@ -70,7 +70,8 @@ impl<'a> Rollout<'a> {
         Ok(rollout)
     }
 
-    /// Returns the settings after `edit`. Fails if more connections between nodes would be refused than now.
+    /// Returns the settings after `edit`. Fails if they would cause more refused connections between nodes than the
+    /// current settings do.
     pub(super) fn preview(&self, edit: &dyn Fn(&mut Settings<'a>)) -> Result<Vec<Settings<'a>>> {
         let mut edited = self.nodes.clone();
         edited.iter_mut().for_each(edit);
@@ -82,8 +83,8 @@ impl<'a> Rollout<'a> {
         Ok(edited)
     }
 
-    /// A connection between nodes that the edited settings would refuse. An unreachable node is assumed to have the
-    /// settings of a reachable one.
+    /// Describes a connection between nodes that `edited` would newly refuse, if it refuses more connections than the
+    /// current settings do. An unreachable node is assumed to have the settings of a reachable one.
     pub(super) fn new_obstacle(&self, edited: &[Settings<'a>]) -> Option<String> {
         let [before, after] = [&self.nodes[..], edited].map(|reachable| {
             let mut all = reachable.to_vec();

@@ -36,7 +36,7 @@ pub(in crate::cli) struct Arguments {
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let (name, password) = (arguments.name.as_str(), &new_password(arguments)?[..]);
-    // An earlier run may have revoked the given password on some nodes.
+    // Also try the new password, because an earlier run may already have revoked the old one on some nodes.
     let mut dialer = session.dialer.clone();
     let users: Vec<&[u8]> = dialer.credentials.iter().chain(&dialer.fallbacks).map(|(user, _)| &user[..]).collect();
     if users.contains(&name.as_bytes()) || users.is_empty() && name == "default" {
@@ -162,12 +162,12 @@ fn require_peer_access(rollout: &Rollout<'_>, name: &str, password: &[u8]) -> Re
     Ok(())
 }
 
-/// Does this node log in to its peers with this user's password?
+/// Does this node log in to its peers with the password of the user `name`?
 fn logs_in_as(settings: &Settings<'_>, name: &str) -> bool {
     settings.masteruser() == name && !(settings.masterauth.is_empty() && settings.has_certificate_login())
 }
 
-/// Updates the password in the file given by `--config`, which may be a copy that no node rewrites.
+/// Updates the password in the file given by `--config`, because that file may be a copy that no node rewrites.
 fn update_own_file(options: &ConnectionOptions, name: &str, password: &[u8]) -> Result<()> {
     let (Some(path), config) = (&options.config, options.server_config()?) else { return Ok(()) };
     let masteruser = if config.masteruser.is_empty() { b"default" } else { &config.masteruser[..] };

@@ -34,11 +34,11 @@ const USAGE_SAMPLES: &[u8] = b"200";
 struct Class {
     keys: u64,
     server_bytes: u64,
-    /// Accumulates the sampling rate; a key is sampled whenever this reaches 1.
+    /// Grows by the sampling rate for each key. A key is sampled whenever this reaches 1.
     credit: f64,
     sampled_server_bytes: u64,
     sampled: Totals,
-    /// The samples from the second half of the scan, when the dictionaries have been trained.
+    /// The samples from the second half of the scan, by which time the compression dictionaries have been trained.
     trained: Totals,
 }
 
@@ -158,7 +158,7 @@ async fn measure(
     let replies =
         pipeline(connection, batch.iter().flat_map(|key| [vec![b"PTTL", key.name], vec![b"DUMP", key.name]])).await?;
     let build = |(key, [ttl, payload]): (&Key<'_>, &[Frame; 2])| {
-        // Only the presence of an expiry time affects the size.
+        // The expiry time is a placeholder, because only its presence affects the key's size.
         let head = Head { key: key.name, expire: (ttl.count() > 0).then_some(1), lru: 0 };
         Some(estimate.measure(decode::payload(payload.bytes(), head, limits).ok()?))
     };

@@ -7,7 +7,7 @@ use crate::cli::key_scan::{Cursor, length_command};
 use crate::persistence::rdb::{code, encode};
 
 const PAGES: u64 = 32;
-/// A payload's version and checksum, which the decoder skips.
+/// A placeholder for a DUMP payload's version and checksum, which the decoder skips.
 const FOOTER: [u8; 10] = [0; 10];
 
 /// Reads part of a collection. Returns its payload, and the ratio of the collection's length to the part's. Returns
@@ -30,7 +30,8 @@ async fn read_elements(connection: &mut Connection, name: &[u8], bytes: u64) -> 
     };
     let Some((length_command, _)) = length_command(type_name.bytes()) else { return Ok(None) };
     let length = connection.call_bytes(&[length_command, name]).await?.count();
-    // Dividing by a power of two preserves the load factor of a hash table.
+    // Divide the length by a power of two, so that the part's hash table has the same load factor as that of the whole
+    // collection.
     let wanted = length / bytes.div_ceil(PIPELINE_BYTES_MAX).next_power_of_two();
     if wanted < PAGES {
         return Ok(None);

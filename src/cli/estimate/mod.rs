@@ -65,7 +65,8 @@ struct Estimate {
     sampled_keys: u64,
     /// The totals of each shard, keyed by the node that was read.
     shards: BTreeMap<Address, Totals>,
-    /// Sampled keys whose size is taken from the server's MEMORY USAGE.
+    /// The number of sampled keys that could not be rebuilt, and whose size is taken from the server's MEMORY USAGE
+    /// instead.
     unmeasured_keys: u64,
     notes: Vec<String>,
 }

@@ -32,7 +32,8 @@ pub(super) struct Layout {
     pub(super) sentinel_port: Option<u16>,
     /// Whether `start` has ever succeeded. Later starts leave roles and membership unchanged.
     pub(super) is_formed: bool,
-    /// Has `--proxy-port 0` disabled the proxy ports? In the stored configuration, 0 stands for automatic ports.
+    /// Has `--proxy-port 0` disabled the proxy ports? This needs a separate flag, because in the stored configuration,
+    /// 0 stands for automatic ports.
     #[serde(default)]
     pub(super) is_proxy_disabled: bool,
 }
@@ -102,7 +103,8 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    /// Selects the stored deployment with this first port, or the only one. `apply_options` overrides a layout.
+    /// Selects the stored deployment whose first port is `port`, or else the only stored deployment. `apply_options`
+    /// applies the command line's options to a layout.
     pub(super) fn open(
         dir: &Path,
         port: Option<u16>,
@@ -179,7 +181,7 @@ impl Deployment {
                 .filter(|path| path.exists())
                 .try_for_each(|path| fs::remove_file(path).at(path))?;
         }
-        // The directory stays if it contains anything else.
+        // An error is ignored, so that the directory stays if it contains anything else.
         let _ = fs::remove_dir(&self.dir);
         Ok(())
     }

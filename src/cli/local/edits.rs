@@ -56,7 +56,7 @@ pub(in crate::cli) fn refresh_credentials(path: &Path, shared: &mut Config) {
 /// Copies the credentials into the shared configuration if they were changed to the same values on all servers.
 pub(super) fn adopt_credentials(deployment: &Deployment, shared: &mut Config) {
     let credentials = |port, name| {
-        // An invalid file is reported when its node starts.
+        // An invalid file is ignored here; it is reported when its node starts.
         let config = load(&deployment.node_dir(port), name, Role::Server).ok()?.config;
         let bus = (config.cluster_bus_secret, config.cluster_bus_require_auth);
         Some((config.requirepass, config.masteruser, config.masterauth, bus))

@@ -36,7 +36,7 @@ pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u1
     ports.iter().map(choose).collect()
 }
 
-/// The URL with which a node was last started.
+/// The HTTP URL of the node with the client port `port`, according to the configuration of its last start.
 pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option<String> {
     let text = std::fs::read_to_string(deployment.node_dir(port).join(process::CONFIG)).ok()?;
     let port =

@@ -22,7 +22,7 @@ pub(super) const BASELINE: &str = "node.conf.baseline";
 pub(super) const LOG: &str = "log";
 const OUTPUT: &str = "output";
 const PID: &str = "pid";
-/// Absent on macOS and BSD, where `find` relies on the lock and the pid file.
+/// This directory is absent on macOS and BSD, where `find` relies on the lock and the pid file instead.
 const PROCESSES_DIR: &str = "/proc";
 /// The interval at which the stop signal is repeated. A node ignores the signal if its final save fails, and an older
 /// release also ignores it while writing its initial AOF.
@@ -73,7 +73,8 @@ fn is_locked(dir: &Path) -> bool {
     File::open(dir.join(OUTPUT)).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
-/// Signals all nodes together, which preserves their roles, and waits for them to exit. Returns their number.
+/// Signals all nodes at once, so that no failover changes their roles, and waits for them to exit. Returns the number
+/// of nodes that were running.
 pub(super) async fn stop(dirs: &[PathBuf], signal: Signal, deadline: &Deadline) -> Result<usize> {
     let nodes: Vec<(&PathBuf, i32)> = dirs.iter().filter_map(|dir| Some((dir, find(dir)?))).collect();
     for pid in nodes.iter().filter_map(|(_, pid)| Pid::from_raw(*pid)) {

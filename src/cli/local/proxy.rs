@@ -59,7 +59,7 @@ pub(super) fn port_line(config: &Config, port: u16) -> String {
     if port == 0 { String::new() } else { format!("{} {port}\n", DIRECTIVES[usize::from(config.tls_cluster)]) }
 }
 
-/// The URL with which a node was last started.
+/// The proxy URL of the node with the client port `port`, according to the configuration of its last start.
 pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option<String> {
     let address = own_address(config, last_port(deployment, port)?);
     Some(format!("{}://{address}", if config.tls_cluster { "rediss" } else { "redis" }))

@@ -99,7 +99,7 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     }
     (config.proxy_port, config.tls_proxy_port) = if uses_tls { (0, proxy_port) } else { (proxy_port, 0) };
     config.http_tls |= uses_tls && !is_given("http-tls");
-    // In the stored file, `http-port 0` stands for automatic ports, and an empty `http-bind` for none.
+    // In the stored file, `http-port 0` stands for automatic ports, and an empty `http-bind` for no HTTP ports.
     if is_given("http-port") && config.http_port == 0 {
         config.http_bind.0.clear();
     } else if is_given("http-port") && config.http_bind.0.is_empty() {

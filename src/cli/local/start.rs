@@ -95,7 +95,7 @@ async fn check_available(deployment: &Deployment, address: &Address) -> Result<(
     if !process::is_node_dir(&dir) && fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
         bail!("{} was not created by this command; choose another --dir", dir.display());
     }
-    // A node that was just killed may still hold its ports.
+    // If the node has run before, wait briefly for its ports, which it may still hold if it was just killed.
     let deadline = Deadline::after(u32::from(dir.exists()));
     for port in
         [address.port].into_iter().chain(deployment.layout.is_cluster().then(|| address.port + BUS_PORT_DISTANCE))
@@ -117,9 +117,9 @@ struct Launcher<'a> {
     is_given: &'a dyn Fn(&str) -> bool,
     /// The ports of the nodes to start.
     stopped: Vec<u16>,
-    /// The HTTP ports of the same nodes.
+    /// The HTTP port of each node in `stopped`.
     http_ports: Vec<u16>,
-    /// The proxy ports of the same nodes; 0 for none.
+    /// The proxy port of each node in `stopped`; 0 if it has none.
     proxy_ports: Vec<u16>,
 }
 

@@ -33,7 +33,7 @@ pub(super) fn process_capacity(info: &Fields) -> u64 {
     }
 }
 
-/// The value of `used` above which the server evicts keys or refuses writes.
+/// The memory usage, as `used` computes it, above which the server evicts keys or refuses writes.
 pub(super) fn limit(info: &Fields) -> u64 {
     Some(info.number("maxmemory")).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX).min(process_capacity(info))
 }
@@ -53,7 +53,7 @@ pub(super) fn backlog_would_evict(info: &Fields) -> bool {
 }
 
 /// Checks the source's free memory. Redis and Valkey allocate a latency histogram when a command first runs, and a
-/// migration uses about 30 commands.
+/// migration uses about 30 different commands, which can cause evictions on a full source.
 pub(super) fn check_source(source: &Node, findings: &mut Findings) {
     const HISTOGRAM_BYTES: u64 = 800 << 10;
     if source.product().0 != "Russet" && version(source) >= (7, 0) && reply_bytes_max(&source.info) < HISTOGRAM_BYTES {

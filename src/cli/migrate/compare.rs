@@ -108,7 +108,7 @@ impl Pair<'_> {
         Err(self.mismatch(&counted(extra, "additional key")))
     }
 
-    /// Runs `work` while both servers are at the same offset.
+    /// Runs `work` while the master's writes are paused and the target has reached the master's replication offset.
     async fn paused<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let (client, address) = (&self.session.client, &self.master.address);
         catch_up(self.session, self.master, self.target).await?;

@@ -18,17 +18,17 @@ const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Depth {
-    /// The beginning of a large value, which can be read while writes are paused.
+    /// Only the beginning of a large value is hashed, which is short enough to read while writes are paused.
     Sample,
-    /// Everything except the hash fields that expire before this Unix time.
+    /// The whole value is hashed, except for hash fields that expire before the Unix time `horizon_ms`.
     Full { horizon_ms: i64 },
 }
 
 pub(super) struct Fingerprint {
     pub(super) expire_at: i64,
-    /// The type and the length.
+    /// A hash of the value's type and length.
     shape: u64,
-    /// None if the content was not read.
+    /// A hash of the value's content. None if the content was not read.
     pub(super) content: Option<u64>,
 }
 
@@ -102,7 +102,8 @@ async fn hash_contents(
     Ok(digests.iter().map(|digest| digest.as_ref().map(|digest| digest.ordered.finish() ^ digest.unordered)).collect())
 }
 
-/// How many elements to read.
+/// The number of elements of `value` to read for its fingerprint, or of bytes for a string. None if the content is not
+/// compared.
 fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
     match (&value.kind[..], depth) {
         (b"ReJSON-RL", _) => {
@@ -122,7 +123,7 @@ impl Digest {
         let is_first = !std::mem::replace(&mut self.has_pages, true);
         let mut add = |element: u64| self.unordered = self.unordered.wrapping_add(element);
         match (kind, page) {
-            // PFCOUNT caches its result in bytes 8 to 15 of a HyperLogLog, even on a replica.
+            // Skip bytes 8 to 15 of a HyperLogLog, because PFCOUNT caches its result there, even on a replica.
             (b"string", [Frame::BulkString(text)]) if is_first && text.len() >= 16 && text.starts_with(b"HYLL") => {
                 self.ordered.write(&text[..8]);
                 self.ordered.write(&text[16..]);

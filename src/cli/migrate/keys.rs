@@ -100,7 +100,7 @@ impl<'a> Database<'a> {
         self.run().await
     }
 
-    /// Runs the queued commands and this one, and returns its reply.
+    /// Runs the queued commands and then `command`, and returns the reply to `command`.
     pub(super) async fn call(&mut self, command: &str, key: &[u8], arguments: &[&[u8]]) -> Result<Frame> {
         self.push(command, key, arguments);
         Ok(self.run().await?.pop().unwrap_or(Frame::Null))
@@ -112,7 +112,8 @@ impl<'a> Database<'a> {
         self.run_tolerating(&["WRONGTYPE", "NOGROUP", "ERR no such key", "Existing key has wrong"]).await
     }
 
-    /// Like `run`, but returns the error replies with these prefixes.
+    /// Like `run`, but error replies that start with one of `prefixes` are returned as replies instead of failing the
+    /// call.
     pub(super) async fn run_tolerating(&mut self, prefixes: &[&str]) -> Result<Vec<Frame>> {
         for (link, node) in self.links.iter_mut().zip(self.nodes).filter(|(link, _)| !link.requests.is_empty()) {
             link.send(self.session, node, self.db).await?;
@@ -216,7 +217,7 @@ async fn connect(session: &Session<'_>, node: &Node) -> Result<Connection> {
     if node.member.slots.is_empty() {
         connection.call(&["READONLY"]).await?;
     }
-    // Reading every key must not change which keys are evicted. Redis 7.0 lacks this command.
+    // Reading every key must not change which keys are evicted. The command is optional, because Redis 7.0 lacks it.
     optional(connection.call(&["CLIENT", "NO-TOUCH", "ON"]).await)?;
     Ok(connection)
 }
@@ -227,7 +228,8 @@ fn write_header(out: &mut Vec<u8>, kind: u8, number: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Unlike `Connection::reply`, this accepts values of any size, parses once, and allocates only for arrays.
+/// Reads one reply. Unlike `Connection::reply`, this accepts values of any size, parses once, and allocates only for
+/// arrays.
 async fn read_reply(connection: &mut Connection) -> Result<Frame> {
     let mut open = Vec::<(Vec<Frame>, usize)>::new();
     loop {

@@ -247,8 +247,8 @@ async fn standalone(
             bail!("{} is a replica of another server, {address}; a target must be empty\n{SWAP_HINT}", target.address);
         }
     }
-    // A target that syncs over loopback is listed with a loopback address, which remote replicas would then be given as
-    // their master's address.
+    // Reject a loopback address if any server is remote. A target that syncs over loopback is listed with a loopback
+    // address, which remote replicas would then be given as their master's address.
     let is_local = |address: &Address| address.is_loopback() || address.host == "localhost";
     if is_local(&master.member.address)
         && let Some(remote) = targets.iter().chain(&old_replicas).find(|node| !is_local(&node.address))

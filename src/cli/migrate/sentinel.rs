@@ -37,7 +37,8 @@ impl Sentinel {
         }
     }
 
-    /// Waits until the sentinel would promote no other replica. It refreshes its view every ten seconds.
+    /// Waits until the sentinel would promote no replica other than `successor`. A sentinel refreshes its view every
+    /// ten seconds.
     pub(super) async fn await_sole_candidate(&self, session: &Session<'_>, successor: &Node) -> Result<()> {
         let deadline = session.options.deadline();
         loop {
@@ -58,7 +59,7 @@ impl Sentinel {
         let (client, deadline) = (&session.client, session.options.deadline());
         let adopted = loop {
             let named = self.master(session).await?;
-            // A sentinel disconnects the clients of the servers that it reconfigures.
+            // Close idle connections, because a sentinel disconnects the clients of the servers that it reconfigures.
             client.close_idle();
             if named == *address
                 || client.fields(&named, &["INFO", "server"]).await?.text("run_id") == master.info.text("run_id")

@@ -95,7 +95,7 @@ async fn replication_login(
     let mut admin = session.client.connect(address).await?;
     for (user, password) in candidates {
         let name = if user.is_empty() || password.is_empty() { b"default".to_vec() } else { user.clone() };
-        // AUTH without a user fails if no password is needed.
+        // Skip a password without a user name if the source needs no password, because that form of AUTH then fails.
         if user.is_empty() && !password.is_empty() && source.is_open() {
             continue;
         }
@@ -163,7 +163,7 @@ impl Changes<'_> {
             self.directives.iter().map(|(name, value)| config_set(name, value)).collect();
         commands.extend(self.users.iter().map(|(name, rules)| set_user(name, rules)));
         let mut connection = session.transfer_connection(address).await?;
-        // The tool's own user may lose its permissions, so it changes last.
+        // Change the tool's own user last, because that user may lose its permissions.
         let myself = connection.call(&["ACL", "WHOAMI"]).await?;
         commands.sort_by_key(|command| command[0] == b"ACL" && command[2] == myself.bytes());
         // Send all commands in a single write, so that an interruption cannot leave a password that the next run does

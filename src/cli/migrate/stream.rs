@@ -11,7 +11,7 @@ pub(super) struct Group {
     pub(super) last_id: Bytes,
     pub(super) entries_read: Option<Bytes>,
     pub(super) consumers: Vec<Bytes>,
-    /// The first pending entry that has not been read.
+    /// The ID from which the next pending entries are read. None once all have been read.
     cursor: Option<String>,
 }
 

@@ -167,7 +167,8 @@ async fn fail_over(session: &Session<'_>, master: &Node, successor: &Node, addre
     client.call(old, &["FAILOVER", "TO", &address.host, &address.port.to_string(), "TIMEOUT", CATCH_UP_MS]).await?;
     while is_failing_over(&state(master).await?) {
         if deadline.pause("").await.is_err() {
-            // An abort after the promotion would leave two masters.
+            // Abort only if the successor is still a replica or refuses connections. An abort after its promotion would
+            // cause a split brain.
             let is_replica = state(successor).await.is_ok_and(|node| !is_master(&node));
             let can_abort = is_replica
                 || client.connect(address).await.is_err_and(|error| error.message.ends_with("Connection refused"));
@@ -177,7 +178,7 @@ async fn fail_over(session: &Session<'_>, master: &Node, successor: &Node, addre
                 );
             }
             match client.call(old, &["FAILOVER", "ABORT"]).await {
-                // The failover has just ended by itself.
+                // An error reply means that the failover has just ended by itself.
                 Err(error) if error.kind == ErrorKind::Reply => break,
                 result => drop(result?),
             }

@@ -44,7 +44,7 @@ pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
         }
     }
     if !nodes[0].is_standalone() {
-        // Masters vote only for a replica that they know.
+        // Wait until all masters know the new replicas, because a master votes only for a replica that it knows.
         session
             .survey_until(&nodes[0].address, &|survey| Ok(survey.owners().find_map(|node| survey.disagreement(node))))
             .await?;
@@ -110,7 +110,7 @@ pub(super) async fn suspend(migration: &Migration<'_>, mut error: Error) -> Erro
     error
 }
 
-/// Does nothing if the server already is a replica of this address.
+/// Makes `replica` replicate the server at `master`, unless it already does.
 pub(super) async fn follow(session: &Session<'_>, replica: &Node, master: &Address) -> Result<()> {
     let (client, port) = (&session.client, master.port.to_string());
     let info = client.fields(&replica.address, &["INFO", "replication"]).await?;
@@ -150,7 +150,7 @@ async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Resu
         let master = shard.current_master(session).await?;
         let current = match Node::query_any(&session.client, address).await {
             Ok(current) => current,
-            // A server may not reply while it loads.
+            // Retry, because a server may not reply while it loads its data.
             Err(error) => {
                 deadline.retry(error).await?;
                 continue;

@@ -20,7 +20,7 @@ pub(super) struct Value {
     pub(super) key: Bytes,
     /// The type name, as TYPE reports it.
     pub(super) kind: Bytes,
-    /// The bytes of a string, or the number of elements.
+    /// The length of a string in bytes, or the number of elements of a collection.
     pub(super) length: u64,
     /// The estimated size of a reply that holds the whole value.
     pub(super) bytes: u64,
@@ -32,7 +32,7 @@ pub(super) struct Value {
 pub(super) struct Pages<'a> {
     value: &'a Value,
     page_bytes: u64,
-    /// How many elements have been read, and the limit.
+    /// The number of elements that have been read. The next field is the number at which reading stops.
     offset: u64,
     end: u64,
     count: u64,
@@ -122,7 +122,8 @@ pub(super) fn unix_ms(time: &Frame) -> i64 {
     part(0).saturating_mul(1000).saturating_add(part(1) / 1000)
 }
 
-/// For each page, the expiry times of its hash fields. They are empty for other types, and if the server has none.
+/// For each page, the expiry times of its hash fields. A page's list is empty if the value is not a hash, or the server
+/// has no field expiry times.
 pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, Vec<Frame>)]) -> Result<Vec<Vec<i64>>> {
     let is_supported = database.nodes.iter().any(|node| match node.product() {
         ("Valkey", version) => !version.starts_with(['7', '8']),

@@ -119,7 +119,8 @@ impl Joiner<'_> {
                 let zone = myself.info.text("availability_zone");
                 pods.iter().any(|pod| pod.id() == id && pod.info.text("availability_zone") == zone)
             };
-            // Prefer each pod's own report, because it may have become a replica too recently for the seed to know.
+            // Prefer each pod's own report, because the pod may have become a replica too recently for the seed to
+            // know.
             let members = seed
                 .view
                 .iter()
@@ -164,7 +165,8 @@ fn has_role(node: &Node) -> bool {
     !node.member.is_master() || !node.member.slots.is_empty()
 }
 
-/// The member with the newest complete slot map.
+/// The pod whose view of the cluster is used: the member with the highest current epoch among those that see every slot
+/// assigned.
 fn seed_of(pods: &[Node]) -> Option<&Node> {
     let members = pods.iter().filter(|pod| has_role(pod) && pod.info.number("cluster_slots_assigned") == SLOTS as u64);
     members.max_by_key(|pod| (pod.info.number("cluster_current_epoch"), pod.info.number("cluster_size")))

@@ -81,7 +81,7 @@ pub(super) async fn replace_master(
     if best.sync_state().is_some() {
         bail!("the shard of the lost node {} has not failed over", lost.id);
     }
-    // An election needs a majority of the masters.
+    // FORCE holds an election, so it works only if a majority of the masters is reachable.
     let majority = (voters.len() + lost_voters.len()) / 2 + 1;
     let reachable = voters.iter().filter(|voter| pods.iter().any(|pod| pod.id() == voter.id)).count();
     let mode = if reachable >= majority {

@@ -83,7 +83,7 @@ pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Ou
         let views = group.views(client).await;
         let info = match client.fields(&Address::loopback(group.servers.port), &["INFO", "replication"]).await {
             Ok(info) => info,
-            // A sentinel disconnects the clients of a server whose role it changes.
+            // Retry, because a sentinel disconnects the clients of a server whose role it changes.
             Err(error) => {
                 deadline.retry(error).await?;
                 continue;
@@ -128,7 +128,7 @@ async fn ask_all(
 ) -> Vec<(Address, Fields)> {
     let replies = join_all(addresses(pattern, count).into_iter().map(|mut pod| async move {
         let reply = client.fields(&pod, command).await.ok()?;
-        // The user may lack the permission for this command.
+        // Errors are ignored, because the user may lack the permission for this command.
         let name = client.fields(&pod, name_command).await.unwrap_or_default().0.into_values().next();
         if let Some(name) = name.filter(|name| is_other_pod(pattern, &pod, name)) {
             // Close idle connections, because only a new connection resolves the name again.

@@ -27,7 +27,8 @@ use source::Source;
 use writer::{Writer, encode_payload};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// An allowance for the rest of a RESTORE request, and for pipelined requests in the query buffer.
+/// An allowance for the parts of a RESTORE request other than its key and payload, and for pipelined requests in the
+/// query buffer.
 const REQUEST_OVERHEAD_BYTES: u64 = 256 << 10;
 
 #[derive(Args)]
@@ -165,7 +166,8 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
         bail!("key \"{key}\" exceeds {name}; run `russet {tool}{address} CONFIG SET {name} {needed_mb}mb` first");
     }
     let mut connection = session.client.connect(address).await?;
-    // The payload is invalid and the key does not exist, so this only tests whether the master accepts the commands.
+    // The RESTORE payload is invalid, and SET XX finds no key, so nothing is written. This only tests whether the
+    // master accepts the commands.
     let key = format!("{{{}}}{MARKER}", master.member.slots.iter().next().unwrap_or_default().tag());
     for command in [&["RESTORE", &key, "0", ""][..], &["SET", &key, "", "XX"], &["PING"]] {
         if let Err(error) = connection.call(command).await
@@ -195,7 +197,8 @@ fn marker_owner(survey: &Survey) -> Result<&Node> {
 async fn write(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<()> {
     let client = &session.client;
     let masters = || survey.masters().filter(|node| node.is_cluster_up());
-    // A library that does not load must stop the restore before any key is deleted.
+    // Load the function libraries first, because a library that does not load must stop the restore before any key is
+    // deleted.
     for master in masters() {
         match load_libraries(session, master, source).await {
             Err(error) if arguments.flush && error.message.contains(": OOM") => {}
@@ -209,13 +212,14 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
         result => result?,
     }
     let marker_address = &marker_owner(survey)?.address;
-    // The master that holds the marker key is flushed first, so that a partly flushed cluster has the marker too.
+    // The master that holds the marker key is flushed first, so that even a partly flushed cluster is marked as having
+    // an incomplete restore.
     let mut flushed: Vec<&Node> = masters().filter(|_| arguments.flush).collect();
     flushed.sort_by_key(|master| master.address != *marker_address);
     for master in flushed {
         session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await?;
-        // The marker does not hold the fingerprint yet: a rerun without --flush must still refuse a cluster with old
-        // keys.
+        // Do not store the fingerprint in the marker yet, because a rerun without --flush must still refuse a cluster
+        // with old keys.
         client.call(marker_address, &["SET", MARKER, "flushing"]).await?;
         load_libraries(session, master, source).await?;
     }
@@ -249,7 +253,7 @@ async fn load_libraries(session: &Session<'_>, master: &Node, source: &Source) -
     Ok(())
 }
 
-/// Drops the indexes that the source defines, because they may have changed since.
+/// Drops the indexes that the restored files define, because their definitions may have changed since the backup.
 async fn drop_indexes(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
     let mut connection = session.client.connect(&master.address).await?;
     for definition in source.catalog.definitions() {

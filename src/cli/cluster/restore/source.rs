@@ -22,7 +22,8 @@ use crate::search::catalog::Catalog;
 use crate::storage::{EntryRef, Value};
 use crate::types::compression::Codec;
 
-/// Smaller values stay far below the lowest possible `proto-max-bulk-len`, so their payloads are not measured.
+/// Values smaller than this stay far below the lowest possible `proto-max-bulk-len`, so their payloads are not
+/// measured.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 
 pub(super) struct SourceFile {
@@ -47,7 +48,7 @@ pub(super) struct Source {
     pub(super) pinned: PinnedDatabases,
     /// The memory that the keys need, indexed by their slots in the destination cluster.
     pub(super) memory_by_slot: Vec<u64>,
-    /// Present if the destination compresses values; `memory_by_slot` then has their compressed size.
+    /// The compression codec, if the destination compresses values. `memory_by_slot` then holds the compressed sizes.
     codec: Option<Codec>,
     pub(super) highest_db: u16,
     /// The largest payload's size and key.
@@ -156,7 +157,7 @@ fn find_files(path: &Path) -> Result<Vec<SourceFile>> {
     if path.join(manifest::PARTIAL_NAME).exists() || paths.iter().any(|path| manifest::is_shard_file(path)) {
         bail!("{} is an incomplete backup: {} is missing", path.display(), manifest::NAME);
     }
-    // The RDB file in an AOF directory lacks all later writes.
+    // Reject an AOF directory: its base RDB file lacks all writes since the last rewrite.
     if paths.iter().any(|path| path.to_string_lossy().ends_with(".base.rdb")) {
         bail!("{} is an AOF directory; convert it with `russet convert` first", path.display());
     }

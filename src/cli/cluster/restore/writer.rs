@@ -63,7 +63,8 @@ impl<'a> Writer<'a> {
         self.read_replies().await
     }
 
-    /// Waits briefly for this many replicas to acknowledge all writes. Requires `drain` first.
+    /// Waits up to 500 ms for `replicas` replicas to acknowledge all writes, and returns whether they did. `drain` must
+    /// be called first.
     pub(super) async fn is_replicated(&mut self, replicas: usize) -> Result<bool> {
         Ok(self.connection.call(&["WAIT", &replicas.to_string(), "500"]).await?.count() >= replicas as u64)
     }

@@ -23,13 +23,13 @@ pub(super) struct Changes {
     /// The changed keys by source database. The database is unknown until a resumed replication stream sends SELECT.
     keys: BTreeMap<Option<u16>, BTreeSet<Bytes>>,
     pub(super) bytes: usize,
-    /// Why changes may have been missed.
+    /// The reason why changes may have been missed. None if every change was recorded.
     pub(super) gap: Option<&'static str>,
     /// A counter of client writes. Expiry and eviction do not increment it.
     pub(super) writes: u64,
 }
 
-/// Splits a stream into arrays of strings, without buffering large values.
+/// Splits a RESP stream into arrays of strings, without buffering large values.
 #[derive(Default)]
 pub(super) struct Parser {
     words: Vec<Bytes>,
@@ -108,8 +108,8 @@ impl Changes {
 }
 
 impl Parser {
-    /// Returns the next message, or None if more input is needed. A skipped argument is returned as empty, and so is an
-    /// oversized message.
+    /// Returns the next message, or None if more input is needed. An argument longer than `WORD_BYTES_MAX` is returned
+    /// as an empty string, and a message larger than `MESSAGE_BYTES_MAX` as an empty list.
     pub(super) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Vec<Bytes>>, &'static str> {
         const INVALID: &str = "protocol error in the stream of changes";
         loop {

@@ -27,7 +27,7 @@ const LANES_MAX: u64 = 4;
 /// The free memory that the source needs per lane. A small, full source gets fewer lanes, because their buffers would
 /// evict keys.
 const SPARE_BYTES_PER_LANE: u64 = 512 << 10;
-/// The pages of SCAN that are distributed over the lanes at once.
+/// The number of SCAN pages whose keys are distributed over the lanes in one round.
 const ROUND_PAGES: usize = 8;
 const BATCH_KEYS_MAX: usize = 1000;
 /// Up to this many bytes of changed keys are deferred until the end of a scan, so that a frequently changing key is not
@@ -46,7 +46,7 @@ struct Copier<'a> {
     sources: Vec<Node>,
     /// The source databases that have had keys, each with its target database.
     pairs: BTreeMap<u16, u16>,
-    /// Both sides' counters of the commands that replace whole databases.
+    /// The call counters, on the source and the target, of the commands that replace whole databases.
     flushes: Option<Vec<String>>,
     poll_at: Instant,
     copy_changes_at: Instant,
@@ -55,7 +55,7 @@ struct Copier<'a> {
 #[derive(Default)]
 struct Scanned {
     keys: u64,
-    /// One of the keys that were repaired.
+    /// One of the keys that differed and were copied again, as an example for messages.
     difference: Option<String>,
 }
 
@@ -209,7 +209,7 @@ impl Copier<'_> {
     async fn copy_changes(&mut self) -> Result<()> {
         let (scope, changed) = (&self.job.scope, self.readers.lock().changes.take_keys());
         if changed.contains_key(&None) {
-            // A change may have created the first key of its database.
+            // Refresh the database pairs, because a change may have created the first key of its database.
             self.pairs.extend(scope.pairs(&self.job.source.refresh(&self.masters.source).await?));
         }
         for (db, keys) in changed {
@@ -221,8 +221,9 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Distributes keys over the lanes and runs them. A lane is not cancelled when another fails, because it may have
-    /// claims on keys to release.
+    /// Distributes `keys` over the lanes, and runs `task` on each lane. Returns one key for which the target may have
+    /// differed, if there is any. A lane is not cancelled when another fails, because it may still have to release its
+    /// claims on keys in the progress file.
     async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<Bytes>> {
         let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
         let mut shares = vec![Vec::new(); self.lanes.len()];
@@ -258,8 +259,9 @@ impl Copier<'_> {
             self.readers.lock().changes.gap = Some("a database was flushed or swapped");
         }
         let sources = job.source.refresh(&self.masters.source).await?;
-        // This counter also covers writes that send no notification. But it includes keys outside the scope and, on
-        // some servers, expired fields, so it is used only if neither applies.
+        // `rdb_changes_since_last_save` also counts writes that send no notification. But it includes keys outside the
+        // scope and, on some servers, expired fields, so it is used only if the scope covers every key and no field has
+        // a TTL.
         let changes = |node: &Node| node.info.number("rdb_changes_since_last_save");
         if job.scope.covers(&sources)
             && self.sources.iter().zip(&sources).any(|(old, new)| changes(new) > changes(old) && !has_field_ttls(old))

@@ -97,7 +97,8 @@ impl Feed {
             (None, Notifications::Forbidden) => Method::None,
             (None, _) => Method::Notifications,
         };
-        // A node that was a master during an earlier, killed run may be a replica now.
+        // Include all nodes of the source, because a node that was a master during an earlier, killed run may be a
+        // replica now, and still have the notifications enabled.
         let nodes = masters.iter().map(|node| &node.address).chain(&addresses[0]);
         let enabled_on = nodes.filter(|_| is_ours).cloned().collect();
         Ok(Feed { method, notifications, enabled_on: RefCell::new(enabled_on) })
@@ -180,7 +181,7 @@ impl Readers {
         self.tasks.try_join_next().map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
     }
 
-    /// Waits until all changes that the masters had made when they were queried have been received.
+    /// Waits until the feed has delivered every change that each of `masters` had made when its INFO was read.
     pub(super) async fn catch_up(&mut self, masters: &[Node]) -> Result<()> {
         self.lock().barrier += 1;
         for (index, node) in masters.iter().enumerate() {
@@ -222,8 +223,8 @@ async fn probe_notifications(client: &Client, address: &Address) -> Result<Notif
     })
 }
 
-/// Whether the tool can attach as a replica without harm. It would count toward `min-replicas-to-write`, and creating a
-/// backlog can evict keys.
+/// Whether the tool can attach as a replica without harm. As a replica, the tool would count toward
+/// `min-replicas-to-write`, and creating a backlog can evict keys.
 async fn may_replicate(client: &Client, node: &Node) -> Result<bool> {
     let info = &node.info;
     if node.sync_state().is_some()

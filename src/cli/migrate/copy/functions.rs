@@ -15,7 +15,8 @@ use crate::cli::migrate::stream::field;
 
 const SKIP_HINT: &str = "To copy no libraries, pass --skip functions.";
 
-/// A master of the target, the name of a library, and the code that it should have.
+/// A master of the target, the name of a library, and the code that the library should have there. None means that the
+/// library must be deleted.
 type Difference<'a> = (&'a Node, Bytes, Option<Bytes>);
 
 pub(super) async fn copy(job: &Job<'_>, masters: &Masters) -> Result<()> {

@@ -72,8 +72,9 @@ impl<'a> Lane<'a> {
         Ok(stale.pop())
     }
 
-    /// Keeps only the differing keys in `keys`. Returns the keys that seem equal, but whose content cannot be compared
-    /// or is about to expire.
+    /// Compares the fingerprints of `keys` on the source and the target, and keeps only the differing keys in `keys`.
+    /// Returns the keys for which the comparison is inconclusive: their fingerprints match but the content could not be
+    /// read, or the fingerprints differ but on each side the key is missing or expires within `EXPIRY_HORIZON_MS`.
     async fn retain_differing(&mut self, keys: &mut Vec<Bytes>) -> Result<Vec<Bytes>> {
         let horizon = || self.clock.now_ms().saturating_add(EXPIRY_HORIZON_MS);
         let (depth, unlimited) = (Depth::Full { horizon_ms: horizon() }, Throttle::new(None));
@@ -116,8 +117,8 @@ impl<'a> Lane<'a> {
         Ok(())
     }
 
-    /// Copies each value in one piece. Returns the values whose DUMP payload the target cannot read. Strings are read
-    /// with GET, because DUMP would compress them.
+    /// Copies each value in one piece. Returns the values whose DUMP payload the target cannot read, each with the
+    /// cause. Strings are read with GET, because DUMP would compress them.
     async fn copy_whole<'v>(&mut self, values: &'v [Value]) -> Result<Vec<(&'v Value, String)>> {
         for value in values {
             let command = match &value.kind[..] {

@@ -84,7 +84,7 @@ struct Job<'a> {
     progress: RefCell<Progress>,
     throttle: Throttle,
     controls: Controls,
-    /// The target's databases and keys in which large values are being built.
+    /// The temporary keys on the target in which large values are being built, each with its database.
     temporary_keys: RefCell<BTreeSet<(u16, Vec<u8>)>>,
     /// The source's masters at the last poll.
     polled_sources: RefCell<Vec<Holding>>,

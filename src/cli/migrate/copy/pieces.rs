@@ -118,8 +118,8 @@ async fn copy_groups(Lane { source, target, .. }: &mut Lane<'_>, key: &[u8], tem
                 );
             }
             for ([id, consumer, ..], claimed) in entries.iter().zip(target.run().await?) {
-                // A failed claim is acceptable if the source has the entry: the entry is then a new change, which
-                // causes another copy.
+                // A failed XCLAIM is acceptable if the source has the stream entry. The entry was then added during
+                // this copy, and that change causes the key to be copied again.
                 if consumer.is_empty()
                     || (claimed.elements().is_empty()
                         && source.call("XRANGE", key, &[id, id]).await?.elements().is_empty())

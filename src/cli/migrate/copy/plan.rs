@@ -207,7 +207,7 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     }
     let modules = job.source.session.client.call(&source[0].address, &["INFO", "modules"]).await?.text();
     let mut names = modules.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
-    // Redis 5 lacks this section.
+    // Redis 5 lacks the `modules` section of INFO, so its modules are unknown and the source must be scanned.
     is_doubtful |= version(&source[0]) < (6, 0)
         || names.any(|name| !["lua", "vectorset", "ReJSON", "json", "bf", "search"].contains(&name));
     if !is_doubtful {

@@ -31,11 +31,12 @@ const HOLE: u64 = 0;
 const CLAIM: u64 = 1;
 const RELEASE: u64 = 2;
 const COMPLETE: u64 = 3;
-/// Record that this copy has enabled keyspace notifications on the source, or has disabled them again.
+/// The record kind that shows that this copy has enabled keyspace notifications on the source. The next kind shows that
+/// it has disabled them again.
 const NOTIFICATIONS_ENABLED: u64 = 4;
 const NOTIFICATIONS_RESTORED: u64 = 5;
 
-/// The hash of a key or a library of the target.
+/// A hash that identifies a key or a function library on the target.
 #[derive(Clone, Copy)]
 pub(super) struct Name(u64);
 
@@ -148,7 +149,8 @@ impl Progress {
     }
 
     pub(super) fn flush(&mut self) -> Result<()> {
-        // The file is taken out during the write, because after a partial write further records would be misaligned.
+        // `self.file` stays None if the write fails, which prevents further writes: after a partial write, further
+        // records would be misaligned.
         let Some(mut file) = self.file.take() else { bail!("{} could not be written", self.path.display()) };
         file.write_all(&self.unwritten).at(&self.path)?;
         self.unwritten.clear();

@@ -37,7 +37,7 @@ impl Scope {
         (self.prefixes.is_empty() || self.prefixes.iter().any(matches)) && !self.excluded_prefixes.iter().any(matches)
     }
 
-    /// Is every key of these servers copied?
+    /// Does the scope include every key that `sources` have?
     pub(super) fn covers(&self, sources: &[Node]) -> bool {
         self.prefixes.is_empty()
             && self.excluded_prefixes.is_empty()

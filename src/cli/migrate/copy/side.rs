@@ -23,7 +23,8 @@ pub(super) struct Side<'a> {
 pub(super) struct Masters {
     pub(super) source: Vec<Node>,
     pub(super) target: Vec<Node>,
-    /// Where the source and the target can be found again: the seed, and all nodes of a cluster.
+    /// The addresses at which the source, and then the target, can be found again. Each list has the seed address and,
+    /// for a cluster, all its nodes.
     pub(super) addresses: [Vec<Address>; 2],
 }
 
