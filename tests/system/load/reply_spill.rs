@@ -9,7 +9,7 @@ use crate::wait::wait_until;
 const LIMIT_KB: usize = 64 * 1024;
 const KEYS: usize = 4000;
 /// The system's temporary directory may be on tmpfs, to which nothing is spilled.
-const OPTIONS: [&str; 4] = ["--process-memory-limit", "64mb", "--dir", env!("CARGO_TARGET_TMPDIR")];
+const OPTIONS: [&str; 2] = ["--dir", env!("CARGO_TARGET_TMPDIR")];
 
 fn key(number: usize) -> Vec<u8> {
     format!("key:{}", number % KEYS).into_bytes()
@@ -31,7 +31,7 @@ fn fill(server: &Server) {
     exchange(server, &requests, &b"+OK\r\n".repeat(KEYS));
 }
 
-/// Reads `count` values with MGET, in a transaction, and in a pipeline before a write.
+/// Limits the process, and reads `count` values with MGET, in a transaction, and in a pipeline before a write.
 fn read_in_bulk(server: &Server, count: usize) {
     let keys: Vec<Vec<u8>> = (0..count).map(key).collect();
     let gets = keys.iter().map(|key| request(&[b"GET", key])).collect::<Vec<_>>().concat();
@@ -39,7 +39,10 @@ fn read_in_bulk(server: &Server, count: usize) {
     let array = [format!("*{count}\r\n").as_bytes(), &values].concat();
 
     let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
-    exchange(server, &request(&mget), &array);
+    let mget = request(&mget);
+    // The limit must apply to the very next command.
+    assert_eq!(ask(server, "CONFIG SET process-memory-limit 64mb"), "+OK");
+    exchange(server, &mget, &array);
 
     let queued = b"+QUEUED\r\n".repeat(count);
     exchange(server, &[b"MULTI\r\n", &gets[..], b"EXEC\r\n"].concat(), &[b"+OK\r\n", &queued[..], &array].concat());

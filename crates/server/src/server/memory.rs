@@ -305,7 +305,11 @@ impl Server {
     pub(crate) fn follow_memory_limits(&mut self) {
         let lowest = |one: usize, other: usize| [one, other].into_iter().filter(|&limit| limit > 0).min().unwrap_or(0);
         let (config, memory) = (&mut self.config, &mut self.memory);
-        memory.process_limit = lowest(memory.host_limit, config.process_memory_limit as usize);
+        let process_limit = lowest(memory.host_limit, config.process_memory_limit as usize);
+        if std::mem::replace(&mut memory.process_limit, process_limit) != process_limit {
+            // Probe in this turn, so that `allocatable` and the spill threshold follow the new limit at once.
+            memory.probe.above = 0;
+        }
         if config.maxmemory_percent > 0 {
             config.maxmemory = (memory.process_limit as u128 * u128::from(config.maxmemory_percent) / 100) as u64;
         }
