@@ -20,8 +20,8 @@ use crate::resp::parser::split_args;
 /// How long `--pipe` waits for a reply after its input has ended. The input may have ended in the middle of a command.
 const PIPE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Commands that inspect or administer one node. In a script, they run on the node that the operator specified. All
-/// other commands run on the node of the last redirection, as WAIT, MULTI and EVALSHA require.
+/// Commands that inspect or administer one node. In batch input, they run on the node that the operator specified.
+/// All other commands run on the node of the last redirection, as WAIT, MULTI and EVALSHA require.
 const NODE_COMMANDS: &[&str] = &[
     "ACL",
     "BACKUP",

@@ -109,7 +109,7 @@ pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: 
     }
     let attached = shard.new_replicas().iter().filter(|target| !shard.is_switched || !is_master(target));
     for replica in attached.chain(&shard.old_replicas) {
-        // A replica that has failed must not delay the sentinels.
+        // A failure is only a warning, so that a failed replica does not prevent reconfiguring the sentinels below.
         if let Err(error) = follow(session, replica, address).await {
             note(&format!("warning: a replica is not reconfigured: {error}"));
         }

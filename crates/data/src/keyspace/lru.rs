@@ -89,7 +89,7 @@ pub struct AccessNotes {
 }
 
 impl AccessNotes {
-    /// Converts this information to the access bits of a new key, to the extent that the current policy uses it.
+    /// The access bits of a new key: its frequency under LFU, its idle time under LRU and LRM, or else the default.
     pub fn bits(self, policy: &KeyspacePolicy, now: UnixMillis) -> u32 {
         match (policy.access, self) {
             (AccessPolicy::Lfu, AccessNotes { frequency: Some(counter), .. }) => lfu_of_counter(counter, now),

@@ -12,7 +12,7 @@ use crate::storage::alloc;
 use crate::time_share;
 
 const SLICE_US: u64 = 250;
-/// The interval between two slices of a scan, and between two polls of the job.
+/// The interval between two slices of the keyspace scan, and between two polls of the background compression thread.
 const POLL_US: u64 = 1000;
 /// Frequently read strings are kept uncompressed in at most `1 / HOT_DIVISOR` of the memory.
 const HOT_DIVISOR: usize = 10;

@@ -13,7 +13,7 @@ use crate::base::hash::HashSeed;
 use score_index::ScoreIndex;
 use score_tree::ScoreTree;
 
-/// The maximum number of empty index segments that one call of `scan` skips, in addition to the requested count.
+/// One call of `scan` visits at most its requested count plus this many index segments, even if they are empty.
 const SCAN_EMPTY_MAX: usize = 16;
 /// The maximum average number of members that `scan` examines per member that it returns.
 const SCAN_EFFORT: u64 = 64;

@@ -53,7 +53,7 @@ const COVERAGE_MIN: f64 = 0.75;
 const WINDOW_MS: u64 = 6 * 3_600_000;
 const WINDOW_READS: f64 = 1e6;
 
-/// A key of the real cache.
+/// The metadata of a key in the live keyspace, as the simulated caches need it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Item {
     pub bytes: usize,

@@ -53,7 +53,7 @@ pub(super) struct Options {
     /// The blocking XREAD to send once this part has resolved its `$`.
     pub stream_wait: Option<Vec<u8>>,
     pub timeout: Option<Timeout>,
-    /// Whether the part is a transaction whose scripts return their messages within the reply to EXEC.
+    /// Whether the part is a transaction whose reply to EXEC also carries the messages that its scripts publish.
     pub embeds_messages: bool,
     /// May a broadcast omit the masters that have failed?
     pub skips_failed: bool,

@@ -132,7 +132,7 @@ pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
     count
 }
 
-/// Checks on the source that the task a target requests has not been cancelled.
+/// Runs on the source when a target requests the migration `task`, and verifies that it has not been cancelled.
 ///
 /// # Errors
 /// If a user has already cancelled the task on this node, explicitly or by a flush.

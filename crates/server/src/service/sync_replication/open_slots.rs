@@ -22,7 +22,7 @@ use crate::service::sync_replication::SyncContext;
 use super::{master, voting};
 use crate::service::slot_migration;
 
-/// Distinguishes these transfers from those of atomic migrations, whose names are hexadecimal.
+/// The name prefix of a slot transfer that completes a key-by-key migration. Atomic migrations have hexadecimal names.
 const NAME_PREFIX: &str = "open-slot-";
 
 /// Starts the slot transfer if this SETSLOT completes a key-by-key migration between shards with in-sync sets. Returns

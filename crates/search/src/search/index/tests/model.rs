@@ -20,7 +20,7 @@ const NUMBER: FieldId = 5;
 const PLACE: FieldId = 6;
 const VECTOR: FieldId = 7;
 const WEIGHTS: [u32; 4] = [100, 1, 1, 5];
-/// The number of unused TEXT fields between `u` and `v`.
+/// The number of unused TEXT fields between the fields `u` and `v` of the test schema.
 const GAP: FieldId = 5;
 const WORDS: [&str; 10] = ["run", "runs", "running", "cat", "cats", "dog", "bird", "fly", "flies", "catalog"];
 

@@ -1,8 +1,8 @@
 //! A session: the forwarded requests of one client, in reply order.
 //!
-//! The parts of a request are normally sent as soon as it arrives. After a master refuses a part, the session *stalls*:
-//! it waits for the parts in flight, and then sends one part per slot at a time until all are answered. A stalled
-//! session accepts new requests only if the stall persists.
+//! A request is split into *parts*, each for one master, which are normally sent as soon as the request arrives. After
+//! a master refuses a part, the session *stalls*: it waits for the parts in flight, and then sends one part per slot at
+//! a time until all are answered. New requests wait during a short stall, and are accepted again during a long one.
 
 mod long_reply;
 
