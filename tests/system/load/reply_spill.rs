@@ -40,7 +40,7 @@ fn read_in_bulk(server: &Server, count: usize) {
 
     let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
     let mget = request(&mget);
-    // The limit must apply to the very next command.
+    // The limit must apply without waiting for cron.
     assert_eq!(ask(server, "CONFIG SET process-memory-limit 64mb"), "+OK");
     exchange(server, &mget, &array);
 

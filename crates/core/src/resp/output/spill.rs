@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Output, Piece, SHARE_MIN};
+use super::{HEADER_MAX, Output, Piece};
 use crate::base::disk::{self, Disk, DiskFile};
 use crate::base::log;
 use crate::resp::Reply;
@@ -39,7 +39,7 @@ pub struct SpillSettings {
     pub disk: Arc<dyn Disk>,
     /// The name under which each file is created in the working directory, and immediately unlinked.
     pub name: PathBuf,
-    /// The maximum total size of all spill files, in bytes.
+    /// The maximum total size of the spill files in use. Each file may exceed its share by one piece.
     pub bytes_max: u64,
     /// The disk space to leave for saves and the AOF.
     pub reserved_bytes: u64,
@@ -105,12 +105,11 @@ impl Spill {
     /// to be tried again after a failure.
     pub fn release_unused(&self) -> Vec<impl Send + use<>> {
         let mut state = self.state();
-        let is_unused = |file: &Arc<SpillFile>| Arc::strong_count(file) == 1;
-        if state.files.last().is_some_and(is_unused) {
+        if state.files.last().is_some_and(|file| !is_in_use(file)) {
             state.append_offset = None;
         }
         state.is_available = None;
-        state.files.extract_if(.., |file| is_unused(file)).collect()
+        state.files.extract_if(.., |file| !is_in_use(file)).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -130,12 +129,11 @@ pub fn spill_excess(out: &mut Output) {
     }
 }
 
-/// Calls `spill_excess` periodically while a handler writes many values. Call it before each value, with that value's
-/// `index`. The reply's header must already be written, because it cannot be inserted into spilled bytes.
+/// `spill_excess` for a handler that writes many values. Call it before each value. The reply's header must already be
+/// written, because it cannot be inserted into spilled bytes.
 #[inline(always)]
-pub fn spill_excess_reply(reply: &mut Reply<'_>, index: usize) {
-    const CHECK_PERIOD: usize = 64;
-    if index % CHECK_PERIOD == CHECK_PERIOD - 1 {
+pub fn spill_excess_reply(reply: &mut Reply<'_>) {
+    if reply.output().owned >= SPILLED_OUTPUT_MIN {
         spill_excess(reply.output());
     }
 }
@@ -150,7 +148,7 @@ pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
         && let Some(piece) = out.pieces.get_mut(index)
     {
         if let Piece::Bytes(bytes) = piece
-            && bytes.len() >= SHARE_MIN
+            && bytes.len() > HEADER_MAX
         {
             let Some(extent) = spill.state().append(bytes) else { break };
             out.spilled += extent.len();
@@ -245,7 +243,9 @@ impl State {
             Some((file, offset)) if offset < file_bytes_max && !file.is_unreadable.load(Relaxed) => {
                 (file.clone(), offset)
             }
-            _ if self.files.len() == FILES_MAX => return Err(io::Error::other("all spill files are full")),
+            _ if self.files.iter().filter(|file| is_in_use(file)).count() >= FILES_MAX => {
+                return Err(io::Error::other("all spill files are full"));
+            }
             _ if settings.disk.is_in_memory(dir) => return Err(io::Error::other("its file system is in memory")),
             _ => {
                 let file = settings.disk.create(&settings.name)?;
@@ -259,6 +259,11 @@ impl State {
         self.append_offset = Some(start + len);
         Ok(Extent { file, range: start..start + len })
     }
+}
+
+/// Does any extent refer to this element of `State::files`?
+fn is_in_use(file: &Arc<SpillFile>) -> bool {
+    Arc::strong_count(file) > 1
 }
 
 impl fmt::Debug for Spill {

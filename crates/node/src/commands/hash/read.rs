@@ -275,8 +275,8 @@ pub(super) fn reply_values(
     let hash = find(&mut cx.db, key)?;
     let any_due = hash.is_some_and(|hash| has_due(hash, clock));
     cx.reply.array(names.len());
-    for (index, name) in names.iter().enumerate() {
-        spill_excess_reply(&mut cx.reply, index);
+    for name in names {
+        spill_excess_reply(&mut cx.reply);
         let found = hash.and_then(|hash| hash.get(name)).filter(|field| !is_due(field, clock));
         reply_value(&mut cx.reply, found.map(|field| field.value));
     }

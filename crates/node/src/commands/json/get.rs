@@ -101,8 +101,8 @@ fn json_mget(cx: &mut DataContext<'_>) -> CommandResult {
     let mut seen = BTreeSet::new();
     all_or_nothing(&mut cx.reply, |reply| {
         reply.array(keys.len());
-        for (index, key) in keys.iter().enumerate() {
-            spill_excess_reply(reply, index);
+        for key in keys {
+            spill_excess_reply(reply);
             let text = match (lookup(&mut cx.db, key), &path) {
                 (Ok(Some(document)), Some(path)) => {
                     // A repeated key raises the budget only once; otherwise nothing would limit the size of the reply.

@@ -25,7 +25,7 @@ pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
         if decompressed >= INLINE_BYTES_MAX {
             return Ok(slice_from(cx, index));
         }
-        spill_excess_reply(&mut cx.reply, index);
+        spill_excess_reply(&mut cx.reply);
         match cx.db.lookup_read(key) {
             Some(entry) if entry.type_() == Type::String => {
                 decompressed += if entry.encoding() == Encoding::Compressed { string::len(entry) } else { 0 };
