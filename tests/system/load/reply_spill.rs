@@ -31,15 +31,21 @@ fn fill(server: &Server) {
     exchange(server, &requests, &b"+OK\r\n".repeat(KEYS));
 }
 
+fn values(count: usize) -> Vec<u8> {
+    (0..count).map(|number| bulk(&value(number))).collect::<Vec<_>>().concat()
+}
+
+/// An MGET of `count` keys, and its reply.
+fn mget(count: usize) -> (Vec<u8>, Vec<u8>) {
+    let keys: Vec<Vec<u8>> = (0..count).map(key).collect();
+    let argv: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
+    (request(&argv), [format!("*{count}\r\n").into_bytes(), values(count)].concat())
+}
+
 /// Limits the process, and reads `count` values with MGET, in a transaction, and in a pipeline before a write.
 fn read_in_bulk(server: &Server, count: usize) {
-    let keys: Vec<Vec<u8>> = (0..count).map(key).collect();
-    let gets = keys.iter().map(|key| request(&[b"GET", key])).collect::<Vec<_>>().concat();
-    let values = (0..count).map(|number| bulk(&value(number))).collect::<Vec<_>>().concat();
-    let array = [format!("*{count}\r\n").as_bytes(), &values].concat();
-
-    let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
-    let mget = request(&mget);
+    let gets = (0..count).map(|number| request(&[b"GET", &key(number)])).collect::<Vec<_>>().concat();
+    let (mget, array) = mget(count);
     // The limit must apply without waiting for cron.
     assert_eq!(ask(server, "CONFIG SET process-memory-limit 64mb"), "+OK");
     exchange(server, &mget, &array);
@@ -51,7 +57,7 @@ fn read_in_bulk(server: &Server, count: usize) {
     wait_for(server, "GET last", "written");
     let mut replies = Vec::new();
     pipeline.read_to_end(&mut replies).expect("all replies");
-    assert!(replies == [&values[..], b"+OK\r\n+OK\r\n"].concat());
+    assert!(replies == [&values(count)[..], b"+OK\r\n+OK\r\n"].concat());
 }
 
 fn has_spill_file(server: &Server) -> bool {
@@ -77,8 +83,24 @@ fn replies_beyond_the_process_limit_are_spilled_and_arrive_complete() {
         read_in_bulk(server, 30_000);
         assert!(peak_anonymous_kb(server) < LIMIT_KB, "{} KB", peak_anonymous_kb(server));
         assert_eq!(ask(server, "DBSIZE"), format!(":{}", KEYS + 1));
-        assert!(!ask(server, "INFO stats").contains("client_output_spilled_bytes:0"));
+        assert!(!ask(server, "INFO memory").contains("client_output_spilled_bytes:0"));
         wait_until("the spill file is closed", || !has_spill_file(server));
+    });
+}
+
+#[test]
+fn many_stalled_clients_stay_within_the_process_limit() {
+    with_each_count(&[&OPTIONS[..], &["--process-memory-limit", "64mb"]].concat(), |server| {
+        fill(server);
+        let (mget, reply) = mget(2000);
+        let clients: Vec<_> = (0..12).map(|_| send(server, &mget)).collect();
+        wait_for(server, "INFO commandstats", "cmdstat_mget:calls=12,");
+        for mut client in clients {
+            let mut received = vec![0; reply.len()];
+            client.read_exact(&mut received).expect("the whole reply");
+            assert!(received == reply);
+        }
+        assert!(peak_anonymous_kb(server) < LIMIT_KB, "{} KB", peak_anonymous_kb(server));
     });
 }
 
@@ -87,6 +109,6 @@ fn large_replies_that_fit_the_process_are_not_spilled() {
     with_each_count(&OPTIONS, |server| {
         fill(server);
         read_in_bulk(server, 3000);
-        assert!(ask(server, "INFO stats").contains("client_output_spilled_bytes:0"));
+        assert!(ask(server, "INFO memory").contains("client_output_spilled_bytes:0"));
     });
 }

@@ -244,7 +244,7 @@ impl State {
                 (file.clone(), offset)
             }
             _ if self.files.iter().filter(|file| is_in_use(file)).count() >= FILES_MAX => {
-                return Err(io::Error::other("all spill files are full"));
+                return Err(io::Error::other("the spilled replies have reached the size of that limit"));
             }
             _ if settings.disk.is_in_memory(dir) => return Err(io::Error::other("its file system is in memory")),
             _ => {

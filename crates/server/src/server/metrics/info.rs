@@ -414,6 +414,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "mem_fragmentation_ratio": format_args!("{:.2}", ratio(rss, memory.used));
         "mem_fragmentation_bytes": excess(rss, memory.used);
         "mem_not_counted_for_evict": memory.used.saturating_sub(memory.data + server.displacing_bytes(&memory.budget.usage));
+        "client_output_spilled_bytes": server.memory.spill.total_bytes();
         "mem_replication_backlog": server.mem_replication_backlog();
         "mem_total_replication_buffers": log_bytes;
         "mem_clients_slaves": server.mem_clients_slaves();
@@ -572,7 +573,6 @@ fn write_stats(server: &Server, out: &mut String) {
         "evicted_keys": keyspace.evicted_keys;
         "evicted_clients": stats.evicted_clients;
         "client_output_pauses": stats.client_output_pauses;
-        "client_output_spilled_bytes": server.memory.spill.total_bytes();
         "delayed_writes": stats.delayed_writes;
         "overloaded": u8::from(server.overload.detector.is_overloaded());
         "queue_delay_usec": server.overload.detector.recent_delay_us();

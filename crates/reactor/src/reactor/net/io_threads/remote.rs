@@ -8,7 +8,7 @@ use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
 use crate::resp::output::SLICE_BYTES;
 use crate::server::client::UNREPORTED_BYTES_MAX;
-use crate::server::{ClientFlags, ClientId, ClientIndex};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::time_share;
 
 /// The output window. The main thread passes no further output of a client to its I/O thread while that thread holds
@@ -181,8 +181,7 @@ impl MainLoop {
     /// immediately.
     pub(in crate::reactor::net) fn write_remote(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.node.server;
-        let window =
-            WINDOW_BYTES * if server.is_over { WRITES_AT_END as usize } else { time_share::stretch(server) as usize };
+        let window = window_bytes(server);
         let (Some(Some(remote)), Some(client)) = (self.io.remotes.get_mut(index.as_usize()), server.clients.at(index))
         else {
             return false;
@@ -276,5 +275,17 @@ impl Remote {
         if !std::mem::replace(&mut self.awaits_progress, true) {
             orders.push((address, Order::Flush));
         }
+    }
+}
+
+/// The current output window. It grows after slow commands, but only while the I/O threads hold few replies, because
+/// replies that they hold cannot be spilled.
+#[inline]
+fn window_bytes(server: &Server) -> usize {
+    let holds_many = || server.keyspace.ledger().bytes(Account::ClientOutput) > server.working_allowance() / 8;
+    match time_share::stretch(server) as usize {
+        _ if server.is_over => WINDOW_BYTES * WRITES_AT_END as usize,
+        stretch if stretch > 1 && !holds_many() => WINDOW_BYTES * stretch,
+        _ => WINDOW_BYTES,
     }
 }
