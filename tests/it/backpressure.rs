@@ -5,6 +5,7 @@ use russet::base::rng::Rng;
 use russet::dispatch::memory::{Room, make_room};
 use russet::server::{ClientFlags, ClientId, ClientIndex};
 use russet::storage::alloc;
+use russet_server::internal::defers_send;
 
 use crate::runner::{TestNode, encode};
 
@@ -193,6 +194,21 @@ fn socket_buffers_are_measured_before_the_sent_bytes_could_fill_the_container() 
         node.node.server.stats.total_net_output_bytes += 6 * MB as u64;
         node.turn();
         assert_eq!(evicted(&mut node) > 0, evicts);
+    }
+}
+
+#[test]
+fn only_paused_clients_wait_for_the_next_measurement_of_socket_buffers() {
+    for (resident_mb, is_tight) in [(30, false), (40, true)] {
+        let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+        let [(_, paused), (_, other)] =
+            [3000, 1].map(|keys| non_reader(&mut node, &format!("MGET{}\r\n", " v".repeat(keys))));
+        node.host.resident_overhead.set(Some(resident_mb * MB - alloc::used_memory()));
+        node.advance_ms(101);
+        let server = &mut node.node.server;
+        let sent_before = server.stats.total_net_output_bytes;
+        server.stats.total_net_output_bytes += 12 * MB as u64;
+        assert_eq!([paused, other].map(|index| defers_send(server, index, sent_before)), [is_tight, false]);
     }
 }
 
