@@ -34,6 +34,16 @@ class Memory(unittest.TestCase):
     def test_russet_survives_memory_high(self) -> None:
         self.assertEqual(failed_operations("russet", "MemoryHigh"), [])
 
+    def test_spilled_replies_do_not_count_toward_memory_max(self) -> None:
+        with ExitStack() as cleanup:
+            cache = Cache(cleanup, "russet", "MemoryMax")
+            # Replies copy a value of this size instead of sharing it.
+            value, count = VALUE[:4000], 50_000
+            cache.client.call("SET", "short", value)
+            self.assertTrue(cache.client.call("MGET", *["short"] * count) == [value] * count)
+            self.assertGreater(int(field(PORT, "client_output_spilled_bytes")), 100 * MB)
+            print(cache.summary())
+
     def test_maxmemory_follows_the_lowest_limit(self) -> None:
         self.addCleanup(run, "systemctl stop russet; systemctl revert russet system.slice")
         run("echo 'maxmemory 75%' >>/etc/russet/russet.conf; systemctl start russet")
