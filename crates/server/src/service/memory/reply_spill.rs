@@ -3,8 +3,10 @@
 
 use russet_core::internal::{SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
 
+use crate::base::disk::Disk;
 use crate::base::log;
-use crate::server::{ClientFlags, Clients, Server};
+use crate::server::memory::Memory;
+use crate::server::{Action, ClientFlags, Clients, Server};
 use crate::storage::alloc;
 
 /// Makes growing outputs spill once the allocator's total exceeds `threshold`.
@@ -35,20 +37,22 @@ pub(super) fn spill_largest(clients: &mut Clients, excess: usize) -> bool {
     freed > 0
 }
 
-/// Releases unused files. Closes the clients with spilled replies if a file cannot be read, or if the disk has become
-/// full, because persistence needs the space.
-pub(super) fn cron(server: &mut Server) {
-    let full_errors = server.host.disk().full_errors();
-    let is_disk_full = std::mem::replace(&mut server.memory.disk_full_errors, full_errors) < full_errors;
-    if is_disk_full || server.memory.spill.is_unreadable() {
-        let affected = server.clients.iter().filter(|client| spilled_bytes(&client.out) > 0);
-        for id in affected.map(|client| client.id).collect::<Vec<_>>() {
-            log::warning(&format!("Closing client id={} with spilled replies: the disk is full or failing", id.0));
-            server.close_client(id, false);
-            server.stats.evicted_clients += 1;
-        }
+/// Closes the clients with spilled replies if a file cannot be read, or if the disk has become full, because
+/// persistence needs the space. Returns their number.
+pub(super) fn close_after_disk_error(
+    memory: &mut Memory,
+    clients: &mut Clients,
+    actions: &mut Vec<Action>,
+    disk: &dyn Disk,
+) -> u64 {
+    let previous_errors = std::mem::replace(&mut memory.disk_full_errors, disk.full_errors());
+    if memory.disk_full_errors <= previous_errors && !memory.spill.is_unreadable() {
+        return 0;
     }
-    for file in server.memory.spill.release_unused() {
-        server.keyspace.garbage.push_other(file, 0);
+    let ids: Vec<_> = clients.iter().filter(|client| spilled_bytes(&client.out) > 0).map(|client| client.id).collect();
+    for &id in &ids {
+        log::warning(&format!("Closing client id={} with spilled replies: the disk is full or failing", id.0));
+        clients.close(actions, id, false);
     }
+    ids.len() as u64
 }
