@@ -538,7 +538,7 @@ impl Nodes {
         self.size() / 2 + 1
     }
 
-    /// Panics if the owners of slots and the slots of nodes disagree, or ids and keys do.
+    /// Panics if the table of slot owners disagrees with the nodes' slot sets, or a node ID maps to the wrong `NodeKey`.
     pub fn check_invariants(&self) {
         let mut claimed = 0;
         for (key, node) in self.iter().filter(|(_, node)| node.slot_count > 0) {
