@@ -57,8 +57,11 @@ enum Piece {
     Bytes(Vec<u8>),
     Blob(Shared<Vec<u8>>),
     Long(Box<dyn LongReply>),
-    Spilled(Extent),
+    Spilled(Box<Extent>),
 }
+
+// Each subscriber holds one piece per shared message.
+const _: () = assert!(size_of::<Piece>() == size_of::<Vec<u8>>());
 
 impl Piece {
     fn len(&self) -> usize {
@@ -97,7 +100,7 @@ impl Piece {
 /// A position in the output at which a header can be inserted later.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
-    piece: u64,
+    piece: u32,
     offset: usize,
 }
 
@@ -107,8 +110,8 @@ pub struct Mark {
 pub struct Output {
     tail: Vec<u8>,
     pieces: VecDeque<Piece>,
-    /// The number of fully sent pieces, which is also the sequence number of the first queued piece.
-    first_piece: u64,
+    /// The sequence number of the first queued piece: the number of fully sent pieces, modulo 2^32.
+    first_piece: u32,
     /// The bytes already sent from the first piece, or from the tail buffer if there are no pieces.
     sent: usize,
     /// Bytes in `pieces`, sent or not.
@@ -116,16 +119,12 @@ pub struct Output {
     /// The sum of `Piece::owned_bytes` over `pieces`.
     owned: usize,
     /// The number of long replies in `pieces`.
-    long_replies: usize,
+    long_replies: u32,
     /// The total number of bytes sent since this output was created.
     sent_total: u64,
     /// The spill files to which this output may be moved when memory is short. Only the outputs of connections have
     /// them.
     spill: Option<Arc<Spill>>,
-    /// The part of `queued` that is in the spill file.
-    spilled: usize,
-    /// The sequence number of the first piece that `spill_output` has not examined.
-    unspilled_from: u64,
 }
 
 impl Output {
@@ -166,10 +165,9 @@ impl Output {
     fn long_pieces(&self) -> impl Iterator<Item = &dyn LongReply> {
         let all =
             self.pieces.iter().filter_map(|piece| if let Piece::Long(long) = piece { Some(&**long) } else { None });
-        all.take(self.long_replies)
+        all.take(self.long_replies as usize)
     }
 
-    #[cold]
     fn sendable_pieces(&self, count_max: usize) -> usize {
         self.pieces.iter().take(count_max).take_while(|piece| !piece.is_deferred()).count()
     }
@@ -208,7 +206,7 @@ impl Output {
         let mut parts: Vec<&[u8]> = self.pieces.range(index..).map(Piece::bytes).chain([&self.tail[..]]).collect();
         parts[0] = &parts[0][covered - count..];
         let bytes = parts.concat();
-        self.truncate(Mark { piece: self.first_piece + index as u64, offset: covered - count });
+        self.truncate(Mark { piece: self.first_piece.wrapping_add(index as u32), offset: covered - count });
         bytes
     }
 
@@ -310,10 +308,10 @@ impl Output {
         self.pieces.push_back(piece);
     }
 
-    fn push_spilled(&mut self, extent: Extent) {
+    fn push_spilled(&mut self, extent: Box<Extent>) {
         self.seal();
         self.queued += extent.len();
-        self.spilled += extent.len();
+        *self.spilled_mut() += extent.len();
         self.pieces.push_back(Piece::Spilled(extent));
     }
 
@@ -321,7 +319,7 @@ impl Output {
         let piece = self.pieces.pop_front()?;
         self.queued -= piece.bytes().len();
         self.owned -= piece.owned_bytes();
-        self.first_piece += 1;
+        self.first_piece = self.first_piece.wrapping_add(1);
         Some(piece)
     }
 
@@ -386,12 +384,12 @@ impl Output {
 
     /// Marks the current end of the output, so that a header can be inserted there later.
     pub fn mark(&self) -> Mark {
-        Mark { piece: self.first_piece + self.pieces.len() as u64, offset: self.tail.len() }
+        Mark { piece: self.first_piece.wrapping_add(self.pieces.len() as u32), offset: self.tail.len() }
     }
 
     /// Inserts `bytes` at a mark. Nothing may have been sent or spilled since the mark was taken.
     pub fn insert(&mut self, mark: Mark, bytes: &[u8]) {
-        let index = (mark.piece - self.first_piece) as usize;
+        let index = mark.piece.wrapping_sub(self.first_piece) as usize;
         if index == self.pieces.len() {
             self.tail.splice(mark.offset..mark.offset, bytes.iter().copied());
             return;
@@ -413,18 +411,19 @@ impl Output {
 
     /// Discards everything that was appended after `mark`.
     pub fn truncate(&mut self, mark: Mark) {
-        let index = (mark.piece - self.first_piece) as usize;
+        let index = mark.piece.wrapping_sub(self.first_piece) as usize;
         if index < self.pieces.len() {
             let mut cut: Vec<Piece> = self.pieces.drain(index..).collect();
             self.queued -= cut.iter().map(Piece::len).sum::<usize>();
-            self.spilled -= cut.iter().filter(|piece| piece.is_deferred()).map(Piece::len).sum::<usize>();
-            self.unspilled_from = self.unspilled_from.min(mark.piece);
+            for piece in cut.iter().filter(|piece| matches!(piece, Piece::Spilled(_))) {
+                *self.spilled_mut() -= piece.len();
+            }
             self.owned -= cut.iter().map(Piece::owned_bytes).sum::<usize>();
-            self.long_replies -= cut.iter().filter(|piece| matches!(piece, Piece::Long(_))).count();
+            self.long_replies -= cut.iter().filter(|piece| matches!(piece, Piece::Long(_))).count() as u32;
             self.tail = Vec::new();
             match cut.swap_remove(0) {
                 Piece::Bytes(bytes) => self.tail = bytes,
-                Piece::Spilled(extent) if mark.offset > 0 => self.push_spilled(extent.prefix(mark.offset)),
+                Piece::Spilled(extent) if mark.offset > 0 => self.push_spilled(Box::new(extent.prefix(mark.offset))),
                 Piece::Blob(_) | Piece::Long(_) | Piece::Spilled(_) => {}
             }
         }
@@ -437,7 +436,8 @@ impl Output {
         let mut slices = [IoSlice::new(&[]); N];
         let (mut count, mut left) = (0, len_max);
         let tail = (!self.tail.is_empty()).then_some(self.tail.as_slice());
-        let pieces_max = if self.long_replies | self.spilled == 0 { N } else { self.sendable_pieces(N) };
+        let sendable = self.sendable_pieces(N);
+        let pieces_max = if sendable == self.pieces.len() { N } else { sendable };
         for bytes in self.pieces.iter().map(Piece::bytes).chain(tail).take(pieces_max) {
             let bytes = if count == 0 { &bytes[self.sent..] } else { bytes };
             let bytes = &bytes[..bytes.len().min(left)];

@@ -26,9 +26,20 @@ const READ_BYTES_MAX: u64 = 128 * 1024;
 /// files, one stalled client does not keep all of the space allocated.
 const FILES_MAX: usize = 4;
 
+/// An output's handle to the spill files. To keep idle connections small, all outputs of a server share one handle, and
+/// an output copies it when it first spills.
+#[derive(Clone, Default)]
+pub struct Spill {
+    files: Arc<Files>,
+    /// The output's unsent bytes that are in the files.
+    spilled_bytes: usize,
+    /// The sequence number of the output's first piece that `spill_output` has not examined.
+    next_piece: u32,
+}
+
 /// The spill files that the clients of one server share. They are created on demand, and only appended to.
 #[derive(Default)]
-pub struct Spill {
+struct Files {
     /// The value of `alloc::used_memory` above which a growing output is spilled.
     threshold: AtomicUsize,
     state: Mutex<State>,
@@ -80,7 +91,7 @@ impl Spill {
     /// Sets the value of `alloc::used_memory` above which `spill_excess` spills output. If `settings` is None, nothing
     /// is spilled.
     pub fn configure(&self, threshold: usize, settings: Option<SpillSettings>) {
-        self.threshold.store(threshold, Relaxed);
+        self.files.threshold.store(threshold, Relaxed);
         self.state().settings = settings;
     }
 
@@ -113,7 +124,7 @@ impl Spill {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -124,7 +135,7 @@ pub fn spill_excess(out: &mut Output) {
     if out.owned >= SPILLED_OUTPUT_MIN
         && let Some(spill) = &out.spill
     {
-        let excess = alloc::used_memory().saturating_sub(spill.threshold.load(Relaxed));
+        let excess = alloc::used_memory().saturating_sub(spill.files.threshold.load(Relaxed));
         spill_output(out, excess);
     }
 }
@@ -140,9 +151,11 @@ pub fn spill_excess_reply(reply: &mut Reply<'_>) {
 
 /// Spills the oldest buffers of an output until `wanted_bytes` of memory are freed. Returns the freed bytes.
 pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
-    let Some(spill) = &out.spill else { return 0 };
+    let Some(spill) = out.spill.as_mut().filter(|_| wanted_bytes > 0).map(Arc::make_mut) else { return 0 };
+    // If `next_piece` has been sent or truncated since, the scan restarts.
+    let examined = Some(spill.next_piece.wrapping_sub(out.first_piece) as usize).filter(|&at| at <= out.pieces.len());
     // Skip the first piece if it is partly sent: it stays in memory.
-    let mut index = out.unspilled_from.saturating_sub(out.first_piece).max(u64::from(out.sent > 0)) as usize;
+    let mut index = examined.unwrap_or(0).max(usize::from(out.sent > 0));
     let mut freed = 0;
     while freed < wanted_bytes
         && let Some(piece) = out.pieces.get_mut(index)
@@ -151,32 +164,37 @@ pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
             && bytes.len() > HEADER_MAX
         {
             let Some(extent) = spill.state().append(bytes) else { break };
-            out.spilled += extent.len();
-            freed += std::mem::replace(piece, Piece::Spilled(extent)).owned_bytes();
+            spill.spilled_bytes += extent.len();
+            freed += std::mem::replace(piece, Piece::Spilled(Box::new(extent))).owned_bytes();
         }
         index += 1;
     }
-    out.unspilled_from = out.first_piece + index as u64;
+    spill.next_piece = out.first_piece.wrapping_add(index as u32);
     out.owned -= freed;
     freed
 }
 
 /// The unsent bytes of an output that are in spill files.
 pub fn spilled_bytes(out: &Output) -> usize {
-    out.spilled
+    out.spill.as_ref().map_or(0, |spill| spill.spilled_bytes)
 }
 
 impl Output {
+    /// The count of spilled bytes, in this output's own copy of the handle.
+    pub(super) fn spilled_mut(&mut self) -> &mut usize {
+        &mut Arc::make_mut(self.spill.get_or_insert_default()).spilled_bytes
+    }
+
     /// Reads the start of the first piece back from its spill file into memory. If the read fails, the output makes no
     /// further progress.
     #[cold]
     pub(super) fn read_back(&mut self) {
         let Some(Piece::Spilled(extent)) = self.pieces.front_mut() else { return };
         let Some(bytes) = extent.take_front() else { return };
-        self.spilled -= bytes.len();
         if extent.range.is_empty() {
             self.pieces.pop_front();
         }
+        *self.spilled_mut() -= bytes.len();
         let piece = Piece::Bytes(bytes);
         self.owned += piece.owned_bytes();
         self.pieces.push_front(piece);
@@ -321,6 +339,7 @@ mod tests {
     fn spilling_changes_neither_the_bytes_nor_their_positions() {
         for seed in 0..8 {
             let (spill, mut out) = spilling_output(&MemoryDisk::default());
+            out.first_piece = u32::MAX - 5;
             let (mut rng, mut expected, mut sent) = (Rng::new(seed), Vec::new(), Vec::new());
             for step in 0..200 {
                 let len = 1 + rng.below([100, 40_000, 300_000][step % 3]) as usize;
@@ -348,13 +367,14 @@ mod tests {
             out.push_buffer(vec![b'!'; 10_000]);
             out.push_buffer(vec![b'!'; 10_000]);
             expected.extend([b'!'; 20_000]);
-            assert!(spill_output(&mut out, usize::MAX) > 0);
+            spill_output(&mut out, usize::MAX);
+            assert!(spilled_bytes(&out) > 0);
             assert!(spill.release_unused().is_empty());
             while !out.is_empty() {
                 sent.extend(send(&mut out, 100_000, seed % 2 == 0));
             }
             assert!(sent == expected, "seed {seed}");
-            assert_eq!((out.owned, out.spilled), (0, 0));
+            assert_eq!((out.owned, spilled_bytes(&out)), (0, 0));
             assert_eq!(spill.release_unused().len(), 1);
         }
     }
