@@ -40,8 +40,11 @@ pub struct Spill {
 /// The spill files that the clients of one server share. They are created on demand, and only appended to.
 #[derive(Default)]
 struct Files {
-    /// The value of `alloc::used_memory` above which a growing output is spilled.
-    threshold: AtomicUsize,
+    /// The lowest value of `alloc::used_memory` that has been seen since `configure`.
+    used_min: AtomicUsize,
+    /// How far the used memory may rise above `used_min` before a growing output is spilled. Freeing memory does not
+    /// extend this allowance, because the freed pages may stay resident.
+    headroom: AtomicUsize,
     state: Mutex<State>,
 }
 
@@ -91,7 +94,7 @@ impl Spill {
     /// Sets the value of `alloc::used_memory` above which `spill_excess` spills output. If `settings` is None, nothing
     /// is spilled.
     pub fn configure(&self, threshold: usize, settings: Option<SpillSettings>) {
-        self.files.threshold.store(threshold, Relaxed);
+        self.files.set_threshold(threshold, alloc::used_memory());
         self.state().settings = settings;
     }
 
@@ -135,7 +138,7 @@ pub fn spill_excess(out: &mut Output) {
     if out.owned >= SPILLED_OUTPUT_MIN
         && let Some(spill) = &out.spill
     {
-        let excess = alloc::used_memory().saturating_sub(spill.files.threshold.load(Relaxed));
+        let excess = spill.files.excess(alloc::used_memory());
         spill_output(out, excess);
     }
 }
@@ -227,6 +230,20 @@ impl Extent {
                 None
             }
         }
+    }
+}
+
+impl Files {
+    fn set_threshold(&self, threshold: usize, used: usize) {
+        self.used_min.store(used.min(threshold), Relaxed);
+        self.headroom.store(threshold.saturating_sub(used), Relaxed);
+    }
+
+    /// The bytes to spill when the used memory is `used`.
+    fn excess(&self, used: usize) -> usize {
+        let used_min = self.used_min.load(Relaxed).min(used);
+        self.used_min.store(used_min, Relaxed);
+        (used - used_min).saturating_sub(self.headroom.load(Relaxed))
     }
 }
 
@@ -377,6 +394,15 @@ mod tests {
             assert_eq!((out.owned, spilled_bytes(&out)), (0, 0));
             assert_eq!(spill.release_unused().len(), 1);
         }
+    }
+
+    #[test]
+    fn freed_memory_lowers_the_threshold_until_it_is_set_again() {
+        let files = Files::default();
+        files.set_threshold(150, 100);
+        assert_eq!([120, 160, 80, 130, 140].map(|used| files.excess(used)), [0, 10, 0, 0, 10]);
+        files.set_threshold(150, 170);
+        assert_eq!([170, 150, 155].map(|used| files.excess(used)), [20, 0, 5]);
     }
 
     #[test]
