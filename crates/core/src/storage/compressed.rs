@@ -341,7 +341,11 @@ impl<'a> CompressedRef<'a> {
         /// The assumed size of an entry's header, expiry and key. A constant is used because the actual size can change
         /// while the value stays the same.
         const ENTRY_BYTES: usize = 32;
-        good_size(self.plain_len() + ENTRY_BYTES).saturating_sub(good_size(self.stored_len() + ENTRY_BYTES))
+        /// The assumed size of an entry whose string has a separate allocation.
+        const EXTERNAL_ENTRY_BYTES: usize = 48;
+        let len = self.plain_len();
+        let plain = good_size(len + ENTRY_BYTES).min(good_size(len) + EXTERNAL_ENTRY_BYTES);
+        plain.saturating_sub(good_size(self.stored_len() + ENTRY_BYTES))
     }
 
     fn address(self) -> *const Dictionary {

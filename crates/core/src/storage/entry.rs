@@ -4,12 +4,16 @@
 //! byte 0     type (low 4 bits), encoding (high 4 bits)
 //! bytes 1-3  LRU clock, or LFU minutes (16 bits) and counter (8 bits); little endian
 //! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a snapshot,
-//!            32 kept uncompressed, 64 read since that was last checked
+//!            32 kept uncompressed, 64 read since that was last checked, 128 external string
 //! 8 bytes    expiry, milliseconds since the epoch (if flagged)
 //! 1 or 4     key length          key bytes
 //! value      an integer: 8 bytes | an object: a pointer | otherwise 1 or 4 bytes of length, then the bytes
 //! ```
 //! The allocation's size is always the used size rounded up to a size class, so it need not be stored.
+//!
+//! Size classes are up to 25 % apart, so the key can push a string of 1,000 bytes from 1,024 to 1,280. The bytes of such
+//! an *external* string have their own allocation, and a pointer follows its length field. Other files need not know:
+//! the encoding is still `Inline`, and the value is still `Value::Bytes`.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -19,6 +23,7 @@ use std::ptr::NonNull;
 use super::alloc::{self, good_size};
 use super::compressed::CompressedRef;
 use super::mover::{Mover, NodePlace};
+use super::prefetch::prefetch;
 use super::{ByteRegion, Object};
 
 pub use super::encoding::{Encoding, Type};
@@ -56,7 +61,11 @@ const RAW: u8 = 8;
 const TAKEN: u8 = 16;
 const HOT: u8 = 32;
 const REFERENCED: u8 = 64;
+/// Set only together with `LONG_VALUE`, and never in a copy made by `copy_to`.
+const EXTERNAL: u8 = 128;
 const HEADER: usize = 5;
+/// The size of an external string's length field and pointer.
+const EXTERNAL_TAIL: usize = 4 + 8;
 
 /// The raw pointer to an entry, as stored in a table's buckets. The table that holds the pointer owns the entry.
 pub(super) type RawEntry = NonNull<u8>;
@@ -79,13 +88,30 @@ impl NewValue<'_> {
         }
     }
 
-    fn tail_len(&self) -> usize {
-        match self {
-            NewValue::Int(_) | NewValue::Object(..) => 8,
-            NewValue::Bytes(_, bytes) => inline_tail(bytes.len()),
-            NewValue::Compressed(value) => inline_tail(value.stored_len()),
+    /// The size of the value within an entry, and the flags that describe its layout there.
+    #[inline(always)]
+    fn tail(&self, key_len: usize) -> (usize, u8) {
+        let len = match self {
+            NewValue::Int(_) | NewValue::Object(..) => return (8, 0),
+            NewValue::Bytes(_, bytes) => bytes.len(),
+            NewValue::Compressed(value) => value.stored_len(),
+        };
+        if len < 256 {
+            (inline_tail(len), 0)
+        } else if matches!(self, NewValue::Bytes(Encoding::Inline, _)) && is_smaller_as_external(key_len, len) {
+            (EXTERNAL_TAIL, LONG_VALUE | EXTERNAL)
+        } else {
+            (inline_tail(len), LONG_VALUE)
         }
     }
+}
+
+/// Does a separate allocation for this string save enough memory to justify another cache miss? The result assumes an
+/// expiry, so that a later EXPIRE does not change it.
+fn is_smaller_as_external(key_len: usize, len: usize) -> bool {
+    const SAVED_BYTES_MIN: usize = 32;
+    let value_at = HEADER + 8 + inline_tail(key_len);
+    good_size(value_at + EXTERNAL_TAIL) + good_size(len) + SAVED_BYTES_MIN <= good_size(value_at + inline_tail(len))
 }
 
 /// The size of an inline value of `len` bytes, including its length field.
@@ -107,8 +133,8 @@ fn allocate(used: usize) -> RawEntry {
 
 /// Allocates an entry and returns its pointer, which the caller then owns.
 pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> RawEntry {
-    let mut flags = 0;
-    let mut used = HEADER + key.len() + value.tail_len();
+    let (tail_len, mut flags) = value.tail(key.len());
+    let mut used = HEADER + key.len() + tail_len;
     if expire.is_some() {
         flags |= EXPIRES;
         used += 8;
@@ -123,7 +149,6 @@ pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Optio
     let mut writer = Writer { at: entry.as_ptr() };
     writer.byte(type_ as u8 | (value.encoding() as u8) << 4);
     writer.bytes(&lru.to_le_bytes()[..3]);
-    let flags_at = writer.at;
     writer.byte(flags);
     if let Some(expire) = expire {
         writer.bytes(&expire.to_le_bytes());
@@ -134,10 +159,7 @@ pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Optio
         writer.bytes(&(key.len() as u32).to_le_bytes());
     }
     writer.bytes(key);
-    if writer.value(value) {
-        // SAFETY: the flags byte was written above.
-        unsafe { *flags_at |= LONG_VALUE };
-    }
+    writer.value(value, flags);
     entry
 }
 
@@ -160,32 +182,56 @@ impl Writer {
         }
     }
 
-    /// Writes the value. Returns true if its length field needed four bytes.
-    fn value(&mut self, value: NewValue<'_>) -> bool {
+    /// Writes the value in the layout that `NewValue::tail` chose.
+    fn value(&mut self, value: NewValue<'_>, flags: u8) {
         match value {
             NewValue::Int(number) => self.bytes(&number.to_le_bytes()),
             NewValue::Object(_, object) => {
                 // SAFETY: the caller allocated eight bytes for the pointer.
                 unsafe { self.at.cast::<*mut Object>().write_unaligned(Box::into_raw(object)) };
             }
-            NewValue::Bytes(_, bytes) => return self.inline(bytes),
+            NewValue::Bytes(_, bytes) if flags & EXTERNAL != 0 => self.external(bytes),
+            NewValue::Bytes(_, bytes) => self.inline(bytes),
             NewValue::Compressed(value) => {
                 value.acquire_for_entry();
-                return self.inline(value.stored());
+                self.inline(value.stored());
             }
         }
-        false
     }
 
     #[inline(always)]
-    fn inline(&mut self, bytes: &[u8]) -> bool {
+    fn inline(&mut self, bytes: &[u8]) {
         if bytes.len() < 256 {
             self.byte(bytes.len() as u8);
         } else {
             self.bytes(&(bytes.len() as u32).to_le_bytes());
         }
         self.bytes(bytes);
-        bytes.len() >= 256
+    }
+
+    #[inline(never)]
+    fn external(&mut self, bytes: &[u8]) {
+        let string = allocate(bytes.len());
+        Writer { at: string.as_ptr() }.bytes(bytes);
+        self.bytes(&(bytes.len() as u32).to_le_bytes());
+        // SAFETY: the caller allocated eight bytes for the pointer after the length field.
+        unsafe { self.at.cast::<NonNull<u8>>().write_unaligned(string) };
+    }
+}
+
+/// The allocation of an external string. Its entry owns it.
+#[derive(Clone, Copy)]
+struct External {
+    at: NonNull<u8>,
+    len: usize,
+}
+
+impl External {
+    /// # Safety
+    /// The caller must own the entry, and must free it or overwrite its pointer before the value is read again.
+    unsafe fn free(self) {
+        // SAFETY: `Writer::external` allocated the string with this layout, and its length never changes.
+        unsafe { std::alloc::dealloc(self.at.as_ptr(), layout(self.len)) };
     }
 }
 
@@ -193,13 +239,16 @@ impl Writer {
 pub(super) fn destroy(entry: RawEntry) {
     // SAFETY: the caller owns the entry, so reading its parts and its object once more is sound.
     let reference = unsafe { EntryRef::from_raw(entry) };
-    let used = reference.used();
+    let used = reference.own_len();
     if reference.encoding().is_object() {
         // SAFETY: the object's box is owned by this entry, which is being freed.
         drop(unsafe { Box::from_raw(reference.object_ptr()) });
     } else if let Some(value) = reference.compressed() {
         // SAFETY: the entry owns one reference to the compression dictionary, and is being freed.
         unsafe { value.release_for_entry() };
+    } else if let Some(string) = reference.external() {
+        // SAFETY: the entry is being freed.
+        unsafe { string.free() };
     }
     // SAFETY: entries are always allocated with the layout of their used size.
     unsafe { std::alloc::dealloc(entry.as_ptr(), layout(used)) };
@@ -209,7 +258,7 @@ pub(super) fn destroy(entry: RawEntry) {
 /// dangles afterwards.
 pub(super) fn relocate(entry: RawEntry) -> RawEntry {
     // SAFETY: the caller owns the live entry.
-    let used = unsafe { EntryRef::from_raw(entry) }.used();
+    let used = unsafe { EntryRef::from_raw(entry) }.own_len();
     // SAFETY: entries are always allocated with the layout of their used size, and contain no pointers into themselves.
     unsafe { alloc::relocate(entry, layout(used)) }
 }
@@ -269,7 +318,7 @@ impl<'a> EntryRef<'a> {
         Parts { key_at, key_len, value_at: key_at + key_len }
     }
 
-    /// The number of bytes of the entry's allocation that are in use.
+    /// The number of bytes that the entry uses, without the allocations of an object. A copy has this size.
     pub fn used(self) -> usize {
         let parts = self.parts();
         match self.value() {
@@ -279,9 +328,45 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// Appends a copy of the entry's bytes. An object is cloned (its nodes are shared), and the copy owns the clone.
+    /// The number of bytes that are in use in the entry's own allocation.
+    #[inline]
+    fn own_len(self) -> usize {
+        if self.flags() & EXTERNAL == 0 { self.used() } else { self.parts().value_at + EXTERNAL_TAIL }
+    }
+
+    #[inline]
+    fn external(self) -> Option<External> {
+        (self.flags() & EXTERNAL != 0).then(|| {
+            let at = self.parts().value_at;
+            External { at: self.external_ptr(at), len: self.word(at) as usize }
+        })
+    }
+
+    #[inline]
+    fn external_ptr(self, value_at: usize) -> NonNull<u8> {
+        // SAFETY: called only for external strings, whose pointer follows the length field.
+        unsafe { self.at.as_ptr().add(value_at + 4).cast::<NonNull<u8>>().read_unaligned() }
+    }
+
+    /// Prefetches up to `bytes_max` bytes of the value or of the entry, whichever allocation holds the value's bytes.
+    #[inline]
+    pub(super) fn prefetch_bytes(self, bytes_max: usize) {
+        let (start, len) = self.external().map_or_else(|| (self.at, self.used()), |string| (string.at, string.len));
+        (0..len.min(bytes_max) + 32).step_by(64).for_each(|offset| prefetch(start.as_ptr().wrapping_add(offset)));
+    }
+
+    /// Appends a copy of the entry's bytes, with an external string inline. An object is cloned (its nodes are shared),
+    /// and the copy owns the clone.
     pub(super) fn copy_to(self, out: &mut Vec<u8>) {
         let at = out.len();
+        if self.flags() & EXTERNAL != 0 {
+            let value_at = self.parts().value_at;
+            // One reservation, because callers account for the buffer's growth by `used`.
+            out.reserve(self.used());
+            out.extend_from_slice(self.slice(0, value_at + 4));
+            out[at + 4] &= !EXTERNAL;
+            return out.extend_from_slice(self.inline_at(value_at));
+        }
         out.extend_from_slice(self.slice(0, self.used()));
         if let Value::Object(object) = self.value() {
             let clone = Box::into_raw(Box::new(object.clone_for_snapshot()));
@@ -408,8 +493,11 @@ impl<'a> EntryRef<'a> {
     fn inline_at(self, at: usize) -> &'a [u8] {
         if self.flags() & LONG_VALUE == 0 {
             self.slice(at + 1, usize::from(self.byte(at)))
-        } else {
+        } else if self.flags() & EXTERNAL == 0 {
             self.slice(at + 4, self.word(at) as usize)
+        } else {
+            // SAFETY: the entry owns an allocation with this many initialized bytes, and is borrowed for 'a.
+            unsafe { std::slice::from_raw_parts(self.external_ptr(at).as_ptr(), self.word(at) as usize) }
         }
     }
 
@@ -437,10 +525,9 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// The size of the entry's allocation, plus that of a long string value. Other objects report their size
-    /// separately.
+    /// The size of the entry's allocation, plus that of an external string. Objects report their size separately.
     pub fn allocated_bytes(self) -> usize {
-        good_size(self.used())
+        good_size(self.own_len()) + self.external().map_or(0, |string| good_size(string.len))
     }
 }
 
@@ -555,16 +642,20 @@ impl<'a> EntryMut<'a> {
     /// object, so that the caller can decide which thread frees it.
     pub fn set_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
         let old = self.read();
-        let at = old.parts().value_at;
-        let used = old.used();
+        let Parts { key_len, value_at: at, .. } = old.parts();
+        let used = old.own_len();
         // SAFETY: the object's box belongs to this entry, whose pointer to it is overwritten below.
         let object = old.encoding().is_object().then(|| unsafe { Box::from_raw(old.object_ptr()) });
         if let Some(value) = old.compressed() {
             // SAFETY: the entry owns one reference to the compression dictionary, and its value is overwritten below.
             unsafe { value.release_for_entry() };
+        } else if let Some(string) = old.external() {
+            // SAFETY: the pointer is overwritten below, and the new value cannot borrow from this entry.
+            unsafe { string.free() };
         }
         let kind = type_ as u8 | (value.encoding() as u8) << 4;
-        let new_used = at + value.tail_len();
+        let (tail_len, flags) = value.tail(key_len);
+        let new_used = at + tail_len;
         if good_size(new_used) != good_size(used) {
             let entry = allocate(new_used);
             // SAFETY: both allocations hold at least `at` bytes; the old one is owned by the slot.
@@ -575,12 +666,12 @@ impl<'a> EntryMut<'a> {
             *self.slot = entry;
         }
         // SAFETY: the first byte and the tail lie inside the allocation of the new size.
-        let long = unsafe {
+        unsafe {
             *self.slot.as_ptr() = kind;
-            Writer { at: self.slot.as_ptr().add(at) }.value(value)
-        };
-        self.set_flag(LONG_VALUE, long);
-        self.set_flag(RAW, false);
+            Writer { at: self.slot.as_ptr().add(at) }.value(value, flags);
+        }
+        self.set_flag(LONG_VALUE | EXTERNAL | RAW, false);
+        self.set_flag(flags, true);
         object
     }
 
@@ -594,10 +685,19 @@ impl<'a> EntryMut<'a> {
         Some(unsafe { &mut *reference.object_ptr() })
     }
 
-    /// Defragments some nodes of a boxed value, and returns the next cursor. None if the value is finished or has no
-    /// nodes.
+    /// Defragments an external string, or some nodes of a boxed value. Returns the next cursor, or None if the value is
+    /// finished.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let reference = self.read();
+        if let Some(string) = reference.external() {
+            let at = reference.parts().value_at + 4;
+            // SAFETY: only this entry points to the string, and its pointer at that offset is replaced at once.
+            unsafe {
+                let moved = mover.relocate(string.at, layout(string.len));
+                self.slot.as_ptr().add(at).cast::<NonNull<u8>>().write_unaligned(moved);
+            }
+            return None;
+        }
         if !reference.encoding().is_object() {
             return None;
         }
@@ -616,6 +716,9 @@ impl<'a> EntryMut<'a> {
     pub fn region(&mut self) -> InlineRegion<'_> {
         let encoding = self.encoding();
         assert!(!encoding.is_object() && !matches!(encoding, Encoding::Int | Encoding::Compressed));
+        if let Some(string) = self.read().external() {
+            self.move_inline(string);
+        }
         let reference = self.read();
         let at = reference.parts().value_at;
         let long = reference.flags() & LONG_VALUE != 0;
@@ -623,10 +726,23 @@ impl<'a> EntryMut<'a> {
         InlineRegion { slot: self.slot, len_at: at, long, len }
     }
 
+    /// Moves this entry's external string into the entry's allocation.
+    #[cold]
+    fn move_inline(&mut self, string: External) {
+        let at = self.read().parts().value_at + 4;
+        self.splice_raw(at, 8, string.len);
+        self.set_flag(EXTERNAL, false);
+        // SAFETY: the gap of `len` bytes at this offset has replaced the only pointer to the string.
+        unsafe {
+            std::ptr::copy_nonoverlapping(string.at.as_ptr(), self.slot.as_ptr().add(at), string.len);
+            string.free();
+        }
+    }
+
     /// Replaces `remove` bytes at offset `at` of the entry with a gap of `insert` bytes, and reallocates the entry if
     /// its size class changes. The caller must update the flags and lengths before the entry is read again.
     fn splice_raw(&mut self, at: usize, remove: usize, insert: usize) {
-        let used = self.read().used();
+        let used = self.read().own_len();
         splice_entry(self.slot, used, at, remove, insert);
     }
 }
@@ -779,6 +895,71 @@ mod tests {
                 assert!(matches!(read.value(), Value::Bytes(bytes) if bytes == model));
             }
         }
+    }
+
+    #[test]
+    fn the_key_does_not_push_a_string_into_the_next_size_class() {
+        for len in (0..4096).step_by(if cfg!(miri) { 500 } else { 1 }) {
+            let value = vec![7; len];
+            let (mut entry, created) = alloc::measure(|| {
+                let value = NewValue::Bytes(Encoding::Inline, &value);
+                let mut entry = Owned(create(b"session:12345678", value, Type::String, None, 0));
+                entry.edit().set_expire(Some(1));
+                entry
+            });
+            let bytes = entry.edit().read().allocated_bytes();
+            assert!(bytes <= good_size(len) + 64, "{bytes} bytes for a string of {len}");
+            assert!(cfg!(miri) || created == bytes as i64, "{created} bytes are allocated, but {bytes} are reported");
+        }
+    }
+
+    #[test]
+    fn an_external_string_behaves_as_an_inline_one() {
+        let mut rng = Rng::new(2);
+        let mut externals = 0;
+        let ((), leaked) = alloc::measure(|| {
+            for _ in 0..if cfg!(miri) { 3 } else { 60 } {
+                let key = vec![b'k'; [0, 16, 40, 300][rng.below(4) as usize]];
+                let (mut model, mut expire) = (vec![1; 2048], None);
+                let mut entry = Owned(create(&key, NewValue::Bytes(Encoding::Inline, &model), Type::String, None, 9));
+                for _ in 0..if cfg!(miri) { 20 } else { 100 } {
+                    match rng.below(6) {
+                        0 | 1 => {
+                            let len = [5, 255, 512, 700, 1000, 1024, 2040, 4095][rng.below(8) as usize];
+                            model = (0..len).map(|_| rng.next_u64() as u8).collect();
+                            entry.edit().set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
+                        }
+                        2 => {
+                            expire = (rng.below(2) == 0).then(|| rng.next_u64() as i64);
+                            entry.edit().set_expire(expire);
+                        }
+                        3 => {
+                            entry.0 = relocate(entry.0);
+                            entry.edit().move_nodes(NodePlace::default(), &mut Mover::of_everything());
+                        }
+                        4 => {
+                            entry.edit().region().bytes_mut()[3] ^= 1;
+                            model[3] ^= 1;
+                        }
+                        _ => {
+                            entry.edit().set_value(Type::String, NewValue::Int(1));
+                            entry.edit().set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
+                        }
+                    }
+                    let original = entry.edit().into_ref();
+                    externals += usize::from(original.external().is_some());
+                    let mut copies = crate::storage::EntryCopies::default();
+                    copies.push(original);
+                    assert_eq!(copies.bytes(), original.used());
+                    for read in [original, copies.iter().next().unwrap()] {
+                        assert_eq!((read.key(), read.expire_at(), read.lru()), (&key[..], expire, 9));
+                        assert!(matches!(read.value(), Value::Bytes(bytes) if bytes == model));
+                    }
+                }
+            }
+        });
+        assert_eq!(leaked, 0);
+        assert!(externals > 0);
     }
 
     #[test]

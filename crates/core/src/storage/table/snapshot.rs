@@ -151,8 +151,7 @@ impl Table {
                         // SAFETY: as in walk_bucket.
                         for &raw in unsafe { &*segment.bucket(next) }.slots.iter().flatten() {
                             // SAFETY: entries in slots are live.
-                            let len = unsafe { EntryRef::from_raw(raw) }.used().min(PREFETCHED_MAX);
-                            (64..len + 32).step_by(64).for_each(|offset| prefetch(raw.as_ptr().wrapping_add(offset)));
+                            unsafe { EntryRef::from_raw(raw) }.prefetch_bytes(PREFETCHED_MAX);
                         }
                     }
                     if let Some(behind) = index.checked_sub(AHEAD) {
