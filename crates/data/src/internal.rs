@@ -1,12 +1,19 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
 use crate::base::account::Ledger;
+use crate::base::slot::Slot;
+use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::loader::AofSource;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::writer::RdbWriter;
 
 pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits, set_adaptive};
 pub use crate::persistence::workers::Workers;
+
+/// See `Keyspace::delete_slot`.
+pub fn delete_slot(keyspace: &mut Keyspace, slot: Slot, propagate: impl FnMut(DbIndex, &[u8])) {
+    keyspace.delete_slot(slot, propagate);
+}
 
 /// Lets `workers` encode the pieces of a snapshot. Their buffers are charged to `ledger`.
 pub fn parallel_writer(mut writer: RdbWriter, workers: Option<Workers>, ledger: &Ledger) -> RdbWriter {

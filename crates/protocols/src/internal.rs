@@ -1,5 +1,6 @@
 //! Operations that the other workspace crates need. They are not part of the public API of the `russet` library.
 
+use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
 use crate::replication::master_link::Master;
@@ -14,6 +15,21 @@ pub fn predecessor(cluster: &Cluster) -> Option<NodeId> {
 #[inline]
 pub fn has_output(cluster: &Cluster) -> bool {
     cluster.has_output()
+}
+
+/// See `Cluster::awaits_release`.
+pub fn awaits_release(cluster: &Cluster, slot: Slot) -> bool {
+    cluster.awaits_release(slot)
+}
+
+/// See `Cluster::note_pinning_conflict`.
+pub fn note_pinning_conflict(cluster: &mut Cluster) {
+    cluster.note_pinning_conflict();
+}
+
+/// See `Master::has_pinning_conflict`.
+pub fn has_pinning_conflict(master: &Master) -> bool {
+    master.has_pinning_conflict
 }
 
 /// Chooses whether the next handshake asks for an uncompressed snapshot.

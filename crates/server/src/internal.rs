@@ -1,9 +1,15 @@
 //! Operations that Russet's other crates need. They are not part of the public API of the `russet` library.
 
-use crate::server::{ClientFlags, ClientIndex, Clients, Server};
+use crate::server::{Client, ClientFlags, ClientIndex, Clients, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
+pub use crate::server::client::flags::{TRUSTED_LINK, WRITE_WAITS};
 pub use crate::service::progress::log_progress;
+
+/// See `Client::awaits_exit`.
+pub fn awaits_exit(client: &Client) -> bool {
+    client.awaits_exit()
+}
 
 /// See `Clients::resume_output`.
 pub fn resume_output(clients: &mut Clients, index: ClientIndex) {

@@ -1,6 +1,6 @@
 //! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/design/proxy.md has the protocol.
 
-use russet_server::internal::proxy;
+use russet_server::internal::{TRUSTED_LINK, proxy};
 
 use super::cluster::scan;
 use super::scripting::compile;
@@ -73,7 +73,7 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     // A user who may run ACL SETUSER gains no privilege by acting as another user or bypassing `user-limit`, so its
     // link is trusted.
     let trust = match require(cx, "acl|setuser", &[b"acl", b"setuser", user]) {
-        Ok(()) => ClientFlags::TRUSTED_LINK,
+        Ok(()) => TRUSTED_LINK,
         Err(_) if cx.client().user == user => ClientFlags::NONE,
         Err(error) => return Err(error),
     };

@@ -2,6 +2,8 @@
 //! requested. Requests that only Russet has delayed still execute, because Redis would have executed them before it saw
 //! the close.
 
+use russet_server::internal::WRITE_WAITS;
+
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::{backpressure, memory, transaction, unblock};
@@ -44,8 +46,7 @@ impl Node {
         let Some(client) = self.server.clients.at(index) else { return };
         // Keeping the client is pointless if only read commands are pending behind an output pause, or if it is blocked
         // and no further requests follow the blocked command.
-        let is_pointless = client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS))
-            == ClientFlags::OUTPUT_PAUSED
+        let is_pointless = client.flags.of(ClientFlags::OUTPUT_PAUSED.or(WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
             || client.flags.has(ClientFlags::BLOCKED) && client.partial.is_none();
         if !is_delayed || is_pointless || client.flags.has(ClientFlags::PEER.or(ClientFlags::SCRIPT)) {
             return self.disconnect(id);

@@ -4,6 +4,8 @@
 //!
 //! Positions are offsets in the bytes that the client has sent, as counted by `net_input_bytes`.
 
+use russet_server::internal::WRITE_WAITS;
+
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::backpressure;
@@ -14,7 +16,7 @@ use crate::server::{ClientFlags, ClientIndex};
 const WINDOW_BYTES: usize = 256 * 1024;
 
 /// A client with one of these flags needs `look_ahead` after its input has been handled.
-pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS);
+pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(WRITE_WAITS);
 
 impl Node {
     /// Lifts a client's output pause if a write command is pending, and prevents a new pause until that write has
@@ -26,7 +28,7 @@ impl Node {
         let reads_end = self.reads_ends.get(&id).copied().unwrap_or(0);
         if !client.flags.has(ClientFlags::OUTPUT_PAUSED) {
             if executed > reads_end {
-                client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
+                client.flags = client.flags.without(WRITE_WAITS);
             }
             return false;
         }
@@ -34,11 +36,11 @@ impl Node {
         self.reads_ends.insert(id, executed + read_bytes as u64);
         let Some(client) = self.server.clients.at(index) else { return false };
         if !has_write {
-            client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
+            client.flags = client.flags.without(WRITE_WAITS);
             self.server.stats.client_output_pauses += u64::from(read_bytes > 0 && reads_end <= executed);
             return false;
         }
-        client.flags = client.flags.or(ClientFlags::WRITE_WAITS);
+        client.flags = client.flags.or(WRITE_WAITS);
         russet_server::internal::resume_output(&mut self.server.clients, index);
         !backpressure::pause_if_backlogged(&mut self.server, index)
     }

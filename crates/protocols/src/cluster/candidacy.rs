@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// Records that the master refuses to sync this replica, because their `cluster-pinned-databases` differ.
-    pub fn note_pinning_conflict(&mut self) {
+    pub(crate) fn note_pinning_conflict(&mut self) {
         self.candidacy.is_refused = true;
     }
 

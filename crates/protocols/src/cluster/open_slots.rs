@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// Must this master keep its keys in a slot of another master, which may have released the slot to this shard?
-    pub fn awaits_release(&self, slot: Slot) -> bool {
+    pub(crate) fn awaits_release(&self, slot: Slot) -> bool {
         self.accepted.contains_key(&slot)
     }
 

@@ -159,7 +159,7 @@ pub struct Master {
     /// replica has more data?
     pub has_yielded: bool,
     /// Did the master refuse the last PSYNC because it pins other databases?
-    pub has_pinning_conflict: bool,
+    pub(crate) has_pinning_conflict: bool,
     /// Whether an operator chose this master explicitly, in which case it may belong to any shard.
     pub is_operators_choice: bool,
     /// Set while this server is a restarted master that recovers its data from a member of its in-sync set. The value

@@ -6,6 +6,7 @@ use russet_core::internal::spill_excess;
 
 use crate::base::account::Account;
 use crate::keyspace::DbIndex;
+use crate::server::client::flags::WRITE_WAITS;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::Memory;
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
@@ -23,7 +24,7 @@ pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
     let must_pause = must_pause(server, index);
     if must_pause {
         server.clients.pause_output(index);
-    } else if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::WRITE_WAITS)) {
+    } else if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(WRITE_WAITS)) {
         server.memory.has_unbounded_replies = true;
         spill_excess(&mut client.out);
         server.clients.recount_output(index);
@@ -49,7 +50,7 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
     clients.get_at(index).is_some_and(|client| {
         client.usage.unread >= BACKLOG_MIN
             && !client.flags.has(ClientFlags::DETACHED)
-            && (!client.flags.has(ClientFlags::WRITE_WAITS) || may_hold_writes(server, client))
+            && (!client.flags.has(WRITE_WAITS) || may_hold_writes(server, client))
             && server.memory_budget().pauses_reader(client.usage.unread, clients.usage().unread, clients.len())
     })
 }

@@ -1,5 +1,7 @@
 //! CLUSTER's subcommands for slot ownership and the keys in a slot.
 
+use russet_data::internal::delete_slot;
+
 use super::{cluster_of, done};
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
@@ -161,7 +163,7 @@ fn flushslot(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     // Each deletion is propagated as a separate UNLINK, which every replica supports. The values are always freed in
     // the background.
-    cx.server.keyspace.delete_slot(slot, |db, key| cx.server.propagation.instead(db, &[b"UNLINK", key]));
+    delete_slot(&mut cx.server.keyspace, slot, |db, key| cx.server.propagation.instead(db, &[b"UNLINK", key]));
     cx.reply.ok();
     Ok(Outcome::Done)
 }

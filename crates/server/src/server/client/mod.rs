@@ -109,9 +109,17 @@ bits! {
         PROXY = 44, "";
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
-        WRITE_WAITS = 47, "";
-        TRUSTED_LINK = 48, "";
     }
+}
+
+/// Further `ClientFlags`, which are not part of the public API. Add new ones here.
+pub(crate) mod flags {
+    use super::ClientFlags;
+
+    /// A write waits among the requests of a client whose output is paused.
+    pub const WRITE_WAITS: ClientFlags = ClientFlags(1 << 47);
+    /// A link from another node's proxy port, authenticated as a user who may run ACL SETUSER.
+    pub const TRUSTED_LINK: ClientFlags = ClientFlags(1 << 48);
 }
 
 impl ClientFlags {
@@ -337,7 +345,7 @@ impl Client {
 
     /// Whether the client is blocked in SHUTDOWN. Such a client interprets the closing of its connection as the
     /// server's exit.
-    pub fn awaits_exit(&self) -> bool {
+    pub(crate) fn awaits_exit(&self) -> bool {
         self.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == blocking::TimeoutReply::ShuttingDown)
     }
 

@@ -24,6 +24,7 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
+use crate::server::client::flags::WRITE_WAITS;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::search::Search;
@@ -136,7 +137,7 @@ pub(super) fn probe(server: &mut Server) {
     let send_buffer_bytes = (sockets / backlogged.max(1)).min(SEND_BUFFER_MAX);
     let mut closer = Closer { actions, stats, resets: &mut memory.resets, send_buffer_bytes };
     let mut excess = close_clients(&mut closer, clients, excess, |client| {
-        client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
+        client.flags.of(ClientFlags::OUTPUT_PAUSED.or(WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
             && (memory.stalled.contains(client) || client.usage.input > allowance)
     });
     let (is_capped, has_grown) = (relieved > high, resident > relieved + margin / 16);

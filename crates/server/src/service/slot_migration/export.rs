@@ -11,6 +11,8 @@
 //!
 //! The other end is `import`.
 
+use russet_protocols::internal::awaits_release;
+
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::base::rng::Rng;
@@ -745,7 +747,7 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
         let is_of_other = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
         let has_keys = || (0..databases).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0);
         let comes = || cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
-        if is_of_other && has_keys() && !comes() && !cluster.awaits_release(slot) {
+        if is_of_other && has_keys() && !comes() && !awaits_release(cluster, slot) {
             slot_moves.leftovers.insert(slot);
         }
     }

@@ -1,5 +1,7 @@
 //! The link to the master: connecting, reading, closing, and the steps that its state machine requests.
 
+use russet_protocols::internal::{has_pinning_conflict, note_pinning_conflict};
+
 use crate::base::link::{LinkEnd, LinkId};
 use crate::base::log;
 use crate::config::{Config, OutputBufferLimits};
@@ -171,8 +173,8 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
-    if master.has_pinning_conflict {
-        server.cluster.iter_mut().for_each(|cluster| cluster.note_pinning_conflict());
+    if has_pinning_conflict(master) {
+        server.cluster.as_deref_mut().into_iter().for_each(note_pinning_conflict);
     }
     for step in steps {
         if master_of(&mut server.replication, link).is_none() {
