@@ -32,7 +32,7 @@ const ACL: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about users and what they may do.",
+        summary: "Groups the subcommands that manage users and their permissions.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -60,7 +60,7 @@ const ACL_CAT: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(1) since the categories and commands are a fixed set.",
-        summary: "Lists the categories, or the commands of one.",
+        summary: "Lists ACL categories, or a category's commands.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("category").optional()],
         ..INFO
@@ -93,7 +93,7 @@ const ACL_DELUSER: Command = Command {
         arity: Arity::AtLeast(3),
         since: "6.0.0",
         group: Group::Server,
-        complexity: "O(1) amortized time considering the typical user.",
+        complexity: "O(1) amortized for a typical user",
         summary: "Removes users and closes their connections.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("username").multiple()],
@@ -270,18 +270,27 @@ fn acl_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "ACL",
         &[
-            ("CAT [<category>]", &["The categories, or the commands of one."]),
+            ("CAT [<category>]", &["Lists the ACL categories, or the commands in the given category."]),
             ("DELUSER <username> [<username> ...]", &["Removes users and closes their connections."]),
-            ("DRYRUN <username> <command> [<arg> ...]", &["Might this user run this?"]),
-            ("GETUSER <username>", &["What makes a user."]),
-            ("GENPASS [<bits>]", &["A password that nobody can guess, of 256 bits or as many as are asked for."]),
-            ("LIST", &["All users as rules."]),
-            ("LOAD", &["Reads the users from the ACL file."]),
-            ("LOG [<count> | RESET]", &["Who was turned away lately; RESET forgets it."]),
+            (
+                "DRYRUN <username> <command> [<arg> ...]",
+                &["Checks whether the user is permitted to run the command, without running it."],
+            ),
+            ("GETUSER <username>", &["Shows the flags, password hashes and permissions of a user."]),
+            ("GENPASS [<bits>]", &["Generates a random password in hexadecimal (default: 256 bits)."]),
+            ("LIST", &["Lists all users with their rules, in ACL file format."]),
+            ("LOAD", &["Replaces all users with those in the ACL file."]),
+            (
+                "LOG [<count> | RESET]",
+                &["Shows recent denied commands and failed authentications. RESET clears the log."],
+            ),
             ("SAVE", &["Writes the users to the ACL file."]),
-            ("SETUSER <username> <attribute> [<attribute> ...]", &["Makes or changes a user."]),
-            ("USERS", &["The names of all users."]),
-            ("WHOAMI", &["Which user the client is."]),
+            (
+                "SETUSER <username> <attribute> [<attribute> ...]",
+                &["Creates or modifies a user by applying ACL rules."],
+            ),
+            ("USERS", &["Lists the names of all users."]),
+            ("WHOAMI", &["Reports the user that this connection is authenticated as."]),
         ],
     );
     Ok(Outcome::Done)
@@ -294,7 +303,7 @@ const ACL_LIST: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(N). Where N is the number of configured users.",
-        summary: "Shows all users as rules.",
+        summary: "Lists all users with their rules.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         ..INFO
     },

@@ -15,5 +15,5 @@ pub fn write(reply: &mut Reply<'_>, container: &str, entries: &[Entry]) {
         about.iter().for_each(|line| reply.simple(&format!("    {line}")));
     }
     reply.simple("HELP");
-    reply.simple("    This list.");
+    reply.simple("    Lists the subcommands.");
 }

@@ -36,7 +36,7 @@ const PFCOUNT: Command = Command {
         since: "2.8.9",
         group: Group::Hyperloglog,
         complexity: "O(1) for one key, O(N) for several",
-        summary: "Estimates how many different elements were added to HyperLogLogs.",
+        summary: "Estimates the number of distinct elements in HyperLogLogs.",
         flags: Flags::READONLY,
         categories: Categories::HYPERLOGLOG,
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::RW.or(KeyFlags::ACCESS))],

@@ -19,7 +19,7 @@ pub const COMMANDS: &[Command] = &[Command {
         name: "_proxy",
         arity: Arity::AtLeast(2),
         complexity: "Depends on subcommand.",
-        summary: "A container for the commands that the proxy port sends to masters.",
+        summary: "Groups the subcommands that the proxy port sends to masters.",
         flags: Flags::NONE,
         ..PART
     },

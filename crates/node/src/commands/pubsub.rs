@@ -60,7 +60,7 @@ const PUBSUB: Command = Command {
         since: "2.8.0",
         group: Group::Pubsub,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands that tell who listens to what.",
+        summary: "Groups the subcommands that inspect channels and subscriptions.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -110,11 +110,17 @@ fn pubsub_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "PUBSUB",
         &[
-            ("CHANNELS [<pattern>]", &["Channels that somebody listens to, by name (default: all)."]),
-            ("NUMPAT", &["The number of patterns that somebody listens to."]),
-            ("NUMSUB [<channel> ...]", &["How many clients listen to each of these channels by name."]),
-            ("SHARDCHANNELS [<pattern>]", &["Shard channels that somebody listens to (default: all)."]),
-            ("SHARDNUMSUB [<shardchannel> ...]", &["How many clients listen to each of these shard channels."]),
+            (
+                "CHANNELS [<pattern>]",
+                &["Lists the channels that have subscribers and match the pattern (default: all)."],
+            ),
+            ("NUMPAT", &["Counts the patterns that have subscribers."]),
+            ("NUMSUB [<channel> ...]", &["Counts the subscribers of each channel, excluding pattern subscriptions."]),
+            (
+                "SHARDCHANNELS [<pattern>]",
+                &["Lists the shard channels that have subscribers and match the pattern (default: all)."],
+            ),
+            ("SHARDNUMSUB [<shardchannel> ...]", &["Counts the subscribers of each shard channel."]),
         ],
     );
     Ok(Outcome::Done)

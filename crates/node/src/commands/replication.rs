@@ -38,7 +38,7 @@ const REPLICAOF: Command = Command {
         since: "5.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Makes the server a replica of another, or a master.",
+        summary: "Makes this server a replica, or promotes it to master.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: TARGET,
         ..INFO
@@ -95,7 +95,7 @@ const FAILOVER: Command = Command {
         since: "6.2.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Makes a replica the master, and this server its replica, without losing a write.",
+        summary: "Swaps roles with a replica in a graceful failover, without losing writes.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[
             block("target", &[string("host"), integer("port"), token("force", "FORCE").optional()])
@@ -364,7 +364,7 @@ const PSYNC: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.8.0",
         group: Group::Server,
-        complexity: "O(1); a snapshot is made beside the commands",
+        complexity: "O(1); a snapshot is written in the background",
         summary: "Starts replication on this connection, with a partial resync if possible.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
         arguments: &[string("replicationid"), integer("offset")],
@@ -439,7 +439,7 @@ const SYNC: Command = Command {
         arity: Arity::Exactly(1),
         since: "1.0.0",
         group: Group::Server,
-        complexity: "O(1); a snapshot is made beside the commands",
+        complexity: "O(1); a snapshot is written in the background",
         summary: "Starts replication on this connection with a full sync; predates PSYNC.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
         ..INFO

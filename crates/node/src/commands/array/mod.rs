@@ -87,7 +87,7 @@ const ARRING: Command = Command {
     info: CommandInfo {
         name: "arring",
         arity: Arity::AtLeast(4),
-        complexity: "O(N), N the number of values; O(S) where the ring gets another size S",
+        complexity: "O(N), N the number of values; O(S) if the ring is resized to S elements",
         summary: "Adds elements to an array used as a ring buffer, overwriting the oldest ones.",
         flags: Flags::DENYOOM.or(Flags::WRITE),
         keys: UPDATE,

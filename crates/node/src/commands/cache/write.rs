@@ -73,7 +73,7 @@ pub(super) const RELEASE: Command = Command {
     info: CommandInfo {
         name: "cache.release",
         arity: Arity::Exactly(3),
-        summary: "Returns a lease without filling the key.",
+        summary: "Releases a lease without filling the key.",
         flags: Flags::FAST.or(Flags::WRITE),
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[key("key", 0), string("token")],

@@ -108,7 +108,7 @@ pub(super) const CLUSTER_FORGET: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of nodes",
-        summary: "Removes a node from the cluster.",
+        summary: "Removes a node from this node's view of the cluster.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[string("node-id")],
         ..INFO
@@ -193,7 +193,7 @@ pub(super) const CLUSTER_RESET: Command = Command {
         arity: Arity::AtLeast(2),
         since: "3.0.0",
         group: Group::Cluster,
-        complexity: "O(N) where N is the number of known nodes, and the keys of a replica",
+        complexity: "O(N) where N is the number of known nodes, plus the number of keys on a replica",
         summary: "Clears this node's cluster state, and with HARD also generates a new node ID.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[oneof("reset-type", &[token("hard", "HARD"), token("soft", "SOFT")]).optional()],

@@ -19,7 +19,7 @@ pub(super) const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command {
         arity: Arity::Exactly(2),
         since: "9.0.0",
         group: Group::Cluster,
-        complexity: "O(N) where N is the number of migrations that go on",
+        complexity: "O(N) where N is the number of active migrations",
         summary: "Cancels all outgoing atomic slot migrations.",
         flags: FLAGS,
         ..INFO

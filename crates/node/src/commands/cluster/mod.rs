@@ -25,7 +25,7 @@ const CLUSTER: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about the cluster.",
+        summary: "Groups the subcommands that inspect and manage the cluster.",
         flags: Flags::NONE,
         ..INFO
     },

@@ -240,7 +240,7 @@ pub(super) const CLUSTER_GETKEYSINSLOT: Command = Command {
         arity: Arity::Exactly(4),
         since: "3.0.0",
         group: Group::Cluster,
-        complexity: "O(N) where N is the number of keys wanted",
+        complexity: "O(N) where N is the number of keys requested",
         summary: "Lists keys in a slot.",
         flags: Flags::STALE,
         arguments: &[integer("slot"), integer("count")],

@@ -320,7 +320,7 @@ const SELECT: Command = Command {
         since: "1.0.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Chooses the database that the client's commands work on.",
+        summary: "Selects the database for this connection.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::STALE),
         categories: Categories::CONNECTION,
         arguments: &[integer("index")],

@@ -15,7 +15,7 @@ pub(super) const OBJECT: Command = Command {
         since: "2.2.3",
         group: Group::Generic,
         complexity: "Depends on the subcommand",
-        summary: "Looks at how a value is kept.",
+        summary: "Groups the subcommands that report a key's encoding and access statistics.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -62,7 +62,7 @@ const OBJECT_HELP: Command = Command {
         since: "6.2.0",
         group: Group::Generic,
         complexity: "O(1)",
-        summary: "Describes the subcommands.",
+        summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
         categories: Categories::KEYSPACE,
         ..INFO
@@ -176,10 +176,10 @@ fn object_help(cx: &mut DataContext<'_>) -> CommandResult {
         &mut cx.reply,
         "OBJECT",
         &[
-            ("ENCODING <key>", &["How the value of a key is kept."]),
-            ("FREQ <key>", &["How often a key is used, as a logarithmic counter."]),
-            ("IDLETIME <key>", &["Seconds since a key was last used."]),
-            ("REFCOUNT <key>", &["How many times the value of a key is referred to."]),
+            ("ENCODING <key>", &["Reports the internal encoding of a key's value."]),
+            ("FREQ <key>", &["Reports the logarithmic access counter (LFU) of a key."]),
+            ("IDLETIME <key>", &["Reports the seconds since the last access of a key."]),
+            ("REFCOUNT <key>", &["Reports the reference count of a key's value."]),
         ],
     );
     Ok(Outcome::Done)

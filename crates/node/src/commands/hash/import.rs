@@ -18,7 +18,7 @@ pub(super) const HIMPORT: Command = Command {
         since: "8.10.0",
         group: Group::Hash,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands that set many hashes of the same fields.",
+        summary: "Groups the subcommands that bulk-load hashes with the same field names.",
         categories: Categories::HASH,
         ..INFO
     },
@@ -47,7 +47,7 @@ const DISCARDALL: Command = Command {
         arity: Arity::Exactly(2),
         since: "8.10.0",
         group: Group::Hash,
-        complexity: "O(N), N the number of sets of field names",
+        complexity: "O(N), N the number of fieldsets",
         summary: "Discards all prepared fieldsets of this connection.",
         categories: Categories::HASH,
         tips: &["request_policy:all_shards"],

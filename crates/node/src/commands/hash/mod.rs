@@ -107,7 +107,7 @@ const HDEL: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.0.0",
         group: Group::Hash,
-        complexity: "O(N), N the number of fields named",
+        complexity: "O(N), N the number of fields given",
         summary: "Removes fields from a hash, and deletes the key if none remain.",
         flags: Flags::FAST.or(Flags::WRITE),
         categories: Categories::HASH,

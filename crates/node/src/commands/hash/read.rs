@@ -41,7 +41,7 @@ pub(super) const HMGET: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.0.0",
         group: Group::Hash,
-        complexity: "O(N), N the number of fields named",
+        complexity: "O(N), N the number of fields given",
         summary: "Reads the values of several fields of a hash.",
         flags: Flags::FAST.or(Flags::READONLY),
         categories: Categories::HASH,

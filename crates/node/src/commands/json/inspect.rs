@@ -144,7 +144,7 @@ fn json_debug(cx: &mut DataContext<'_>) -> CommandResult {
         b"memory" => Err(wrong_arity(cx.argv)),
         b"help" => {
             cx.reply.array(2);
-            cx.reply.bulk(b"MEMORY <key> [path] - returns the bytes that a value takes");
+            cx.reply.bulk(b"MEMORY <key> [path] - returns the memory usage of a value in bytes");
             cx.reply.bulk(b"HELP                - lists the subcommands");
             Ok(Outcome::Done)
         }

@@ -70,7 +70,7 @@ pub(super) const FUNCTION: Command = Command {
         since: "7.0.0",
         group: Group::Scripting,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about libraries of functions.",
+        summary: "Groups the subcommands that manage function libraries.",
         ..INFO
     },
     handler: Handler::Container(&[
@@ -181,16 +181,19 @@ fn function_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "FUNCTION",
         &[
-            ("LOAD [REPLACE] <FUNCTION CODE>", &["Takes a library in."]),
-            ("DELETE <LIBRARY NAME>", &["Deletes a library."]),
+            (
+                "LOAD [REPLACE] <FUNCTION CODE>",
+                &["Loads a library from its source code. REPLACE overwrites a library of the same name."],
+            ),
+            ("DELETE <LIBRARY NAME>", &["Deletes a library and its functions."]),
             ("LIST [LIBRARYNAME PATTERN] [WITHCODE]", &["Lists libraries with their functions."]),
-            ("STATS", &["Tells of the function that runs, and of what there is."]),
-            ("KILL", &["Ends the function that runs."]),
+            ("STATS", &["Reports the running function and the numbers of libraries and functions."]),
+            ("KILL", &["Aborts the running function."]),
             ("FLUSH [ASYNC|SYNC]", &["Deletes all libraries."]),
-            ("DUMP", &["Serialises all libraries."]),
+            ("DUMP", &["Serialises all libraries for FUNCTION RESTORE."]),
             (
                 "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
-                &["Takes serialised libraries in: in place of all, beside those that are there, or in place of some."],
+                &["Loads a dump. FLUSH deletes all libraries first. On a conflict, APPEND fails; REPLACE overwrites."],
             ),
         ],
     );
@@ -281,7 +284,7 @@ const FUNCTION_LOAD: Command = Command {
     info: CommandInfo {
         name: "load",
         arity: Arity::AtLeast(3),
-        complexity: "O(1) (considering compilation time is redundant)",
+        complexity: "O(1), excluding compilation time",
         summary: "Loads a function library from its source code.",
         flags: Flags::DENYOOM.or(Flags::NOSCRIPT).or(Flags::WRITE),
         arguments: &[token("replace", "REPLACE").optional(), string("function-code")],
@@ -305,7 +308,7 @@ const FUNCTION_RESTORE: Command = Command {
     info: CommandInfo {
         name: "restore",
         arity: Arity::AtLeast(3),
-        complexity: "O(N) where N is the number of functions on the payload",
+        complexity: "O(N) where N is the number of functions in the payload",
         summary: "Loads libraries serialised by FUNCTION DUMP.",
         flags: Flags::DENYOOM.or(Flags::NOSCRIPT).or(Flags::WRITE),
         arguments: &[

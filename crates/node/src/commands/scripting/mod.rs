@@ -168,7 +168,7 @@ const SCRIPT: Command = Command {
         since: "2.6.0",
         group: Group::Scripting,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about the scripts that the server knows.",
+        summary: "Groups the subcommands that manage cached and running scripts.",
         ..INFO
     },
     handler: Handler::Container(&[
@@ -189,7 +189,7 @@ const SCRIPT_DEBUG: Command = Command {
         since: "3.2.0",
         group: Group::Scripting,
         complexity: "O(1)",
-        summary: "Sets how the scripts of this connection are debugged.",
+        summary: "Accepts only NO: there is no script debugger.",
         flags: Flags::NOSCRIPT,
         categories: Categories::SCRIPTING,
         arguments: &[oneof("mode", &[token("yes", "YES"), token("sync", "SYNC"), token("no", "NO")])],
@@ -284,12 +284,12 @@ fn script_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "SCRIPT",
         &[
-            ("DEBUG (YES|SYNC|NO)", &["Sets how scripts are debugged."]),
-            ("EXISTS <sha1> [<sha1> ...]", &["Tells which scripts are known."]),
-            ("FLUSH [ASYNC|SYNC]", &["Forgets all scripts."]),
-            ("KILL", &["Ends the script that runs."]),
-            ("LOAD <script>", &["Takes a script in without running it."]),
-            ("SHOW <sha1>", &["Shows a script."]),
+            ("DEBUG (YES|SYNC|NO)", &["Accepts only NO: this server has no script debugger."]),
+            ("EXISTS <sha1> [<sha1> ...]", &["Reports for each SHA1 digest whether its script is cached."]),
+            ("FLUSH [ASYNC|SYNC]", &["Empties the script cache."]),
+            ("KILL", &["Aborts the running script."]),
+            ("LOAD <script>", &["Compiles and caches a script without running it."]),
+            ("SHOW <sha1>", &["Returns the source code of a cached script."]),
         ],
     );
     Ok(Outcome::Done)

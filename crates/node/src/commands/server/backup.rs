@@ -16,7 +16,7 @@ pub(super) const BACKUP: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about backups.",
+        summary: "Groups the subcommands that create and manage backups.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -89,12 +89,12 @@ fn backup_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "BACKUP",
         &[
-            ("ABORT", &["Gives up the backup that is being made."]),
-            ("CLEANUP", &["Removes all files of the directory that backupdirname names."]),
-            ("LIST", &["The files that the backup has so far."]),
-            ("SEAL", &["Ends the backup: it holds everything up to this moment."]),
-            ("START", &["Begins a backup in the directory that backupdirname names."]),
-            ("STATUS", &["How far the backup is."]),
+            ("ABORT", &["Aborts the backup in progress."]),
+            ("CLEANUP", &["Removes all files from the backup directory (backupdirname)."]),
+            ("LIST", &["Lists the files of the current backup."]),
+            ("SEAL", &["Finalises the backup, including all writes up to this point."]),
+            ("START", &["Starts a backup in the backup directory (backupdirname)."]),
+            ("STATUS", &["Reports the state of the backup."]),
         ],
     );
     Ok(Outcome::Done)
@@ -107,7 +107,7 @@ const BACKUP_LIST: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Lists the files that the backup has so far.",
+        summary: "Lists the files of the current backup.",
         flags: Flags::ADMIN.or(Flags::STALE),
         ..INFO
     },
@@ -150,7 +150,7 @@ const BACKUP_START: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Begins a backup.",
+        summary: "Starts a backup.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         ..INFO
     },

@@ -25,7 +25,7 @@ pub(super) const CONFIG: Command = Command {
         since: "2.0.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about the configuration.",
+        summary: "Groups the subcommands that read and change the configuration.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -38,7 +38,7 @@ const CONFIG_GET: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.0.0",
         group: Group::Server,
-        complexity: "O(N) when N is the number of configuration parameters provided",
+        complexity: "O(N) where N is the number of directives given",
         summary: "Reports the values of directives, by name or pattern.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("parameter").multiple()],
@@ -74,10 +74,10 @@ fn config_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "CONFIG",
         &[
-            ("GET <pattern> [<pattern> ...]", &["Directives whose names match, with their values."]),
-            ("SET <directive> <value> [<directive> <value> ...]", &["Changes directives, all of them or none."]),
-            ("RESETSTAT", &["Begins to count anew what INFO tells."]),
-            ("REWRITE", &["Writes changed directives to the configuration file."]),
+            ("GET <pattern> [<pattern> ...]", &["Reports the directives that match the patterns, with their values."]),
+            ("SET <directive> <value> [<directive> <value> ...]", &["Changes one or more directives atomically."]),
+            ("RESETSTAT", &["Resets the statistics counters that INFO reports."]),
+            ("REWRITE", &["Writes the running configuration to the configuration file."]),
         ],
     );
     Ok(Outcome::Done)
@@ -173,7 +173,7 @@ const CONFIG_SET: Command = Command {
         arity: Arity::AtLeast(4),
         since: "2.0.0",
         group: Group::Server,
-        complexity: "O(N) when N is the number of configuration parameters provided",
+        complexity: "O(N) where N is the number of directives given",
         summary: "Changes one or more directives atomically.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[block("data", &[string("parameter"), string("value")]).multiple()],

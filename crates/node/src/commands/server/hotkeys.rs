@@ -16,7 +16,7 @@ pub(super) const HOTKEYS: Command = Command {
         since: "8.6.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about keys in much use.",
+        summary: "Groups the subcommands that track hot keys.",
         ..INFO
     },
     handler: Handler::Container(&[HOTKEYS_GET, HOTKEYS_HELP, HOTKEYS_RESET, HOTKEYS_START, HOTKEYS_STOP]),
@@ -28,7 +28,7 @@ const HOTKEYS_GET: Command = Command {
         arity: Arity::Exactly(2),
         since: "8.6.0",
         group: Group::Server,
-        complexity: "O(K), K the number of keys that are named",
+        complexity: "O(K), K the number of keys reported",
         summary: "Returns the results of the latest hot key tracking session.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
@@ -44,7 +44,7 @@ const HOTKEYS_HELP: Command = Command {
         since: "8.6.1",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Describes the subcommands.",
+        summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
         ..INFO
     },
@@ -313,13 +313,13 @@ fn show_help(cx: &mut ServerContext<'_>) -> CommandResult {
             (
                 "START METRICS <count> [CPU] [NET] [COUNT <k>] [DURATION <seconds>] [SAMPLE <ratio>] [SLOTS <count> <slot> ...]",
                 &[
-                    "Begins to count which keys take most time (CPU) or most bytes (NET), and names",
-                    "the first k (10). One of `ratio` requests is counted (1). SLOTS is for clusters.",
+                    "Starts tracking the top <k> keys (default: 10) by CPU time (CPU) or network traffic (NET).",
+                    "Samples one in <ratio> requests (default: 1). SLOTS requires cluster mode.",
                 ],
             ),
-            ("STOP", &["Ends counting. GET still tells of it."]),
-            ("GET", &["What was counted."]),
-            ("RESET", &["Forgets what was counted, once counting has ended."]),
+            ("STOP", &["Stops tracking. The results remain available to GET."]),
+            ("GET", &["Returns the results of the latest tracking session."]),
+            ("RESET", &["Discards the results. Tracking must be stopped first."]),
         ],
     );
     Ok(Outcome::Done)

@@ -14,7 +14,7 @@ pub(super) const LATENCY: Command = Command {
         since: "2.8.13",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about latency.",
+        summary: "Groups the subcommands that report latency.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -171,12 +171,15 @@ fn latency_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "LATENCY",
         &[
-            ("DOCTOR", &["What held the server up, in words."]),
-            ("GRAPH <event>", &["The spikes of an event, drawn."]),
-            ("HISTOGRAM [<command> ...]", &["How long commands took (default: all that were called)."]),
-            ("HISTORY <event>", &["Times and milliseconds of an event's spikes."]),
-            ("LATEST", &["The latest spike of each event."]),
-            ("RESET [<event> ...]", &["Forgets the spikes of events (default: of all)."]),
+            ("DOCTOR", &["Analyses the recorded latency spikes and suggests remedies."]),
+            ("GRAPH <event>", &["Draws the latency spikes of an event as an ASCII chart."]),
+            (
+                "HISTOGRAM [<command> ...]",
+                &["Reports a cumulative latency histogram per command (default: all that were called)."],
+            ),
+            ("HISTORY <event>", &["Lists the timestamp and the duration in milliseconds of each spike of an event."]),
+            ("LATEST", &["Reports the most recent latency spike of each event."]),
+            ("RESET [<event> ...]", &["Clears the recorded latency spikes of events (default: all)."]),
         ],
     );
     Ok(Outcome::Done)

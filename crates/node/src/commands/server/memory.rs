@@ -17,7 +17,7 @@ pub(super) const MEMORY: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about memory.",
+        summary: "Groups the subcommands that inspect and release memory.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -142,11 +142,14 @@ fn memory_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "MEMORY",
         &[
-            ("DOCTOR", &["Problems with memory, in words."]),
-            ("MALLOC-STATS", &["The allocator's own figures."]),
-            ("PURGE", &["Gives unused pages back to the system."]),
-            ("STATS", &["What memory is used for."]),
-            ("USAGE <key> [SAMPLES <count>]", &["Bytes that a key takes with all it holds."]),
+            ("DOCTOR", &["Diagnoses memory usage problems in a plain-text report."]),
+            ("MALLOC-STATS", &["Reports the internal statistics of the allocator."]),
+            ("PURGE", &["Releases unused memory to the operating system."]),
+            ("STATS", &["Reports a breakdown of memory usage."]),
+            (
+                "USAGE <key> [SAMPLES <count>]",
+                &["Estimates the bytes that a key and its value use. SAMPLES has no effect."],
+            ),
         ],
     );
     Ok(Outcome::Done)

@@ -123,7 +123,7 @@ const MONITOR: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Shows every command that the server runs, as it runs it.",
+        summary: "Streams every executed command to this connection.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         ..INFO
     },

@@ -17,7 +17,7 @@ pub(super) const MODULE: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about modules.",
+        summary: "Groups the subcommands for modules.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -45,10 +45,10 @@ fn module_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "MODULE",
         &[
-            ("LIST", &["The built-in modules: JSON, search, filters and sketches, and vector sets."]),
-            ("LOAD <path> [<arg> ...]", &["Refused: this server loads no modules."]),
-            ("LOADEX <path> [CONFIG <name> <value> ...] [ARGS <arg> ...]", &["Refused, as LOAD."]),
-            ("UNLOAD <name>", &["Refused: there is no module to unload."]),
+            ("LIST", &["Lists the built-in modules: JSON, search, filters and sketches, and vector sets."]),
+            ("LOAD <path> [<arg> ...]", &["Always fails: this server does not load modules."]),
+            ("LOADEX <path> [CONFIG <name> <value> ...] [ARGS <arg> ...]", &["Always fails, like LOAD."]),
+            ("UNLOAD <name>", &["Always fails: built-in modules cannot be unloaded."]),
         ],
     );
     Ok(Outcome::Done)
@@ -134,7 +134,7 @@ const MODULE_UNLOAD: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Refuses to unload a module, as there is none.",
+        summary: "Refuses to unload a module.",
         flags: CHANGE,
         arguments: &[string("name")],
         ..INFO

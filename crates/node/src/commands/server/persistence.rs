@@ -16,7 +16,7 @@ pub(super) const SAVE: Command = Command {
         arity: Arity::Exactly(1),
         since: "1.0.0",
         group: Group::Server,
-        complexity: "O(N), N being the keys of all databases",
+        complexity: "O(N) where N is the number of keys in all databases",
         summary: "Writes a snapshot to the RDB file, blocking all clients until it is complete.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
         ..INFO
@@ -40,7 +40,7 @@ pub(super) const BGSAVE: Command = Command {
         arity: Arity::AtLeast(1),
         since: "1.0.0",
         group: Group::Server,
-        complexity: "O(1); the writing goes on beside the commands",
+        complexity: "O(1); the file is written in the background",
         summary: "Writes a point-in-time snapshot to the RDB file in the background.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT),
         arguments: &[token("schedule", "SCHEDULE").optional().since("3.2.2")],
@@ -104,7 +104,7 @@ pub(super) const BGREWRITEAOF: Command = Command {
         arity: Arity::Exactly(1),
         since: "1.0.0",
         group: Group::Server,
-        complexity: "O(1); the writing goes on beside the commands",
+        complexity: "O(1); the file is written in the background",
         summary: "Compacts the append-only file by rewriting it in the background.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT),
         ..INFO

@@ -16,7 +16,7 @@ pub(super) const SLOWLOG: Command = Command {
         since: "2.2.12",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about the slow log.",
+        summary: "Groups the subcommands that read and clear the slow log.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -67,12 +67,12 @@ fn slowlog_help(cx: &mut ServerContext<'_>) -> CommandResult {
             (
                 "GET [<count>]",
                 &[
-                    "The latest entries (default: 10, -1: all), each of number, time, microseconds, arguments,",
-                    "client address and client name.",
+                    "Returns the latest entries (default: 10, -1: all). Each has an ID, a timestamp, the duration",
+                    "in microseconds, the arguments, the client address and the client name.",
                 ],
             ),
-            ("LEN", &["The number of entries."]),
-            ("RESET", &["Forgets all entries."]),
+            ("LEN", &["Counts the entries of the slow log."]),
+            ("RESET", &["Empties the slow log."]),
         ],
     );
     Ok(Outcome::Done)
@@ -121,7 +121,7 @@ pub(super) const COMMANDLOG: Command = Command {
         since: "8.1.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Holds the commands about the logs of slow and large commands.",
+        summary: "Groups the subcommands that read and clear the logs of slow and large commands.",
         flags: Flags::NONE,
         ..INFO
     },
@@ -135,7 +135,7 @@ const COMMANDLOG_GET: Command = Command {
         since: "8.1.0",
         group: Group::Server,
         complexity: "O(N) where N is the number of entries returned",
-        summary: "Shows the latest entries of a log of commands.",
+        summary: "Shows the latest entries of a command log.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::STALE),
         arguments: &[
             integer("count"),
@@ -175,12 +175,12 @@ fn commandlog_help(cx: &mut ServerContext<'_>) -> CommandResult {
             (
                 "GET <count> <type>",
                 &[
-                    "The latest entries of a log (-1: all), each of number, time, microseconds or bytes, arguments,",
-                    "client address and client name. The type is slow, large-request or large-reply.",
+                    "Returns the latest entries (-1: all) of a log: slow, large-request or large-reply. Each has an",
+                    "ID, a timestamp, the duration or size, the arguments, the client address and the client name.",
                 ],
             ),
-            ("LEN <type>", &["The number of entries."]),
-            ("RESET <type>", &["Forgets all entries."]),
+            ("LEN <type>", &["Counts the entries of a log."]),
+            ("RESET <type>", &["Empties a log."]),
         ],
     );
     Ok(Outcome::Done)
@@ -193,7 +193,7 @@ const COMMANDLOG_LEN: Command = Command {
         since: "8.1.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Counts the entries of a log of commands.",
+        summary: "Counts the entries of a command log.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::STALE),
         arguments: &[oneof(
             "type",

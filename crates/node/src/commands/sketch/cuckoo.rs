@@ -120,7 +120,7 @@ const CF_ADDNX: Command = Command {
         name: "cf.addnx",
         arity: Arity::Exactly(3),
         complexity: "O(L+I), L the number of layers and I the maximum number of iterations",
-        summary: "Adds an item to a cuckoo filter unless the filter reports it.",
+        summary: "Adds an item to a cuckoo filter unless it appears present.",
         categories: WRITES,
         arguments: &[key("key", 0), string("item")],
         ..WRITE
@@ -158,7 +158,7 @@ const CF_INSERTNX: Command = Command {
         name: "cf.insertnx",
         arity: Arity::AtLeast(4),
         complexity: "O(L+I) for each item, L the number of layers and I the maximum number of iterations",
-        summary: "Adds the items that a cuckoo filter does not report yet.",
+        summary: "Adds items to a cuckoo filter, skipping those that appear present.",
         categories: WRITES,
         arguments: &[
             key("key", 0),
@@ -218,7 +218,7 @@ const CF_COUNT: Command = Command {
         name: "cf.count",
         arity: Arity::Exactly(3),
         complexity: "O(L), L the number of layers",
-        summary: "Estimates how often an item is in a cuckoo filter.",
+        summary: "Estimates an item's occurrences in a cuckoo filter.",
         categories: READS,
         arguments: &[key("key", 0), string("item")],
         ..FAST_READ

@@ -188,7 +188,7 @@ const TDIGEST_MIN: Command = Command {
         name: "tdigest.min",
         arity: Arity::Exactly(2),
         since: "2.4.0",
-        summary: "Returns the least observation of a t-digest.",
+        summary: "Returns the smallest observation of a t-digest.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0)],
         ..READ
@@ -205,7 +205,7 @@ const TDIGEST_MAX: Command = Command {
         name: "tdigest.max",
         arity: Arity::Exactly(2),
         since: "2.4.0",
-        summary: "Returns the greatest observation of a t-digest.",
+        summary: "Returns the largest observation of a t-digest.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0)],
         ..READ
@@ -245,7 +245,7 @@ const TDIGEST_CDF: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.4.0",
         complexity: "O(C), plus O(log(C)) for each value, C the compression",
-        summary: "Estimates the fractions of the observations of a t-digest that are below values.",
+        summary: "Estimates the fraction of a t-digest's observations below each value.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("value").multiple()],
         ..READ
@@ -263,7 +263,7 @@ const TDIGEST_RANK: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.4.0",
         complexity: "O(C), plus O(log(C)) for each value, C the compression",
-        summary: "Estimates the numbers of observations of a t-digest that are below values.",
+        summary: "Estimates the number of a t-digest's observations below each value.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("value").multiple()],
         ..READ
@@ -280,7 +280,7 @@ const TDIGEST_REVRANK: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.4.0",
         complexity: "O(C), plus O(log(C)) for each value, C the compression",
-        summary: "Estimates the numbers of observations of a t-digest that are above values.",
+        summary: "Estimates the number of a t-digest's observations above each value.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("value").multiple()],
         ..READ
@@ -297,7 +297,7 @@ const TDIGEST_BYRANK: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.4.0",
         complexity: "O(C), plus O(log(C)) for each rank, C the compression",
-        summary: "Estimates the values at ranks of a t-digest, counted from the least.",
+        summary: "Estimates the values at ascending ranks of a t-digest.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("rank").multiple()],
         ..READ
@@ -314,7 +314,7 @@ const TDIGEST_BYREVRANK: Command = Command {
         arity: Arity::AtLeast(3),
         since: "2.4.0",
         complexity: "O(C), plus O(log(C)) for each rank, C the compression",
-        summary: "Estimates the values at ranks of a t-digest, counted from the greatest.",
+        summary: "Estimates the values at descending ranks of a t-digest.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("reverse_rank").multiple()],
         ..READ

@@ -21,7 +21,7 @@ pub(super) const XAUTOCLAIM: Command = Command {
         arity: Arity::AtLeast(6),
         since: "6.2.0",
         group: Group::Stream,
-        complexity: "O(N) where N is the count",
+        complexity: "O(N) where N is the value of COUNT",
         summary: "Scans for idle pending entries and transfers them to a consumer.",
         flags: Flags::FAST.or(Flags::WRITE),
         categories: Categories::STREAM,

@@ -55,7 +55,7 @@ pub(super) const XTRIM: Command = Command {
         arity: Arity::AtLeast(4),
         since: "5.0.0",
         group: Group::Stream,
-        complexity: "O(N) where N is the number of entries cut off",
+        complexity: "O(N) where N is the number of entries trimmed",
         summary: "Trims the oldest entries of a stream to a maximum length or a minimum ID.",
         flags: Flags::WRITE,
         categories: Categories::STREAM,

@@ -20,7 +20,7 @@ pub(super) const XGROUP: Command = Command {
         since: "5.0.0",
         group: Group::Stream,
         complexity: "Depends on the subcommand",
-        summary: "Manages groups that read a stream.",
+        summary: "Groups the subcommands that manage the consumer groups of a stream.",
         ..INFO
     },
     handler: Handler::Container(&[
@@ -79,8 +79,8 @@ const XGROUP_DELCONSUMER: Command = Command {
         arity: Arity::Exactly(5),
         since: "5.0.0",
         group: Group::Stream,
-        complexity: "O(N log M) where N is what the consumer was given and M the number of pending entries",
-        summary: "Removes a consumer of a group.",
+        complexity: "O(N log M) where N is the number of the consumer's pending entries and M that of the group's",
+        summary: "Removes a consumer from a consumer group.",
         flags: Flags::WRITE,
         categories: Categories::STREAM,
         keys: &[KeySpec::at(2, KeyFlags::RW.or(KeyFlags::DELETE))],
@@ -97,7 +97,7 @@ const XGROUP_DESTROY: Command = Command {
         since: "5.0.0",
         group: Group::Stream,
         complexity: "O(N) where N is the number of pending entries",
-        summary: "Removes a group.",
+        summary: "Removes a consumer group.",
         flags: Flags::WRITE,
         categories: Categories::STREAM,
         keys: &[KeySpec::at(2, KeyFlags::RW.or(KeyFlags::DELETE))],
@@ -114,7 +114,7 @@ const XGROUP_HELP: Command = Command {
         since: "5.0.0",
         group: Group::Stream,
         complexity: "O(1)",
-        summary: "Describes the subcommands.",
+        summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
         categories: Categories::STREAM,
         ..INFO
@@ -292,19 +292,22 @@ fn xgroup_help(cx: &mut DataContext<'_>) -> CommandResult {
             (
                 "CREATE <key> <groupname> <id|$> [option]",
                 &[
-                    "Make a group that has read up to an ID. Options:",
+                    "Creates a consumer group with the given last delivered ID. Options:",
                     "* MKSTREAM",
-                    "  Make an empty stream if there is none.",
+                    "  Creates an empty stream if the key does not exist.",
                     "* ENTRIESREAD entries_read",
-                    "  How many entries the group has read.",
+                    "  Sets the number of entries that the group has read.",
                 ],
             ),
-            ("CREATECONSUMER <key> <groupname> <consumer>", &["Make a consumer of a group."]),
-            ("DELCONSUMER <key> <groupname> <consumer>", &["Remove a consumer and what it has pending."]),
-            ("DESTROY <key> <groupname>", &["Remove a group."]),
+            ("CREATECONSUMER <key> <groupname> <consumer>", &["Adds a consumer to a consumer group."]),
+            (
+                "DELCONSUMER <key> <groupname> <consumer>",
+                &["Removes a consumer and its pending entries from a consumer group."],
+            ),
+            ("DESTROY <key> <groupname>", &["Removes a consumer group."]),
             (
                 "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-                &["Set up to which ID, and how many entries, a group has read."],
+                &["Sets the last delivered ID of a consumer group, and optionally its count of entries read."],
             ),
         ],
     );

@@ -19,7 +19,7 @@ pub(super) const XINFO: Command = Command {
         since: "5.0.0",
         group: Group::Stream,
         complexity: "Depends on the subcommand",
-        summary: "Looks at a stream and its groups.",
+        summary: "Groups the subcommands that describe a stream and its consumer groups.",
         ..INFO
     },
     handler: Handler::Container(&[XINFO_CONSUMERS, XINFO_GROUPS, XINFO_HELP, XINFO_STREAM]),
@@ -67,7 +67,7 @@ const XINFO_HELP: Command = Command {
         since: "5.0.0",
         group: Group::Stream,
         complexity: "O(1)",
-        summary: "Describes the subcommands.",
+        summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
         categories: Categories::STREAM,
         ..INFO
@@ -283,9 +283,12 @@ fn xinfo_help(cx: &mut DataContext<'_>) -> CommandResult {
         &mut cx.reply,
         "XINFO",
         &[
-            ("CONSUMERS <key> <groupname>", &["The consumers of a group."]),
-            ("GROUPS <key>", &["The groups of a stream."]),
-            ("STREAM <key> [FULL [COUNT <count>]", &["What there is to tell of a stream."]),
+            ("CONSUMERS <key> <groupname>", &["Describes the consumers of a consumer group."]),
+            ("GROUPS <key>", &["Describes the consumer groups of a stream."]),
+            (
+                "STREAM <key> [FULL [COUNT <count>]",
+                &["Describes a stream. FULL includes its entries, consumer groups and consumers."],
+            ),
         ],
     );
     Ok(Outcome::Done)

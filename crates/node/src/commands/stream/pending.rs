@@ -83,7 +83,7 @@ pub(super) const XPENDING: Command = Command {
         arity: Arity::AtLeast(3),
         since: "5.0.0",
         group: Group::Stream,
-        complexity: "O(N) where N is the number of entries looked at",
+        complexity: "O(N) where N is the number of entries scanned",
         summary: "Reports the entries that were delivered to a consumer group but not acknowledged.",
         flags: Flags::READONLY,
         categories: Categories::STREAM,

@@ -45,7 +45,7 @@ pub(super) const XREADGROUP: Command = Command {
         arity: Arity::AtLeast(7),
         since: "5.0.0",
         group: Group::Stream,
-        complexity: "O(M log N) where M is the number of entries read and N that of pending ones",
+        complexity: "O(M log N) where M is the number of entries read and N the number of pending entries",
         summary: "Reads entries from streams for a consumer of a group, optionally blocking until some arrive.",
         flags: Flags::BLOCKING.or(Flags::MOVABLEKEYS).or(Flags::WRITE),
         categories: Categories::STREAM,

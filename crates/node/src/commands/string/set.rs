@@ -49,7 +49,7 @@ pub(super) const DELIFEQ: Command = Command {
         since: "9.0.0",
         group: Group::String,
         complexity: "O(1)",
-        summary: "Removes a key if its string equals a given one.",
+        summary: "Removes a key if its string equals the given value.",
         flags: Flags::FAST.or(Flags::WRITE),
         categories: Categories::STRING,
         keys: &[KeySpec::first(KeyFlags::RM.or(KeyFlags::DELETE))],

@@ -141,7 +141,7 @@ const VRANGE: Command = Command {
         name: "vrange",
         arity: Arity::AtLeast(4),
         since: "8.4.0",
-        complexity: "O(log(K)+N), K the number of elements and N that of those returned",
+        complexity: "O(log(K)+N), K the number of elements and N the number returned",
         summary: "Lists elements in the order of their names.",
         flags: READS,
         arguments: &[key("key", 0), string("start"), string("end"), integer("count").optional()],
