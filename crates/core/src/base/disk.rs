@@ -216,9 +216,9 @@ struct Content {
 
 #[derive(Default)]
 struct Faults {
-    /// Whether free space is limited to the number of bytes in `room`.
+    /// Whether free space is limited to the number of bytes in `writable_bytes`.
     is_limited: AtomicBool,
-    room: AtomicU64,
+    writable_bytes: AtomicU64,
     full_errors: AtomicU64,
     reported_free_bytes: Mutex<Option<u64>>,
     fails_syncs: AtomicBool,
@@ -245,13 +245,13 @@ impl DiskFile for Handle {
         let mut count = bytes.len();
         let faults = &self.1.faults;
         if faults.is_limited.load(Ordering::Relaxed) {
-            let room = faults.room.load(Ordering::Relaxed) as usize;
-            count = count.min(room);
+            let writable_bytes = faults.writable_bytes.load(Ordering::Relaxed) as usize;
+            count = count.min(writable_bytes);
             if count == 0 {
                 faults.full_errors.fetch_add(1, Ordering::Relaxed);
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            faults.room.store((room - count) as u64, Ordering::Relaxed);
+            faults.writable_bytes.store((writable_bytes - count) as u64, Ordering::Relaxed);
         }
         locked(&self.0).bytes.extend_from_slice(&bytes[..count]);
         self.1.note();
@@ -308,13 +308,13 @@ impl MemoryDisk {
 
     /// Makes writes fail with a full disk, or succeed again.
     pub fn set_full(&self, full: bool) {
-        self.faults.room.store(0, Ordering::Relaxed);
+        self.faults.writable_bytes.store(0, Ordering::Relaxed);
         self.faults.is_limited.store(full, Ordering::Relaxed);
     }
 
     /// Limits the free space to `bytes`. The write that reaches the limit is short, and the next one fails.
     pub fn set_room(&self, bytes: u64) {
-        self.faults.room.store(bytes, Ordering::Relaxed);
+        self.faults.writable_bytes.store(bytes, Ordering::Relaxed);
         self.faults.is_limited.store(true, Ordering::Relaxed);
     }
 
@@ -351,7 +351,7 @@ impl MemoryDisk {
     }
 
     /// Fails if the two paths are on different file systems.
-    fn stays_on_one_disk(&self, from: &Path, to: &Path) -> io::Result<()> {
+    fn check_same_file_system(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mounts = locked(&self.faults.mounts);
         let is_across = mounts.iter().any(|dir| from.starts_with(dir) != to.starts_with(dir));
         if is_across { Err(io::ErrorKind::CrossesDevices.into()) } else { Ok(()) }
@@ -467,7 +467,7 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.stays_on_one_disk(from, to)?;
+        self.check_same_file_system(from, to)?;
         let is_manifest = to.extension().is_some_and(|extension| extension == "manifest");
         if self.faults.fails_renames.load(Ordering::Relaxed) && from != to && !is_manifest {
             return Err(io::Error::other("Input/output error"));
@@ -479,7 +479,7 @@ impl Disk for MemoryDisk {
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.stays_on_one_disk(from, to)?;
+        self.check_same_file_system(from, to)?;
         let file = self.file(from)?;
         locked(&self.files).insert(to.to_owned(), file);
         Ok(())

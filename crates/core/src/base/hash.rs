@@ -64,7 +64,7 @@ impl KeyHasher {
         let hash = self.seed.hash(key);
         match self.order {
             KeyOrder::ByHash => hash,
-            KeyOrder::BySlot => behind_slot(key, hash),
+            KeyOrder::BySlot => with_slot_prefix(key, hash),
         }
     }
 
@@ -93,7 +93,7 @@ impl KeyHasher {
 }
 
 /// Returns the hash with the key's slot number shifted into its leading bits.
-fn behind_slot(key: &[u8], hash: u64) -> u64 {
+fn with_slot_prefix(key: &[u8], hash: u64) -> u64 {
     (Slot::of_key(key).index() as u64) << (64 - SLOT_BITS) | hash >> SLOT_BITS
 }
 

@@ -83,7 +83,7 @@ impl Directive {
     /// Parses the arguments into the directive's field. After an error the field's value is unspecified, so callers
     /// should pass a copy of the configuration.
     pub fn read(&self, config: &mut Config, words: &[&[u8]], origin: Origin) -> Result<(), String> {
-        if self.takes_share() {
+        if self.accepts_percentage() {
             config.maxmemory_percent = 0;
             if words.iter().any(|word| word.ends_with(b"%")) {
                 let mut share = MemoryOrPercent::Bytes(0);
@@ -111,7 +111,7 @@ impl Directive {
     /// The configuration file lines that express the directive's value. `default` is the configuration that applies if
     /// the file has no such lines.
     pub fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
-        if self.takes_share() && config.maxmemory_percent > 0 {
+        if self.accepts_percentage() && config.maxmemory_percent > 0 {
             return vec![Line { words: format!("{}%", config.maxmemory_percent).into_bytes(), is_forced: true }];
         }
         (self.lines)(config, default, &self.shape)
@@ -139,10 +139,10 @@ impl Directive {
 
     /// Whether both configurations agree on this directive.
     pub fn is_equal(&self, one: &Config, other: &Config) -> bool {
-        (self.is_equal)(one, other) && (!self.takes_share() || one.maxmemory_percent == other.maxmemory_percent)
+        (self.is_equal)(one, other) && (!self.accepts_percentage() || one.maxmemory_percent == other.maxmemory_percent)
     }
 
-    fn takes_share(&self) -> bool {
+    fn accepts_percentage(&self) -> bool {
         matches!(self.shape, Shape::MemoryOrShareOfProcess)
     }
 }

@@ -171,7 +171,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
     loader.read_lines(&text, 0)?;
     let mut loaded = loader.loaded;
     loaded.config.settle();
-    loaded.left_out = leave_out_absent(&mut loaded.config);
+    loaded.left_out = reset_unsupported(&mut loaded.config);
     loaded.config.check_bus().map_err(|reason| LoadError::Whole(reason.to_owned()))?;
     loaded.config.check_databases().map_err(LoadError::Whole)?;
     if loaded.config.cluster_enabled && !loaded.config.replicaof.host.is_empty() {
@@ -244,7 +244,7 @@ const FILES_MAX: usize = 1000;
 const DEPTH_MAX: usize = 32;
 
 /// Obsolete directives of older servers. They are accepted with one value, and ignored.
-const FORGOTTEN: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
+const OBSOLETE: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
 
 /// Name prefixes of the directives of Redis's modules and of Valkey 9.2. A directive with such a prefix is skipped
 /// unless it is in the directive table.
@@ -319,7 +319,7 @@ impl Loader<'_> {
             (b"sentinel", 1) if self.role == Role::Sentinel => {}
             (b"sentinel", _) if self.role == Role::Sentinel => self.loaded.sentinel.push(entry),
             (b"sentinel", 2..) => return Err(entry.error("sentinel directive while not in sentinel mode")),
-            (name, 2) if FORGOTTEN.contains(&name) => {}
+            (name, 2) if OBSOLETE.contains(&name) => {}
             (name, 2..) if name.contains(&b'.') => self.loaded.module_settings.push(entry),
             (name, 2..) if SKIPPED.iter().any(|prefix| name.starts_with(prefix)) => {
                 self.loaded.skipped.push(name.escape_ascii().to_string());
@@ -394,7 +394,7 @@ impl Loader<'_> {
 }
 
 /// Finds the directives that request unsupported features, resets each to its default, and returns those directives.
-fn leave_out_absent(config: &mut Config) -> Vec<&'static Directive> {
+fn reset_unsupported(config: &mut Config) -> Vec<&'static Directive> {
     let default = Config::default();
     let in_vain: Vec<&Directive> = DIRECTIVES.iter().filter(|directive| directive.is_in_vain(config)).collect();
     for directive in &in_vain {

@@ -62,7 +62,7 @@ fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent) -> 
         file.put_all(directive.name(), lines_of(directive, config, &default), extent);
     }
     for Owned { name, lines, key } in owned {
-        let lines = file.put_known(name, lines, *key);
+        let lines = file.replace_matching(name, lines, *key);
         let lines = lines.into_iter().map(|words| Line { words, is_forced: true }).collect();
         file.put_all(name, lines, extent);
     }
@@ -78,7 +78,7 @@ pub(super) fn lines_of(directive: &Directive, config: &Config, default: &Config)
 struct OldFile {
     lines: Vec<Vec<u8>>,
     /// For each directive in the file, the indexes of its lines that have not been reused yet.
-    places: Vec<(Text, VecDeque<usize>)>,
+    line_indexes: Vec<(Text, VecDeque<usize>)>,
     has_signature: bool,
 }
 
@@ -88,7 +88,7 @@ impl OldFile {
         if lines.last().is_some_and(Vec::is_empty) {
             lines.pop();
         }
-        let mut file = OldFile { lines: Vec::new(), places: Vec::new(), has_signature: false };
+        let mut file = OldFile { lines: Vec::new(), line_indexes: Vec::new(), has_signature: false };
         for (place, line) in lines.iter().enumerate() {
             file.has_signature |= line == SIGNATURE;
             if line.is_empty() || line[0] == b'#' {
@@ -99,25 +99,25 @@ impl OldFile {
                 && let Some(name) = words.first()
             {
                 let name = Directive::find(name).map_or(name.to_ascii_lowercase(), |known| known.name().into());
-                file.places_of(&name).push_back(place);
+                file.line_indexes_of(&name).push_back(place);
             }
         }
         file.lines = lines;
         file
     }
 
-    fn places_of(&mut self, name: &[u8]) -> &mut VecDeque<usize> {
-        let known = self.places.iter().position(|(known, _)| **known == *name);
+    fn line_indexes_of(&mut self, name: &[u8]) -> &mut VecDeque<usize> {
+        let known = self.line_indexes.iter().position(|(known, _)| **known == *name);
         let index = known.unwrap_or_else(|| {
-            self.places.push((Text::from(name), VecDeque::new()));
-            self.places.len() - 1
+            self.line_indexes.push((Text::from(name), VecDeque::new()));
+            self.line_indexes.len() - 1
         });
-        &mut self.places[index].1
+        &mut self.line_indexes[index].1
     }
 
     /// Replaces the old lines that have the same key as a new line, and blanks obsolete ones. Returns the new lines
     /// that replaced nothing.
-    fn put_known(&mut self, name: &str, lines: &[Vec<u8>], key: fn(usize) -> usize) -> Vec<Vec<u8>> {
+    fn replace_matching(&mut self, name: &str, lines: &[Vec<u8>], key: fn(usize) -> usize) -> Vec<Vec<u8>> {
         let subject = |line: &[u8], skipped: usize| {
             let mut words = split_words(line).unwrap_or_default().split_off(skipped);
             words.truncate(key(words.len()));
@@ -128,7 +128,7 @@ impl OldFile {
             return lines.to_vec();
         }
         let mut left = lines.to_vec();
-        for place in std::mem::take(self.places_of(name.as_bytes())) {
+        for place in std::mem::take(self.line_indexes_of(name.as_bytes())) {
             let old = subject(&self.lines[place], 1);
             let found = left.iter().position(|line| subject(line, 0) == old);
             self.lines[place] =
@@ -141,16 +141,16 @@ impl OldFile {
     fn put_all(&mut self, name: &str, lines: Vec<Line>, extent: Extent) {
         // If the file has any line of this directive, all its lines must be written, because together they form the
         // value.
-        let is_present = !self.places_of(name.as_bytes()).is_empty();
+        let is_present = !self.line_indexes_of(name.as_bytes()).is_empty();
         for line in lines {
             let text = [name.as_bytes(), &line.words].join(&b' ');
-            match self.places_of(name.as_bytes()).pop_front() {
+            match self.line_indexes_of(name.as_bytes()).pop_front() {
                 Some(place) => self.lines[place] = text,
                 None if line.is_forced || is_present || extent == Extent::All => self.append(text),
                 None => {}
             }
         }
-        for place in std::mem::take(self.places_of(name.as_bytes())) {
+        for place in std::mem::take(self.line_indexes_of(name.as_bytes())) {
             self.lines[place].clear();
         }
     }

@@ -17,9 +17,9 @@ use spill::{Extent, Spill};
 
 /// The minimum size of a pooled buffer. Each message to a replica or subscriber allocates a smaller buffer, and such
 /// buffers would otherwise fill the pool.
-const LENT_MIN: usize = 1024;
+const POOLED_BYTES_MIN: usize = 1024;
 /// The maximum size of a buffer that is pooled and reused across clients.
-const LENT_MAX: usize = 16 * 1024;
+const POOLED_BYTES_MAX: usize = 16 * 1024;
 /// When more than this many bytes of the tail buffer have been sent, the buffer moves into the queue of pieces, and is
 /// freed once it is fully sent. Unsent bytes therefore never need to be shifted.
 const SENT_MAX: usize = 64 * 1024;
@@ -218,12 +218,12 @@ impl Output {
         } else {
             self.queued + self.long_pieces().map(LongReply::memory_bytes).sum::<usize>()
         };
-        self.tail.capacity().saturating_sub(LENT_MAX) + 32 * self.pieces.len() + pieces
+        self.tail.capacity().saturating_sub(POOLED_BYTES_MAX) + 32 * self.pieces.len() + pieces
     }
 
     /// Like `memory_bytes`, including a buffer borrowed from the pool.
     pub fn allocated_bytes(&self) -> usize {
-        self.memory_bytes() + self.tail.capacity().min(LENT_MAX)
+        self.memory_bytes() + self.tail.capacity().min(POOLED_BYTES_MAX)
     }
 
     /// The memory that dropping this output would free, excluding shared strings.
@@ -256,7 +256,7 @@ impl Output {
     /// The size that output buffer limits apply to: the unsent bytes, or zero if they fit in one pooled buffer.
     #[inline]
     pub fn limited_bytes(&self) -> usize {
-        if self.long_replies == 0 && self.len() <= LENT_MAX { 0 } else { self.len() }
+        if self.long_replies == 0 && self.len() <= POOLED_BYTES_MAX { 0 } else { self.len() }
     }
 
     /// Makes the empty, pooled `buffer` this output's tail buffer, unless it already has one. Buffers are pooled so
@@ -280,7 +280,7 @@ impl Output {
         }
         let mut buffer = std::mem::take(&mut self.tail);
         buffer.clear();
-        (buffer.capacity() >= LENT_MIN).then_some(buffer)
+        (buffer.capacity() >= POOLED_BYTES_MIN).then_some(buffer)
     }
 
     /// Appends a long value without copying it.
@@ -524,7 +524,7 @@ mod tests {
         assert_eq!(out.to_vec(), b"z!");
         out.advance(2);
         assert!(out.is_empty() && out.reclaim().is_none(), "an undersized buffer is freed");
-        out.lend(Vec::with_capacity(LENT_MIN));
+        out.lend(Vec::with_capacity(POOLED_BYTES_MIN));
         assert!(out.reclaim().is_some() && out.reclaim().is_none());
     }
 

@@ -173,14 +173,14 @@ thread_local! {
     /// publish them.
     static IS_READER: Cell<bool> = const { Cell::new(false) };
     /// The part of this thread's net allocations that `used_memory` excludes.
-    static ELSEWHERE: Cell<i64> = const { Cell::new(0) };
+    static EXCLUDED_BYTES: Cell<i64> = const { Cell::new(0) };
     /// Whether a simulator runs on this thread. If so, memory accounting stays local to the thread, because simulators
     /// on different threads must not affect each other.
     static IS_SIMULATOR: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The net allocations that other threads have published, including memory transferred between threads.
-static OTHERS: AtomicI64 = AtomicI64::new(0);
+static OTHER_THREADS_BYTES: AtomicI64 = AtomicI64::new(0);
 
 #[cfg(not(any(miri, fuzzing)))]
 #[cold]
@@ -262,7 +262,7 @@ fn publish(balance: i64) {
         return;
     }
     PUBLISHED.with(|published| {
-        OTHERS.fetch_add(balance - published.get(), Ordering::Relaxed);
+        OTHER_THREADS_BYTES.fetch_add(balance - published.get(), Ordering::Relaxed);
         published.set(balance);
     });
 }
@@ -271,15 +271,15 @@ fn publish(balance: i64) {
 /// is allocated but untouched, and therefore not resident.
 pub fn set_aside(bytes: i64) {
     if IS_SIMULATOR.get() {
-        return ELSEWHERE.set(ELSEWHERE.get() + bytes);
+        return EXCLUDED_BYTES.set(EXCLUDED_BYTES.get() + bytes);
     }
-    OTHERS.fetch_sub(bytes, Ordering::Relaxed);
+    OTHER_THREADS_BYTES.fetch_sub(bytes, Ordering::Relaxed);
 }
 
 /// The bytes in use by the program: this thread's net allocations, plus those that other threads have published.
 #[inline]
 pub fn used_memory() -> usize {
-    (thread_balance() - ELSEWHERE.get() + OTHERS.load(Ordering::Relaxed)).max(0) as usize
+    (thread_balance() - EXCLUDED_BYTES.get() + OTHER_THREADS_BYTES.load(Ordering::Relaxed)).max(0) as usize
 }
 
 /// Runs `work`. Returns its result, and the net number of bytes that this thread allocated meanwhile.
@@ -294,12 +294,12 @@ pub fn measure<T>(work: impl FnOnce() -> T) -> (T, i64) {
 /// to restore each node's usage.
 pub fn count_from(bytes: i64) {
     IS_SIMULATOR.set(true);
-    ELSEWHERE.set(thread_balance() - bytes);
+    EXCLUDED_BYTES.set(thread_balance() - bytes);
 }
 
 /// This thread's balance since `count_from`.
 pub fn counted() -> i64 {
-    thread_balance() - ELSEWHERE.get()
+    thread_balance() - EXCLUDED_BYTES.get()
 }
 
 /// What jemalloc itself reports, for INFO and MEMORY STATS.

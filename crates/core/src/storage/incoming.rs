@@ -26,7 +26,7 @@ pub struct Incoming {
     filled: usize,
     argument_len: usize,
     /// The unfilled capacity that is excluded from `used_memory`.
-    aside: usize,
+    excluded_bytes: usize,
     is_prefetched: bool,
 }
 
@@ -43,10 +43,10 @@ impl Incoming {
             trailer: trailer.to_vec(),
             filled: beginning.len(),
             argument_len,
-            aside: 0,
+            excluded_bytes: 0,
             is_prefetched: false,
         };
-        incoming.count_aside();
+        incoming.update_excluded_bytes();
         incoming
     }
 
@@ -67,8 +67,8 @@ impl Incoming {
         // Reserve here: capacity allocated on another thread would briefly count as used memory, and could cause
         // eviction.
         self.reserve();
-        self.count_aside();
-        let placeholder = Incoming { bytes: Vec::new(), trailer: Vec::new(), aside: 0, ..*self };
+        self.update_excluded_bytes();
+        let placeholder = Incoming { bytes: Vec::new(), trailer: Vec::new(), excluded_bytes: 0, ..*self };
         std::mem::replace(self, placeholder)
     }
 
@@ -81,7 +81,7 @@ impl Incoming {
             read(line_end).inspect(|&count| self.trailer.extend_from_slice(&line_end[..count]))?
         } else {
             self.bytes.resize(self.bytes.len().max(filled + space), 0);
-            self.count_aside();
+            self.update_excluded_bytes();
             read(&mut self.bytes[filled..filled + space])?.min(space)
         };
         self.filled += count;
@@ -103,7 +103,7 @@ impl Incoming {
         }
         let trailer = &mut [0; TRAILER_MAX][..if self.filled + space >= self.argument_len { TRAILER_MAX } else { 0 }];
         let result = read(&mut self.bytes, space, trailer);
-        self.count_aside();
+        self.update_excluded_bytes();
         let count = result?;
         self.trailer.extend_from_slice(&trailer[..count.saturating_sub(space)]);
         self.filled += count;
@@ -120,10 +120,10 @@ impl Incoming {
         missing.min(SPACE_MAX).min(self.bytes.capacity().saturating_sub(self.filled))
     }
 
-    fn count_aside(&mut self) {
+    fn update_excluded_bytes(&mut self) {
         let now = self.bytes.capacity() - self.bytes.len();
-        alloc::set_aside(now as i64 - self.aside as i64);
-        self.aside = now;
+        alloc::set_aside(now as i64 - self.excluded_bytes as i64);
+        self.excluded_bytes = now;
     }
 
     /// The complete argument, and the bytes that followed its line end.
@@ -137,7 +137,7 @@ impl Drop for Incoming {
     fn drop(&mut self) {
         // Free the buffer first, so that the main thread never counts its unfilled capacity as used memory.
         self.bytes = Vec::new();
-        alloc::set_aside(-(self.aside as i64));
+        alloc::set_aside(-(self.excluded_bytes as i64));
     }
 }
 
@@ -164,7 +164,7 @@ mod tests {
                 (moves, moved, place) = (moves + 1, moved + incoming.len(), incoming.bytes.as_ptr());
             }
             if cfg!(not(any(miri, fuzzing))) {
-                let counted = alloc::thread_balance() as usize - before - incoming.aside;
+                let counted = alloc::thread_balance() as usize - before - incoming.excluded_bytes;
                 assert!(counted <= incoming.len() + FIRST_MAX, "{counted} bytes for {}", incoming.len());
             }
         }
@@ -202,7 +202,7 @@ mod tests {
     fn memory_set_aside_comes_back_when_nothing_more_is_read() {
         let mut incoming = Incoming::new(&[b'x'; FIRST_MAX], 100 << 20);
         let _ = incoming.read(|_| Err::<usize, ()>(()));
-        assert!(incoming.aside >= (99 << 20) - SPACE_MAX - 2 && incoming.len() == FIRST_MAX);
+        assert!(incoming.excluded_bytes >= (99 << 20) - SPACE_MAX - 2 && incoming.len() == FIRST_MAX);
         drop(incoming);
     }
 }

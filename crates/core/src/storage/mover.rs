@@ -59,15 +59,15 @@ impl Mover {
     }
 
     /// Whether to move an allocation out of this run. The allocation itself is not read, which avoids a cache miss.
-    pub(super) fn is_worth_it(&mut self, run: Run) -> bool {
-        let is_worth_it = self.of_everything || self.is_sparse(run);
-        if is_worth_it {
+    pub(super) fn should_relocate(&mut self, run: Run) -> bool {
+        let should_relocate = self.of_everything || self.is_sparse(run);
+        if should_relocate {
             self.moved += 1;
             self.moved_bytes += (run.bytes / run.places.max(1)) as u64;
         } else {
             self.stayed += 1;
         }
-        is_worth_it
+        should_relocate
     }
 
     fn is_sparse(&mut self, run: Run) -> bool {
@@ -76,7 +76,7 @@ impl Mover {
             return false;
         }
         let percent = (run.places - run.free) * 100 / run.places;
-        let average = &mut self.full[place_of(run.bytes / run.places)];
+        let average = &mut self.full[size_class_of(run.bytes / run.places)];
         *average = *average - *average / WEIGHT + percent as u32;
         percent < FULL_PERCENT && percent as u32 <= *average / WEIGHT
     }
@@ -89,7 +89,7 @@ impl Mover {
     pub(super) unsafe fn relocate(&mut self, pointer: NonNull<u8>, layout: Layout) -> NonNull<u8> {
         // SAFETY: the caller's allocation is live.
         let [run] = unsafe { runs_of(&[pointer.addr().get()]) };
-        if !self.is_worth_it(run) {
+        if !self.should_relocate(run) {
             return pointer;
         }
         // SAFETY: as the caller promises.
@@ -135,7 +135,7 @@ impl Mover {
 
 /// The index of the moving average for an allocation of this size. There are four size classes per doubling, and fewer
 /// below 64 bytes.
-fn place_of(bytes: usize) -> usize {
+fn size_class_of(bytes: usize) -> usize {
     let last = bytes.max(8) - 1;
     let doubling = last.ilog2() as usize;
     (doubling * 4 + (last >> (doubling - 2) & 3)).min(SIZES - 1)

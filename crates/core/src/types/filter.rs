@@ -142,27 +142,27 @@ impl Parser<'_> {
             let is_negative = first == b'-' && !self.has_value && self.left.get(1).is_some_and(u8::is_ascii_digit);
             match first {
                 b'(' => {
-                    self.step_over(1);
+                    self.advance(1);
                     if self.has_value {
-                        return self.misfit();
+                        return self.syntax_error();
                     }
                     self.waiting.push(Operator::Open);
                 }
                 b')' => {
-                    self.step_over(1);
+                    self.advance(1);
                     if !self.has_value {
-                        return self.misfit();
+                        return self.syntax_error();
                     }
                     self.apply_down_to(1);
                     if self.waiting.pop().is_none() {
-                        return self.misfit();
+                        return self.syntax_error();
                     }
                 }
                 b'.' => {
                     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
                     let len = self.left[1..].iter().take_while(|byte| is_name(byte)).count();
                     let name = self.left[1..=len].to_vec();
-                    self.step_over(len + 1);
+                    self.advance(len + 1);
                     self.push(Step::Attribute(name))?;
                 }
                 b'[' => {
@@ -178,22 +178,22 @@ impl Parser<'_> {
                     self.push(Step::Constant(value))?;
                 }
                 _ if self.left.starts_with(b"null") => {
-                    self.step_over(4);
+                    self.advance(4);
                     self.push(Step::Constant(Value::Null))?;
                 }
                 _ => self.operator()?,
             }
         }
         self.apply_down_to(1);
-        if self.has_value && self.waiting.is_empty() { Some(()) } else { self.misfit() }
+        if self.has_value && self.waiting.is_empty() { Some(()) } else { self.syntax_error() }
     }
 
-    fn misfit<T>(&mut self) -> Option<T> {
+    fn syntax_error<T>(&mut self) -> Option<T> {
         self.left = &[];
         None
     }
 
-    fn step_over(&mut self, bytes: usize) {
+    fn advance(&mut self, bytes: usize) {
         self.left = &self.left[bytes..];
     }
 
@@ -203,7 +203,7 @@ impl Parser<'_> {
 
     fn push(&mut self, value: Step) -> Option<()> {
         if self.has_value {
-            return self.misfit();
+            return self.syntax_error();
         }
         self.has_value = true;
         self.steps.push(value);
@@ -222,13 +222,13 @@ impl Parser<'_> {
             // The whole word is consumed before it is checked against the known operators.
             let is_part = |byte: &u8| byte.is_ascii_alphabetic() || !byte.is_ascii() || b"+-*%/!<>=|&".contains(byte);
             let len = self.left.iter().take_while(|byte| is_part(byte)).count();
-            self.step_over(len);
+            self.advance(len);
             return None;
         };
-        self.step_over(text.len());
+        self.advance(text.len());
         // Negation is a prefix operator; all others follow a value.
         if (operator == Operator::Not) == self.has_value {
-            return self.misfit();
+            return self.syntax_error();
         }
         match operator {
             Operator::Not => {}
@@ -249,7 +249,7 @@ impl Parser<'_> {
                 let mut bytes = self.left[1..].iter();
                 loop {
                     match bytes.next() {
-                        None => return self.misfit(),
+                        None => return self.syntax_error(),
                         Some(byte) if byte == quote => break,
                         Some(b'\\') => match bytes.next() {
                             Some(byte @ (b'"' | b'\'' | b'\\')) => text.push(*byte),
@@ -257,7 +257,7 @@ impl Parser<'_> {
                             Some(b'r') => text.push(b'\r'),
                             Some(b't') => text.push(b'\t'),
                             Some(byte) => text.extend_from_slice(&[b'\\', *byte]),
-                            None => return self.misfit(),
+                            None => return self.syntax_error(),
                         },
                         Some(byte) => text.push(*byte),
                     }
@@ -267,7 +267,7 @@ impl Parser<'_> {
             }
             _ => {
                 let (number, len) = number(self.left)?;
-                self.step_over(len);
+                self.advance(len);
                 Some(Value::Number(number))
             }
         }
@@ -275,7 +275,7 @@ impl Parser<'_> {
 
     /// Parses a list of literals, such as `[1, "a"]`.
     fn list(&mut self) -> Option<Value<'static>> {
-        self.step_over(1);
+        self.advance(1);
         let mut items = Vec::new();
         loop {
             self.skip_space();
@@ -287,12 +287,12 @@ impl Parser<'_> {
             }
             self.skip_space();
             match self.left.first() {
-                Some(b',') => self.step_over(1),
+                Some(b',') => self.advance(1),
                 Some(b']') => break,
                 _ => return None,
             }
         }
-        self.step_over(1);
+        self.advance(1);
         Some(Value::List(items))
     }
 }

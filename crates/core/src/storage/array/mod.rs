@@ -115,7 +115,7 @@ impl Array {
     }
 
     #[inline]
-    fn place_of(&self, index: u64) -> (u64, usize) {
+    fn slice_and_offset(&self, index: u64) -> (u64, usize) {
         let size = u64::from(self.slice_size);
         (index / size, (index % size) as usize)
     }
@@ -123,7 +123,7 @@ impl Array {
     /// The element of an index.
     #[inline]
     pub fn get(&self, index: u64) -> Option<Item<'_>> {
-        let (number, place) = self.place_of(index);
+        let (number, place) = self.slice_and_offset(index);
         self.slices.get(&number)?.get(place)?.read()
     }
 
@@ -137,7 +137,7 @@ impl Array {
 
     fn put(&mut self, index: u64, cell: Cell, limits: SliceLimits) -> bool {
         assert!(index <= INDEX_MAX);
-        let (number, place) = self.place_of(index);
+        let (number, place) = self.slice_and_offset(index);
         if let Some(bytes) = cell.heap_bytes() {
             (self.long, self.long_bytes) = (self.long + 1, self.long_bytes + bytes as u64);
         }
@@ -160,7 +160,7 @@ impl Array {
 
     /// Removes the element of an index. False if there is none.
     pub fn remove(&mut self, index: u64, limits: SliceLimits) -> bool {
-        let (number, place) = self.place_of(index);
+        let (number, place) = self.slice_and_offset(index);
         if self.slices.get(&number).is_none_or(|slice| slice.get(place).is_none()) {
             return false;
         }
@@ -179,8 +179,8 @@ impl Array {
     /// Removes the elements of these indexes. Returns how many there were.
     pub fn remove_range(&mut self, indexes: RangeInclusive<u64>, limits: SliceLimits) -> u64 {
         let before = self.count;
-        let (first, first_place) = self.place_of(*indexes.start());
-        let (last, last_place) = self.place_of(*indexes.end());
+        let (first, first_place) = self.slice_and_offset(*indexes.start());
+        let (last, last_place) = self.slice_and_offset(*indexes.end());
         let (mut next, size) = (Some(first), self.slice_size as usize);
         while let Some(from) = next.filter(|from| *from <= last) {
             let Some((&number, slice)) = self.slices.iter_from(Bound::Included(&from)).next() else { break };
@@ -218,8 +218,8 @@ impl Array {
         order: Order,
         mut visit: impl FnMut(u64, Item<'_>) -> ControlFlow<()>,
     ) {
-        let (first, first_place) = self.place_of(*indexes.start());
-        let (last, last_place) = self.place_of(*indexes.end());
+        let (first, first_place) = self.slice_and_offset(*indexes.start());
+        let (last, last_place) = self.slice_and_offset(*indexes.end());
         let size = u64::from(self.slice_size);
         let places = |number: u64| {
             let from = if number == first { first_place } else { 0 };
@@ -258,7 +258,7 @@ impl Array {
     pub fn keep_only(&mut self, indexes: impl Iterator<Item = u64>, limits: SliceLimits) {
         let mut kept = Array::new(self.slice_size);
         for index in indexes {
-            let (number, place) = self.place_of(index);
+            let (number, place) = self.slice_and_offset(index);
             if let Some(cell) = self.slices.get(&number).and_then(|slice| slice.get(place)) {
                 kept.put(kept.count, cell.clone(), limits);
             }

@@ -15,7 +15,7 @@ pub struct SliceLimits {
 }
 
 /// The capacity of a new sparse slice.
-const SPARSE_ROOM: usize = 4;
+const SPARSE_CAPACITY: usize = 4;
 /// The minimum number of cells in a dense slice's window.
 const WINDOW_MIN: usize = 8;
 
@@ -65,7 +65,7 @@ impl Slice {
                 Ok(at) => return Some(std::mem::replace(&mut items[at].1, cell)),
                 Err(at) if items.len() < limits.sparse_max => {
                     if items.len() == items.capacity() {
-                        let room = (items.len() * 2).clamp(SPARSE_ROOM, limits.sparse_max.max(SPARSE_ROOM));
+                        let room = (items.len() * 2).clamp(SPARSE_CAPACITY, limits.sparse_max.max(SPARSE_CAPACITY));
                         items.reserve_exact(room - items.len());
                     }
                     items.insert(at, (place as u16, cell));

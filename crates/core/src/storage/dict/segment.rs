@@ -97,10 +97,10 @@ impl Segment for DictSegment {
 impl DictSegment {
     /// A segment without entries.
     pub fn new() -> DictSegment {
-        DictSegment::with_room(0, 0)
+        DictSegment::with_capacity(0, 0)
     }
 
-    fn with_room(count: usize, entries_bytes: usize) -> DictSegment {
+    fn with_capacity(count: usize, entries_bytes: usize) -> DictSegment {
         let (capacity, slots) = shape_for(count, entries_bytes, SLACK);
         let mut segment = DictSegment { block: Block::zeroed(capacity) };
         set_slots(segment.block.bytes_mut(), slots);
@@ -255,12 +255,12 @@ impl DictSegment {
             counts[usize::from(side)] += 1;
             sizes[usize::from(side)] += view.entry_range(index).len();
         }
-        let mut halves = [0, 1].map(|side: usize| DictSegment::with_room(counts[side], sizes[side]));
+        let mut halves = [0, 1].map(|side: usize| DictSegment::with_capacity(counts[side], sizes[side]));
         for (index, &side) in sides.iter().enumerate() {
             halves[usize::from(side)].push_packed(view.bytes[HEAD + index], view.entry_bytes(index));
         }
         let [low, high] = halves;
-        self.become_moved(low);
+        self.replace_with_moved(low);
         high
     }
 
@@ -367,11 +367,11 @@ impl DictSegment {
         let entries = &view.bytes[view.entries_at()..][..end];
         let parts = [(&head[..], HEAD), (tags, slots), (offsets, 2 * slots), (entries, end)];
         let new = DictSegment { block: Block::of_parts(capacity, &parts) };
-        self.become_moved(new);
+        self.replace_with_moved(new);
     }
 
     /// Replaces `self` with `new`, which has already taken over this segment's references to out-of-line entries.
-    fn become_moved(&mut self, new: DictSegment) {
+    fn replace_with_moved(&mut self, new: DictSegment) {
         set_large(self.block.bytes_mut(), 0);
         *self = new;
     }

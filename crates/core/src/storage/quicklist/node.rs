@@ -23,7 +23,7 @@ impl Node {
             return Node::Plain(Shared::new(value.to_vec()));
         }
         let element = Element::from_text(value);
-        let mut bytes = NodeBytes::with_room(listpack::EMPTY.len() + listpack::entry_bytes(element));
+        let mut bytes = NodeBytes::with_capacity(listpack::EMPTY.len() + listpack::entry_bytes(element));
         listpack::clear(&mut bytes);
         listpack::push_back(&mut bytes, element);
         Node::Packed { bytes, count: 1 }
@@ -231,7 +231,7 @@ pub(super) struct NodeBytes {
 }
 
 impl NodeBytes {
-    fn with_room(len: usize) -> NodeBytes {
+    fn with_capacity(len: usize) -> NodeBytes {
         NodeBytes { buf: Vec::with_capacity(capacity_for(len)), start: 0 }
     }
 
@@ -258,7 +258,7 @@ impl NodeBytes {
 
 impl Clone for NodeBytes {
     fn clone(&self) -> NodeBytes {
-        let mut copy = NodeBytes::with_room(self.len());
+        let mut copy = NodeBytes::with_capacity(self.len());
         copy.buf.extend_from_slice(self.bytes());
         copy
     }

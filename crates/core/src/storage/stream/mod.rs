@@ -182,7 +182,7 @@ impl Stream {
         let found = node.entries(first).take_while(|entry| entry.id <= id).find(|entry| entry.id == id);
         let Some(entry) = found.filter(|entry| !entry.is_deleted) else { return false };
         let at = entry.at;
-        self.delete_places(first, &[at]);
+        self.delete_at_offsets(first, &[at]);
         true
     }
 
@@ -281,12 +281,12 @@ impl Stream {
         if trim.references == References::Delete {
             doomed.into_iter().for_each(|id| self.forget_references(id));
         }
-        self.delete_places(first, &places);
+        self.delete_at_offsets(first, &places);
         places.len() as u64
     }
 
     /// Deletes the entries at these offsets of a node. Removes the node if no entry remains.
-    fn delete_places(&mut self, first: StreamId, places: &[usize]) {
+    fn delete_at_offsets(&mut self, first: StreamId, places: &[usize]) {
         if self.nodes.get_mut(&first).map(|node| node.delete(places)) == Some(0) {
             self.nodes.remove(&first);
         }

@@ -29,7 +29,7 @@ impl Table {
             for (slot, run) in bucket.slots.iter_mut().zip(unsafe { runs_of(&addresses) }) {
                 let Some(raw) = slot else { continue };
                 let moved_before = mover.moved;
-                if mover.is_worth_it(run) {
+                if mover.should_relocate(run) {
                     *raw = entry::relocate(*raw);
                 }
                 // SAFETY: the slot holds a live entry, and is held exclusively as the segment is.
@@ -41,7 +41,7 @@ impl Table {
                 *if is_moved { &mut mover.keys_moved } else { &mut mover.keys_stayed } += 1;
             }
         }
-        self.cursor_behind(hash, segment, depth, index)
+        self.cursor_after(hash, segment, depth, index)
     }
 
     /// Continues defragmenting a large value. Returns the position to resume from, or None if the value is finished.

@@ -88,11 +88,11 @@ impl Table {
             }
             index = if index + 1 == buckets { 0 } else { index + 1 };
         }
-        self.cursor_behind(hash, segment, depth, home)
+        self.cursor_after(hash, segment, depth, home)
     }
 
     /// The cursor of the bucket after `home` in the segment that covers `hash`, or 0 at the end of the table.
-    pub(super) fn cursor_behind(&self, hash: u64, segment: SegmentPtr, depth: u32, home: usize) -> u64 {
+    pub(super) fn cursor_after(&self, hash: u64, segment: SegmentPtr, depth: u32, home: usize) -> u64 {
         let buckets = usize::from(segment.buckets());
         // Compute the first hash of the next bucket. It lies (`home` + 1) / `buckets` of the way into the segment's
         // hash range, rounded up.

@@ -269,7 +269,7 @@ impl VectorSet {
         let (mut chosen, mut passed_over) = (Vec::with_capacity(self.m), Vec::new());
         let mut left = DISTANCES_MAX;
         for &one in near.iter().take(CHOICES) {
-            if chosen.len() == self.m || !self.has_room(id, level) {
+            if chosen.len() == self.m || !self.has_free_link(id, level) {
                 break;
             }
             let vector = self.vectors.get(one.id());
@@ -281,7 +281,7 @@ impl VectorSet {
             }
         }
         for one in passed_over {
-            if chosen.len() == self.m || !self.has_room(id, level) {
+            if chosen.len() == self.m || !self.has_free_link(id, level) {
                 break;
             }
             if self.make_link(id, one, level, &mut left) {
@@ -316,7 +316,7 @@ impl VectorSet {
         if self.neighbours(id, level).contains(&to.id()) {
             return true;
         }
-        if self.has_room(to.id(), level) {
+        if self.has_free_link(to.id(), level) {
             self.link(id, to.id(), level);
             return true;
         }
@@ -336,13 +336,13 @@ impl VectorSet {
         let is_left_alone = !has_others(&&given_up);
         self.unlink(to.id(), given_up.id(), level);
         self.link(id, to.id(), level);
-        if is_left_alone && self.has_room(id, level) && !self.neighbours(id, level).contains(&given_up.id()) {
+        if is_left_alone && self.has_free_link(id, level) && !self.neighbours(id, level).contains(&given_up.id()) {
             self.link(id, given_up.id(), level);
         }
         true
     }
 
-    fn has_room(&self, id: u32, level: usize) -> bool {
+    fn has_free_link(&self, id: u32, level: usize) -> bool {
         self.links(id, level).last() == Some(&NONE)
     }
 
@@ -378,11 +378,12 @@ impl VectorSet {
             for (at, &orphan) in orphans.iter().enumerate() {
                 let vector = self.vectors.get(orphan);
                 let others = orphans.iter().cycle().skip(at + 1).take(REPAIR_CHOICES.min(orphans.len() - 1));
-                let can_link =
-                    |other: &&u32| self.has_room(**other, level) && !self.neighbours(orphan, level).contains(other);
+                let can_link = |other: &&u32| {
+                    self.has_free_link(**other, level) && !self.neighbours(orphan, level).contains(other)
+                };
                 let near = |&other: &u32| Near::new(self.distance_to(vector, other), other);
                 let nearest = others.filter(can_link).map(near).min();
-                if let Some(nearest) = nearest.filter(|_| self.has_room(orphan, level)) {
+                if let Some(nearest) = nearest.filter(|_| self.has_free_link(orphan, level)) {
                     self.link(orphan, nearest.id(), level);
                 }
             }

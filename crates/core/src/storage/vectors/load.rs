@@ -97,7 +97,7 @@ impl Loader {
             }
         }
         if pairs != 0 {
-            set.drop_lone_links();
+            set.drop_one_way_links();
         }
         set.added = self.greatest.max(set.len() as u64);
         Some(self.set)
@@ -114,7 +114,7 @@ fn mix(salt: u64, low: u32, high: u32, level: usize) -> u128 {
 
 impl VectorSet {
     /// Removes links that have no reverse link. Each element's links must be sorted.
-    fn drop_lone_links(&mut self) {
+    fn drop_one_way_links(&mut self) {
         for id in 0..self.len() as u32 {
             for level in 0..=self.level(id) {
                 let has_counterpart = |&other: &u32| self.neighbours(other, level).binary_search(&id).is_ok();

@@ -64,7 +64,7 @@ pub fn compare(a: (f64, &[u8]), b: (f64, &[u8])) -> Ordering {
 impl ScoreLeaf {
     /// A leaf without members.
     pub fn new() -> ScoreLeaf {
-        ScoreLeaf::with_room(0, 0, 4)
+        ScoreLeaf::with_capacity(0, 0, 4)
     }
 
     /// A leaf of as many of these ascending members as fit.
@@ -77,14 +77,14 @@ impl ScoreLeaf {
             }
             (count, bytes, width) = (count + 1, bytes + member_bytes, if is_narrow(score) { width } else { 8 });
         }
-        let mut leaf = ScoreLeaf::with_room(count, bytes, width);
+        let mut leaf = ScoreLeaf::with_capacity(count, bytes, width);
         for (index, &(score, member)) in members[..count].iter().enumerate() {
             assert!(leaf.insert(index, score, member), "the leaf was sized for these members");
         }
         leaf
     }
 
-    fn with_room(count: usize, members_bytes: usize, width: usize) -> ScoreLeaf {
+    fn with_capacity(count: usize, members_bytes: usize, width: usize) -> ScoreLeaf {
         let slots_min = count.max(1);
         let per_slot = width + 2;
         let capacity = capacity_for(HEAD + per_slot * slots_min + members_bytes);
@@ -193,7 +193,7 @@ impl ScoreLeaf {
         if is_wide || is_tight {
             let width = if is_narrow(score) { 4 } else { 8 };
             let new = gather(&[(view, 0..count)], 1, member_bytes, width);
-            self.become_moved(new);
+            self.replace_with_moved(new);
         }
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
@@ -245,7 +245,7 @@ impl ScoreLeaf {
         let needed = HEAD + (width + 2) * left.max(1) + view.end();
         if capacity_for(needed + needed / 2) < bytes.len() {
             let new = gather(&[(view, 0..left)], 0, 0, 4);
-            self.become_moved(new);
+            self.replace_with_moved(new);
         }
     }
 
@@ -265,7 +265,7 @@ impl ScoreLeaf {
         let view = self.view();
         let low = gather(&[(view, 0..index)], 0, 0, 4);
         let high = gather(&[(view, index..view.count())], 0, 0, 4);
-        self.become_moved(low);
+        self.replace_with_moved(low);
         high
     }
 
@@ -276,7 +276,7 @@ impl ScoreLeaf {
         let (a, b) = (self.view(), other.view());
         let new = gather(&[(a, 0..a.count()), (b, 0..b.count())], 0, 0, 4);
         other.block.bytes_mut()[7] = 0;
-        self.become_moved(new);
+        self.replace_with_moved(new);
     }
 
     /// Whether the leaf is empty enough to be merged with a neighbour.
@@ -293,7 +293,7 @@ impl ScoreLeaf {
     }
 
     /// Replaces `self` with `new`, which has already taken over this leaf's references to out-of-line members.
-    fn become_moved(&mut self, new: ScoreLeaf) {
+    fn replace_with_moved(&mut self, new: ScoreLeaf) {
         self.block.bytes_mut()[7] = 0;
         *self = new;
     }
@@ -338,7 +338,7 @@ fn gather(pieces: &[(View<'_>, Range<usize>)], more_members: usize, more_bytes: 
         let is_wide = view.width() == 8 && range.clone().any(|index| !is_narrow(view.score(index)));
         width = if is_wide { 8 } else { width };
     }
-    let mut leaf = ScoreLeaf::with_room(count + more_members, size + more_bytes, width);
+    let mut leaf = ScoreLeaf::with_capacity(count + more_members, size + more_bytes, width);
     let bytes = leaf.block.bytes_mut();
     let to = View::of(bytes);
     let (offsets, members) = (to.offsets_at(), to.members_at());

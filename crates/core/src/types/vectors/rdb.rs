@@ -20,7 +20,7 @@ const IS_PROJECTED: u64 = 1;
 const HAS_ATTRIBUTES: u64 = 2;
 /// A flag that Redis sets in an element's level field. It means that each list of links is followed by its worst
 /// (farthest) link.
-const TELLS_WORST: u64 = 1 << 24;
+const HAS_WORST_LINK: u64 = 1 << 24;
 
 pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {
     let shape = set.shape();
@@ -139,7 +139,7 @@ fn read_parameters(reader: &mut dyn FieldReader, m: usize) -> Result<Parameters,
             return Err("an element with more links than possible");
         }
         neighbours.push((0..count).map(|_| next(reader)).collect::<Result<Vec<u64>, &'static str>>()?);
-        if level & TELLS_WORST != 0 {
+        if level & HAS_WORST_LINK != 0 {
             next(reader)?;
         }
     }
