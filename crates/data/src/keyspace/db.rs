@@ -305,7 +305,7 @@ impl Db<'_> {
         keyspace.stats.evicted_keys += 1;
         keyspace.events.vanished(self.index, key, Vanished::Evicted);
         keyspace.events.notify(Notify::EVICTED, "evicted", key, self.index);
-        keyspace.events.touched_by_nobody(self.index, key);
+        keyspace.events.note_expired_or_evicted(self.index, key);
         keyspace.garbage.discard_entry(entry, keyspace.policy.lazyfree_lazy_eviction);
         true
     }
@@ -384,7 +384,7 @@ impl Db<'_> {
         events.notify(Notify::OVERWRITTEN, "overwritten", key, index);
         if entry.type_() != type_ {
             events.notify(Notify::TYPE_CHANGED, "type_changed", key, index);
-            if is_waited_for(type_) {
+            if is_blocking_type(type_) {
                 events.ready(index, key);
             }
         }
@@ -580,7 +580,7 @@ impl Db<'_> {
 }
 
 /// Whether blocking commands can wait for keys of this type.
-fn is_waited_for(type_: Type) -> bool {
+fn is_blocking_type(type_: Type) -> bool {
     matches!(type_, Type::List | Type::Zset | Type::Stream)
 }
 
@@ -604,14 +604,14 @@ fn announce_expired(stats: &mut KeyspaceStats, events: &mut super::Events, index
     stats.expired_keys += 1;
     events.vanished(index, key, Vanished::Expired);
     events.notify(Notify::EXPIRED, "expired", key, index);
-    events.touched_by_nobody(index, key);
+    events.note_expired_or_evicted(index, key);
 }
 
 /// Queues the events for a new key: the `new` notification, and a signal to blocked clients if they can wait for its
 /// type.
 fn announce_new(events: &mut super::Events, index: DbIndex, key: &[u8], type_: Type) {
     events.notify(Notify::NEW, "new", key, index);
-    if is_waited_for(type_) {
+    if is_blocking_type(type_) {
         events.ready(index, key);
     }
 }

@@ -150,7 +150,7 @@ impl Events {
     }
 
     /// Notes that a key, or a part of it, expired or was evicted.
-    pub(super) fn touched_by_nobody(&mut self, db: DbIndex, key: &[u8]) {
+    pub(super) fn note_expired_or_evicted(&mut self, db: DbIndex, key: &[u8]) {
         if self.track_touched {
             self.touched.push(Touched { db, key: key.to_vec(), by_client: false });
         }

@@ -59,18 +59,18 @@ pub struct Pool {
     /// The number of keys that may still be evicted before the next batch of samples is taken.
     pub(super) victims_left: usize,
     /// The next two sampling positions of each database, chosen in advance so that they can be prefetched.
-    places: Vec<[u64; 2]>,
+    sample_positions: Vec<[u64; 2]>,
     /// The victim's key, in a reused buffer.
     key: Vec<u8>,
 }
 
 impl Pool {
     /// Returns the next table position to sample in a non-empty database.
-    pub(super) fn next_place(&mut self, db: usize, table: &Table, rng: &mut Rng) -> u64 {
-        while self.places.len() <= db {
-            self.places.push([rng.next_u64(), rng.next_u64()]);
+    pub(super) fn next_sample_position(&mut self, db: usize, table: &Table, rng: &mut Rng) -> u64 {
+        while self.sample_positions.len() <= db {
+            self.sample_positions.push([rng.next_u64(), rng.next_u64()]);
         }
-        let [next, then] = &mut self.places[db];
+        let [next, then] = &mut self.sample_positions[db];
         let place = std::mem::replace(next, *then);
         table.prefetch_place(*next);
         *then = table.random_place(rng);
@@ -120,7 +120,7 @@ impl EvictionPolicy {
         }
     }
 
-    fn may_go(self, entry: EntryRef<'_>) -> bool {
+    fn is_evictable(self, entry: EntryRef<'_>) -> bool {
         !self.volatile_only || entry.expire_at().is_some()
     }
 }
@@ -156,7 +156,7 @@ impl Keyspace {
     fn evict_best(&mut self, policy: EvictionPolicy) -> bool {
         while let Some(best) = self.evict_pool.candidates.pop() {
             let found = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash);
-            let Some(entry) = found.filter(|&entry| policy.may_go(entry)) else { continue };
+            let Some(entry) = found.filter(|&entry| policy.is_evictable(entry)) else { continue };
             let score = policy.score(entry, &self.policy, self.now);
             if score < best.score {
                 // The key was accessed since it was sampled. Reinsert it with its current score, which may still be the
@@ -192,7 +192,7 @@ impl Keyspace {
             let enough = (wanted * 2 / 3).min(eligible);
             for _ in 0..table_attempts(db, eligible) {
                 db.table().sample_batch(db.table().random_place(&mut self.rng), wanted, |near, entry| {
-                    if policy.may_go(entry) {
+                    if policy.is_evictable(entry) {
                         seen += 1;
                         let hash = || self.hasher.hash_near(near, entry.key());
                         offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);

@@ -82,7 +82,7 @@ impl Db<'_> {
             events.vanished(index, key, Vanished::FieldExpired(name.clone()));
         }
         events.notify_subkeys(Notify::HASH, "hexpired", key, index, || expired);
-        events.touched_by_nobody(index, key);
+        events.note_expired_or_evicted(index, key);
         if is_empty {
             self.delete(key);
             self.keyspace.correct_removal(index, key, Cause::Expired);

@@ -20,8 +20,8 @@ const USES: u32 = 3;
 const MAIN: u32 = 4;
 const TICK_SHIFT: u32 = 3;
 const TICKS: u32 = (1 << 21) - 1;
-/// A queue's clock ticks each time 1/`TICKS_A_TURN` of all keys in the keyspace has entered that queue.
-const TICKS_A_TURN: usize = 1024;
+/// A queue's clock ticks each time 1/`TICKS_PER_TURNOVER` of all keys in the keyspace has entered that queue.
+const TICKS_PER_TURNOVER: usize = 1024;
 /// The small queue's share of all keys, in 65,536ths.
 const SMALL_SHARE: u32 = 65_536 / 10;
 /// The window of the moving average in `Queues::small_share`, in samples.
@@ -48,7 +48,7 @@ pub struct Queues {
     /// The small queue's share of the keys, estimated from samples, in 65,536ths.
     small_share: u32,
     /// The ghost queue: hashes of keys evicted from the small queue. Empty until the first eviction.
-    gone: Vec<u16>,
+    ghosts: Vec<u16>,
     /// The oldest sampled keys of each queue, the oldest last.
     oldest_small: Vec<Candidate>,
     oldest_main: Vec<Candidate>,
@@ -114,27 +114,27 @@ impl Queues {
 
     /// A key's index and fingerprint in the ghost queue.
     fn memory_of(&self, hash: u64) -> (usize, u16) {
-        (hash as usize & (self.gone.len() - 1), (hash >> 32) as u16 | 1)
+        (hash as usize & (self.ghosts.len() - 1), (hash >> 32) as u16 | 1)
     }
 
     fn is_remembered(&self, hash: u64) -> bool {
-        !self.gone.is_empty() && {
+        !self.ghosts.is_empty() && {
             let (place, what) = self.memory_of(hash);
-            self.gone[place] == what
+            self.ghosts[place] == what
         }
     }
 
     fn remember(&mut self, hash: u64, keys: usize) {
-        if self.gone.len() < keys {
-            self.gone = vec![0; keys.next_power_of_two()];
+        if self.ghosts.len() < keys {
+            self.ghosts = vec![0; keys.next_power_of_two()];
         }
         let (place, what) = self.memory_of(hash);
-        self.gone[place] = what;
+        self.ghosts[place] = what;
     }
 
     /// The memory of the ghost queue and the candidates, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        footprint::of_vec(&self.gone) + footprint::of_vec(&self.oldest_small) + footprint::of_vec(&self.oldest_main)
+        footprint::of_vec(&self.ghosts) + footprint::of_vec(&self.oldest_small) + footprint::of_vec(&self.oldest_main)
     }
 
     /// Clears the candidates, because keys have changed databases or their bits have changed meaning.
@@ -144,7 +144,7 @@ impl Queues {
     }
 
     /// Records a sampled key as an eviction candidate.
-    pub(super) fn meet(&mut self, bits: u32, db: DbIndex, hash: impl FnOnce() -> u64) {
+    pub(super) fn add_candidate(&mut self, bits: u32, db: DbIndex, hash: impl FnOnce() -> u64) {
         let is_main = bits & MAIN != 0;
         let met = if is_main { 0 } else { 65_536 / WEIGHT };
         self.small_share = self.small_share - self.small_share / WEIGHT + met;
@@ -157,7 +157,7 @@ impl Queues {
 
     #[inline]
     pub(super) fn pop_oldest(&mut self, keys: usize) -> Option<Oldest> {
-        self.tick_keys = keys / TICKS_A_TURN;
+        self.tick_keys = keys / TICKS_PER_TURNOVER;
         let is_small_due = self.small_share >= SMALL_SHARE && !self.oldest_small.is_empty();
         let is_small = is_small_due || self.oldest_main.is_empty();
         let oldest = if is_small { &mut self.oldest_small } else { &mut self.oldest_main };
@@ -166,7 +166,7 @@ impl Queues {
 
     /// Decides from the key's current access bits whether to evict it.
     #[inline]
-    pub(super) fn judge(&mut self, oldest: Oldest, bits: u32, may_grant: bool, keys: usize) -> Verdict {
+    pub(super) fn verdict_for(&mut self, oldest: Oldest, bits: u32, may_grant: bool, keys: usize) -> Verdict {
         let Oldest { candidate, is_small } = oldest;
         let clock = if is_small { &self.small } else { &self.main };
         if (bits & MAIN == 0) != is_small || clock.age(bits) < candidate.score {
@@ -197,7 +197,7 @@ impl Keyspace {
             let state = &mut self.dbs[usize::from(db.0)];
             let Some(entry) = state.table().get_by_hash(hash) else { continue };
             self.evict_pool.hold_key(entry.key());
-            match self.queues.judge(oldest, entry.lru(), grants < GRANTS_MAX, keys) {
+            match self.queues.verdict_for(oldest, entry.lru(), grants < GRANTS_MAX, keys) {
                 Verdict::Outdated => {}
                 Verdict::Keep(bits) => {
                     grants += 1;
@@ -213,10 +213,10 @@ impl Keyspace {
 
     fn sample_queues(&mut self, samples: usize) {
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
-            let place = self.evict_pool.next_place(index, db.table(), &mut self.rng);
+            let place = self.evict_pool.next_sample_position(index, db.table(), &mut self.rng);
             let queues = &mut self.queues;
             db.table().sample(place, samples, |entry| {
-                queues.meet(entry.lru(), DbIndex(index as u16), || db.table().hash(entry.key()));
+                queues.add_candidate(entry.lru(), DbIndex(index as u16), || db.table().hash(entry.key()));
             });
         }
     }

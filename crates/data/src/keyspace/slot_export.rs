@@ -31,7 +31,7 @@ pub(super) struct SlotWalk {
 }
 
 /// Whether `entry` has not expired. An expired key counts as absent, and its deletion is propagated separately.
-fn is_there(entry: EntryRef<'_>, now: i64) -> bool {
+fn is_live(entry: EntryRef<'_>, now: i64) -> bool {
     entry.expire_at().is_none_or(|at| at >= now)
 }
 
@@ -50,7 +50,7 @@ impl SlotWalk {
         }
         let SlotWalk { pieces, now, .. } = self;
         keys.visit_hash(hash, |entry| {
-            if is_there(entry, *now) {
+            if is_live(entry, *now) {
                 pieces.push(retention, db, entry);
             }
         });
@@ -89,7 +89,7 @@ impl Keyspace {
             }
             shown += entry.used() + entry.shared_bytes();
             of_this_step.push((db, hash));
-            if is_there(entry, *now) {
+            if is_live(entry, *now) {
                 pieces.push(&mut self.garbage.retention, DbIndex(db), entry);
             }
             true

@@ -62,7 +62,7 @@ impl Keyspace {
     /// Starts an import of these slots, which no other import may include. The keyspace must be ordered by slot.
     pub fn begin_arrival(&mut self, number: u64, slots: Vec<Slot>) {
         self.arrivals.by_slot.extend(slots.iter().map(|slot| (*slot, number)));
-        let dbs = self.dbs.iter().map(DbState::beside).collect();
+        let dbs = self.dbs.iter().map(DbState::for_import_into).collect();
         self.arrivals.all.insert(number, Arrival { slots, dbs });
     }
 

@@ -60,7 +60,7 @@ impl Keyspace {
         let db = DbIndex(db as u16);
         for key in &keys {
             self.db(db).delete_by(key, Freeing::Lazy);
-            self.events.touched_by_nobody(db, key);
+            self.events.note_expired_or_evicted(db, key);
         }
         Some((db, keys))
     }

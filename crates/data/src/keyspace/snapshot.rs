@@ -64,22 +64,22 @@ struct Part {
     /// The number that the database had when the snapshot began.
     db: DbIndex,
     /// Where the keys are now: the database's current number, or the retained database if it has been flushed since.
-    place: Place,
+    place: Location,
     cursor: u64,
 }
 
-enum Place {
+enum Location {
     At(DbIndex),
     /// The keys are in this database of the slot import with this number.
     Arriving(u64, DbIndex),
     Flushed(Box<DbState>, Charge),
 }
 
-impl Place {
+impl Location {
     /// Retains a removed database, whose memory no longer counts as data.
-    fn flushed(retention: &Retention, state: DbState) -> Place {
+    fn flushed(retention: &Retention, state: DbState) -> Location {
         let charge = retention.ledger().charge(Account::Snapshots, state.estimated_bytes());
-        Place::Flushed(Box::new(state), charge)
+        Location::Flushed(Box::new(state), charge)
     }
 }
 
@@ -121,9 +121,9 @@ impl SnapshotState {
     fn part_at(&mut self, db: DbIndex) -> Option<&mut Part> {
         let within = self.within;
         self.parts.iter_mut().find(|part| match part.place {
-            Place::At(at) => within.is_none() && at == db,
-            Place::Arriving(number, at) => within == Some(number) && at == db,
-            Place::Flushed(..) => false,
+            Location::At(at) => within.is_none() && at == db,
+            Location::Arriving(number, at) => within == Some(number) && at == db,
+            Location::Flushed(..) => false,
         })
     }
 
@@ -186,7 +186,7 @@ impl Keyspace {
             state.begin_snapshot();
             size.dbs.push((db, state.table().len(), state.expiring()));
             size.has_field_expiry |= state.with_expiring_fields() > 0;
-            snapshot.parts.push(Part { db, place: Place::At(db), cursor: 0 });
+            snapshot.parts.push(Part { db, place: Location::At(db), cursor: 0 });
         }
         // The scan starts with the last part, so reverse the parts to scan the databases in ascending order.
         snapshot.parts.reverse();
@@ -200,7 +200,7 @@ impl Keyspace {
                     Some(known) => (known.1, known.2) = (known.1 + keys, known.2 + expiring),
                     None => size.dbs.push((db, keys, expiring)),
                 }
-                snapshot.parts.push(Part { db, place: Place::Arriving(number, db), cursor: 0 });
+                snapshot.parts.push(Part { db, place: Location::Arriving(number, db), cursor: 0 });
             }
             size.dbs.sort_by_key(|(db, ..)| db.0);
         }
@@ -215,7 +215,7 @@ impl Keyspace {
 
     /// Immediately copies the keys of a slot import that the snapshot still needs.
     pub(super) fn end_snapshot_of_arrival(&mut self, number: u64) {
-        let is_of = |part: &Part| matches!(part.place, Place::Arriving(of, _) if of == number);
+        let is_of = |part: &Part| matches!(part.place, Location::Arriving(of, _) if of == number);
         while let Some(snapshot) = &mut self.snapshot
             && let Some(at) = snapshot.parts.iter().position(is_of)
         {
@@ -228,11 +228,11 @@ impl Keyspace {
     /// Takes ownership of `state`, a database of the aborted import `number`, if the snapshot still needs it. Otherwise
     /// returns `state` to the caller.
     pub(super) fn keep_arrived_for_snapshot(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
-        let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
+        let is_it = |part: &&mut Part| matches!(part.place, Location::Arriving(of, at) if (of, at) == (number, db));
         let Some(part) = self.snapshot.as_mut().and_then(|snapshot| snapshot.parts.iter_mut().find(is_it)) else {
             return Some(state);
         };
-        part.place = Place::flushed(&self.garbage.retention, state);
+        part.place = Location::flushed(&self.garbage.retention, state);
         None
     }
 
@@ -245,11 +245,11 @@ impl Keyspace {
         let SnapshotState { parts, pieces, discarding, .. } = &mut **snapshot;
         if let Some(Part { db, place, cursor }) = parts.last_mut() {
             let state = match place {
-                Place::At(at) => Some(&mut self.dbs[usize::from(at.0)]),
-                Place::Arriving(number, at) => Some(self.arrivals.db(*number, *at)),
+                Location::At(at) => Some(&mut self.dbs[usize::from(at.0)]),
+                Location::Arriving(number, at) => Some(self.arrivals.db(*number, *at)),
                 // No later snapshot will scan a flushed table, so an aborted snapshot can skip it without clearing its
                 // marks.
-                Place::Flushed(state, _) => (!*discarding).then_some(&mut **state),
+                Location::Flushed(state, _) => (!*discarding).then_some(&mut **state),
             };
             let visit = |entry: crate::storage::EntryRef<'_>| {
                 if !*discarding {
@@ -258,7 +258,7 @@ impl Keyspace {
             };
             *cursor = state.map_or(0, |state| state.take_segments(*cursor, visit));
             if *cursor == 0
-                && let Some(Part { place: Place::Flushed(state, charge), .. }) = parts.pop()
+                && let Some(Part { place: Location::Flushed(state, charge), .. }) = parts.pop()
             {
                 let keys = state.table().len() as u64;
                 self.garbage.retention.note_flush();
@@ -324,13 +324,13 @@ impl Keyspace {
     pub(super) fn keep_for_snapshot(&mut self, db: DbIndex, state: DbState) -> Option<DbState> {
         match self.snapshot.as_mut().filter(|snapshot| !snapshot.discarding).and_then(|snapshot| snapshot.part_at(db)) {
             Some(part) => {
-                part.place = Place::flushed(&self.garbage.retention, state);
+                part.place = Location::flushed(&self.garbage.retention, state);
                 None
             }
             None => {
                 // A snapshot that is being discarded needs no more of this database.
                 if let Some(snapshot) = &mut self.snapshot {
-                    snapshot.parts.retain(|part| !matches!(part.place, Place::At(at) if at == db));
+                    snapshot.parts.retain(|part| !matches!(part.place, Location::At(at) if at == db));
                 }
                 Some(state)
             }
@@ -343,7 +343,7 @@ impl Keyspace {
             snapshot.key_scans.swap(a, b);
         }
         for part in self.snapshot.iter_mut().flat_map(|snapshot| &mut snapshot.parts) {
-            if let Place::At(at) = &mut part.place {
+            if let Location::At(at) = &mut part.place {
                 *at = if *at == a {
                     b
                 } else if *at == b {

@@ -218,7 +218,7 @@ impl DbState {
     }
 
     /// An empty database for imported keys that will later be merged into `other`.
-    pub(super) fn beside(other: &DbState) -> DbState {
+    pub(super) fn for_import_into(other: &DbState) -> DbState {
         let mut state = DbState { table: Table::like(&other.table), indexes: Indexes::default() };
         state.table.resizing = other.table.resizing;
         state

@@ -11,7 +11,7 @@ const WINDOW_US: u64 = 2000;
 const WHOLE: u64 = 1000;
 const SHARE_MIN: u64 = 333;
 /// Below this load, in thousandths, a snapshot may use all remaining time.
-const CALM: u64 = 150;
+const LOW_LOAD: u64 = 150;
 /// The maximum time credit that the scan can accumulate, which bounds the length of a slice. A single long event loop
 /// iteration can earn more.
 const CREDIT_MAX_US: i64 = 200;
@@ -46,7 +46,7 @@ impl Pace {
         }
         if self.window_us >= WINDOW_US {
             let load = self.busy_us * WHOLE / self.window_us;
-            self.share = if load < CALM { WHOLE } else { (WHOLE.saturating_sub(load) / 2).max(SHARE_MIN) };
+            self.share = if load < LOW_LOAD { WHOLE } else { (WHOLE.saturating_sub(load) / 2).max(SHARE_MIN) };
             (self.window_us, self.busy_us) = (0, 0);
         }
         let owed = if self.share == WHOLE { CREDIT_MAX_US } else { (passed * self.share / WHOLE) as i64 };

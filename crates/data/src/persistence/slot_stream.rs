@@ -13,7 +13,7 @@ use super::aof::rewrite::CommandSink;
 use super::rdb::writer::ByteSink;
 use super::snapshot::write_charged;
 
-enum Order {
+enum Request {
     Piece(SnapshotPiece),
     Commands(Vec<u8>, Charge),
 }
@@ -21,12 +21,12 @@ enum Order {
 /// The node's handle to the encoder.
 pub struct SlotStream {
     /// The channel to the encoder job; None once all input has been sent.
-    orders: Option<Sender<Order>>,
-    made: Receiver<Made>,
+    requests: Option<Sender<Request>>,
+    output: Receiver<JobOutput>,
     ledger: Ledger,
 }
 
-enum Made {
+enum JobOutput {
     /// A chunk of a piece's encoded commands. It may end within a command.
     Part(Vec<u8>, Charge),
     /// The previous part ended at a command boundary.
@@ -58,65 +58,68 @@ impl SlotStream {
 
     /// Like `new`, with the buffers charged to `ledger`.
     pub fn with_ledger(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
-        let ((orders, received), (sender, made)) = (channel(), channel());
-        let sink =
-            CommandSink::new(Box::new(ToNode { sender: sender.clone(), ledger: ledger.clone() }), None, Vec::new());
+        let ((requests, received), (sender, output)) = (channel(), channel());
+        let sink = CommandSink::new(
+            Box::new(ChunkSender { sender: sender.clone(), ledger: ledger.clone() }),
+            None,
+            Vec::new(),
+        );
         let buffers = ledger.charge(Account::SlotMigration, 0);
-        let job = StreamJob { orders: received, sink, buffers, sender, wake, sleep, key_delay_us };
-        (SlotStream { orders: Some(orders), made, ledger: ledger.clone() }, Box::new(job))
+        let job = StreamJob { requests: received, sink, buffers, sender, wake, sleep, key_delay_us };
+        (SlotStream { requests: Some(requests), output, ledger: ledger.clone() }, Box::new(job))
     }
 
     /// Passes a piece of the slot's keys to the encoder.
     pub fn send_piece(&self, piece: SnapshotPiece) {
-        self.send(Order::Piece(piece));
+        self.send(Request::Piece(piece));
     }
 
     /// Passes `commands` through verbatim. They must begin with a SELECT if they depend on the selected database.
     pub fn send_commands(&self, commands: Vec<u8>) {
         // Charge for the commands twice, because the job copies them into its buffer.
         let charge = self.ledger.charge(Account::SlotMigration, commands.capacity() + commands.len());
-        self.send(Order::Commands(commands, charge));
+        self.send(Request::Commands(commands, charge));
     }
 
-    fn send(&self, order: Order) {
-        if let Some(orders) = &self.orders {
+    fn send(&self, request: Request) {
+        if let Some(requests) = &self.requests {
             // A send fails only if the job has exited, which `poll` reports.
-            let _ = orders.send(order);
+            let _ = requests.send(request);
         }
     }
 
     /// Ends the input.
     pub fn finish(&mut self) {
-        self.orders = None;
+        self.requests = None;
     }
 
     /// Whether more input can be sent, which is true until `finish` is called.
     pub fn is_open(&self) -> bool {
-        self.orders.is_some()
+        self.requests.is_some()
     }
 
     /// The next output.
     pub fn poll(&self) -> Encoded {
-        match self.made.try_recv() {
-            Ok(Made::Part(bytes, _charge)) => Encoded::Bytes(bytes),
-            Ok(Made::Whole) => Encoded::Whole,
-            Ok(Made::End) => Encoded::End,
+        match self.output.try_recv() {
+            Ok(JobOutput::Part(bytes, _charge)) => Encoded::Bytes(bytes),
+            Ok(JobOutput::Whole) => Encoded::Whole,
+            Ok(JobOutput::End) => Encoded::End,
             Err(TryRecvError::Empty) => Encoded::Nothing,
             Err(TryRecvError::Disconnected) => Encoded::Broken,
         }
     }
 }
 
-struct ToNode {
-    sender: Sender<Made>,
+struct ChunkSender {
+    sender: Sender<JobOutput>,
     ledger: Ledger,
 }
 
-impl ByteSink for ToNode {
+impl ByteSink for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if !bytes.is_empty() {
             let charge = self.ledger.charge(Account::SlotMigration, alloc::good_size(bytes.len()));
-            let sent = self.sender.send(Made::Part(bytes.to_vec(), charge));
+            let sent = self.sender.send(JobOutput::Part(bytes.to_vec(), charge));
             sent.map_err(|_| io::Error::other("nobody wants these keys any more"))?;
         }
         Ok(())
@@ -130,19 +133,19 @@ impl ByteSink for ToNode {
 }
 
 struct StreamJob {
-    orders: Receiver<Order>,
+    requests: Receiver<Request>,
     sink: CommandSink,
     buffers: Charge,
-    sender: Sender<Made>,
+    sender: Sender<JobOutput>,
     wake: Wake,
     sleep: Sleep,
     key_delay_us: u64,
 }
 
 impl StreamJob {
-    fn write(&mut self, order: Order) -> io::Result<()> {
-        let _charge = match order {
-            Order::Piece(mut piece) => {
+    fn write(&mut self, request: Request) -> io::Result<()> {
+        let _charge = match request {
+            Request::Piece(mut piece) => {
                 let (sleep, delay) = (&self.sleep, self.key_delay_us);
                 write_charged(&mut self.sink, &mut piece, &mut self.buffers, &mut || {
                     if delay > 0 {
@@ -151,14 +154,14 @@ impl StreamJob {
                 })?;
                 None
             }
-            Order::Commands(commands, charge) => {
+            Request::Commands(commands, charge) => {
                 self.sink.pass(&commands);
                 Some(charge)
             }
         };
         self.sink.flush()?;
         // Ignore a failure: if the node has dropped the receiver, the next piece detects that.
-        let _ = self.sender.send(Made::Whole);
+        let _ = self.sender.send(JobOutput::Whole);
         (self.wake)();
         Ok(())
     }
@@ -167,9 +170,9 @@ impl StreamJob {
 impl Job for StreamJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
-            match receive(&self.orders, wait) {
-                Received::Item(order) => {
-                    if self.write(order).is_err() {
+            match receive(&self.requests, wait) {
+                Received::Item(request) => {
+                    if self.write(request).is_err() {
                         return Progress::Done;
                     }
                     alloc::publish_thread();
@@ -177,7 +180,7 @@ impl Job for StreamJob {
                 Received::Empty => return Progress::Idle,
                 Received::Closed => {
                     // The node may have dropped the receiver already.
-                    let _ = self.sender.send(Made::End);
+                    let _ = self.sender.send(JobOutput::End);
                     (self.wake)();
                     return Progress::Done;
                 }

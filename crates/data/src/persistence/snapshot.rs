@@ -88,7 +88,7 @@ pub enum SnapshotEnd {
 /// Artificial delays sleep in steps of this many microseconds, so that they can be interrupted.
 const SLEEP_STEP_US: i64 = 10_000;
 
-enum Order {
+enum Request {
     Piece(SnapshotPiece),
     Finish,
 }
@@ -147,7 +147,7 @@ pub struct SnapshotOptions {
 
 /// The node's handle to a snapshot.
 pub struct Snapshot {
-    orders: Sender<Order>,
+    requests: Sender<Request>,
     written_bytes: Arc<AtomicU64>,
     shared: Arc<Shared>,
 }
@@ -173,12 +173,12 @@ impl Snapshot {
     ) -> (Snapshot, Box<dyn Job>) {
         // The sink has already allocated its buffers, so charge them now instead of waiting for the first piece.
         buffers.set(buffers.bytes().max(BASE_BYTES));
-        let (sender, orders) = channel();
+        let (sender, requests) = channel();
         let shared = Arc::new(Shared::default());
         shared.key_delay_us.store(i64::from(options.key_delay_us) as u64, Ordering::Relaxed);
         let written_bytes = sink.written_bytes();
         let job = SnapshotJob {
-            orders,
+            requests,
             sink: Some(sink),
             aborted: None,
             buffers,
@@ -187,17 +187,17 @@ impl Snapshot {
             wake,
             sleep,
         };
-        (Snapshot { orders: sender, written_bytes, shared }, Box::new(job))
+        (Snapshot { requests: sender, written_bytes, shared }, Box::new(job))
     }
 
     /// Sends the next piece. If the job has exited, `end` returns the reason.
     pub fn send(&self, piece: SnapshotPiece) {
-        let _ = self.orders.send(Order::Piece(piece));
+        let _ = self.requests.send(Request::Piece(piece));
     }
 
     /// Signals that all pieces were sent.
     pub fn finish(&self) {
-        let _ = self.orders.send(Order::Finish);
+        let _ = self.requests.send(Request::Finish);
     }
 
     /// Keys written so far.
@@ -228,7 +228,7 @@ impl Drop for Snapshot {
 }
 
 struct SnapshotJob {
-    orders: Receiver<Order>,
+    requests: Receiver<Request>,
     /// The destination of the pieces. It is None after a failure, and further pieces are then dropped.
     sink: Option<Box<dyn PieceSink>>,
     /// The sink of an aborted snapshot. Closing a large file is slow, so the sink is dropped only after the queued
@@ -255,7 +255,7 @@ impl SnapshotJob {
     }
 
     /// Discards an aborted snapshot, even if all of its pieces have arrived.
-    fn drop_unwanted(&mut self) {
+    fn discard_if_aborted(&mut self) {
         if self.shared.unwanted.load(Ordering::Relaxed)
             && let Some(mut sink) = self.sink.take()
         {
@@ -269,7 +269,7 @@ impl SnapshotJob {
     }
 
     fn take(&mut self, piece: &mut SnapshotPiece) {
-        self.drop_unwanted();
+        self.discard_if_aborted();
         let Some(sink) = &mut self.sink else { return };
         let (shared, sleep) = (&self.shared, &self.sleep);
         let mut after_key = || {
@@ -306,20 +306,20 @@ impl Job for SnapshotJob {
 
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
-            match receive(&self.orders, wait) {
-                Received::Item(Order::Piece(mut piece)) => {
+            match receive(&self.requests, wait) {
+                Received::Item(Request::Piece(mut piece)) => {
                     self.take(&mut piece);
                     drop(piece);
                     alloc::publish_thread();
                     // Wake the event loop, so that work that was throttled for lack of memory can resume.
                     (self.wake)();
                 }
-                Received::Item(Order::Finish) => {
-                    self.drop_unwanted();
-                    // After the next call of `drop_unwanted`, a save can be aborted only by removing its file, so the
-                    // file must exist by then.
+                Received::Item(Request::Finish) => {
+                    self.discard_if_aborted();
+                    // After the next call of `discard_if_aborted`, a save can be aborted only by removing its file, so
+                    // the file must exist by then.
                     self.sink.iter_mut().for_each(|sink| sink.create());
-                    self.drop_unwanted();
+                    self.discard_if_aborted();
                     if let Some(mut sink) = self.sink.take() {
                         match sink.finish() {
                             Ok(bytes) => self.end(SnapshotEnd::Written(bytes)),
@@ -333,7 +333,7 @@ impl Job for SnapshotJob {
                 }
                 Received::Empty => return Progress::Idle,
                 Received::Closed => {
-                    self.drop_unwanted();
+                    self.discard_if_aborted();
                     return Progress::Done;
                 }
             }

@@ -17,14 +17,14 @@ use crate::base::time::MonoTime;
 const RETRY_US: u64 = 1_000_000;
 
 pub struct StateFile {
-    orders: Sender<Order>,
+    requests: Sender<WriteRequest>,
     /// The number of the last version submitted to the job.
     ordered: u64,
     results: Arc<Results>,
     retry_at: MonoTime,
 }
 
-struct Order {
+struct WriteRequest {
     number: u64,
     text: String,
 }
@@ -43,17 +43,23 @@ impl StateFile {
     /// # Errors
     /// If the system cannot start a thread.
     pub fn open(host: &mut dyn Host, job: &'static str, path: PathBuf, waiting: &'static str) -> io::Result<StateFile> {
-        let ((orders, receiver), results) = (channel(), Arc::new(Results::default()));
-        let writing =
-            Writing { orders: receiver, results: results.clone(), disk: host.disk(), path, waiting, wake: host.wake() };
+        let ((requests, receiver), results) = (channel(), Arc::new(Results::default()));
+        let writing = WriteJob {
+            requests: receiver,
+            results: results.clone(),
+            disk: host.disk(),
+            path,
+            waiting,
+            wake: host.wake(),
+        };
         host.spawn(job, Box::new(writing))?;
-        Ok(StateFile { orders, ordered: 0, results, retry_at: MonoTime(0) })
+        Ok(StateFile { requests, ordered: 0, results, retry_at: MonoTime(0) })
     }
 
     /// Submits a new version of the file to the job.
     pub fn save(&mut self, text: String) {
         self.ordered += 1;
-        if self.orders.send(Order { number: self.ordered, text }).is_err() {
+        if self.requests.send(WriteRequest { number: self.ordered, text }).is_err() {
             log::warning(
                 "A state file's writer thread exited; this node cannot vote or request votes until it is restarted.",
             );
@@ -91,8 +97,8 @@ impl StateFile {
     }
 }
 
-struct Writing {
-    orders: Receiver<Order>,
+struct WriteJob {
+    requests: Receiver<WriteRequest>,
     results: Arc<Results>,
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -100,13 +106,13 @@ struct Writing {
     wake: Wake,
 }
 
-impl Writing {
-    fn write(&self, order: &Order) -> io::Result<()> {
+impl WriteJob {
+    fn write(&self, request: &WriteRequest) -> io::Result<()> {
         let mut temp = self.path.clone().into_os_string();
         temp.push(".tmp");
         let temp = PathBuf::from(temp);
         let file = self.disk.create(&temp)?;
-        append_all(&*file, order.text.as_bytes())?;
+        append_all(&*file, request.text.as_bytes())?;
         // Sync even if no caller waits for this version. Otherwise the file could be empty after a power failure, and
         // the node would start as a new node.
         file.sync()?;
@@ -115,19 +121,19 @@ impl Writing {
     }
 }
 
-impl Job for Writing {
+impl Job for WriteJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
-            match receive(&self.orders, wait) {
-                Received::Item(order) => {
+            match receive(&self.requests, wait) {
+                Received::Item(request) => {
                     // Only the newest of the queued versions is written.
-                    let order = self.orders.try_iter().last().unwrap_or(order);
-                    match self.write(&order) {
-                        Ok(()) => self.results.written.store(order.number, Ordering::Release),
+                    let request = self.requests.try_iter().last().unwrap_or(request);
+                    match self.write(&request) {
+                        Ok(()) => self.results.written.store(request.number, Ordering::Release),
                         Err(error) => {
                             let (path, why, waiting) = (self.path.display(), reason(&error), self.waiting);
                             log::warning(&format!("Writing {path}: {why}. {waiting} wait until it can be written."));
-                            self.results.failed.store(order.number, Ordering::Release);
+                            self.results.failed.store(request.number, Ordering::Release);
                         }
                     }
                     (self.wake)();

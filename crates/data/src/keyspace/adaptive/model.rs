@@ -273,7 +273,7 @@ impl Model {
         /// The expected hits and ticks of residence for a key that is kept from the start of one age range to the start
         /// of the range `end`.
         #[derive(Clone, Copy, Default)]
-        struct Stay {
+        struct Residency {
             hits: f64,
             ticks: f64,
             end: usize,
@@ -281,7 +281,7 @@ impl Model {
         self.learned_at = self.tick;
         for (class, (cells, costs)) in self.cells.iter_mut().zip(&mut self.costs).enumerate() {
             costs[STALE_RANGE..].fill(f32::MAX);
-            let mut best = [Stay::default(); STALE_RANGE];
+            let mut best = [Residency::default(); STALE_RANGE];
             for range in (range_of(0)..STALE_RANGE).rev() {
                 let (cell, age) = (&mut cells[range], first_age(range));
                 // The `prior` reuse rate has the weight of one access. It makes an untrained model keep recently and
@@ -290,12 +290,15 @@ impl Model {
                 let rate = (cell.uses + 1.0) / (cell.waited_ticks + 1.0 / prior);
                 *cell = Cell { uses: cell.uses * DECAY, waited_ticks: cell.waited_ticks * DECAY };
                 let hits = -(rate * (age - first_age(range + 1))).exp_m1();
-                let mut stay = Stay { hits, ticks: hits / rate, end: range + 1 };
+                let mut stay = Residency { hits, ticks: hits / rate, end: range + 1 };
                 while let Some(next) = best.get(stay.end).filter(|next| next.hits * stay.ticks > stay.hits * next.ticks)
                 {
                     let unused = 1.0 - stay.hits;
-                    stay =
-                        Stay { hits: stay.hits + unused * next.hits, ticks: stay.ticks + unused * next.ticks, ..*next };
+                    stay = Residency {
+                        hits: stay.hits + unused * next.hits,
+                        ticks: stay.ticks + unused * next.ticks,
+                        ..*next
+                    };
                 }
                 best[range] = stay;
                 costs[range] = (stay.ticks / stay.hits).powi(2) as f32;

@@ -190,7 +190,8 @@ impl Miniature {
             VictimOrder::Ttl => eligible.min_by_key(|(_, key)| key.expire_at),
             VictimOrder::Random => eligible.nth(cx.rng.below(run.len() as u64) as usize),
             VictimOrder::Queues => {
-                eligible.for_each(|(_, key)| self.queues.meet(key.bits, DbIndex(0), || cx.sample[key.record].id));
+                eligible
+                    .for_each(|(_, key)| self.queues.add_candidate(key.bits, DbIndex(0), || cx.sample[key.record].id));
                 return self.choose_from_queues(&cx.sample, attempt);
             }
         };
@@ -202,7 +203,7 @@ impl Miniature {
         let oldest = self.queues.pop_oldest(keys)?;
         let position = usize::from(sample[sample.find(oldest.candidate.hash)?].positions[self.number]);
         let key = self.residents.get_mut(position)?;
-        match self.queues.judge(oldest, key.bits, attempt < s3fifo::GRANTS_MAX, keys) {
+        match self.queues.verdict_for(oldest, key.bits, attempt < s3fifo::GRANTS_MAX, keys) {
             Verdict::Outdated => {}
             Verdict::Keep(bits) => key.bits = bits,
             Verdict::Evict => return Some(position),

@@ -32,13 +32,13 @@ impl NewManifest {
     /// # Errors
     /// Any disk error.
     pub fn persist(&self, disk: &dyn Disk) -> io::Result<()> {
-        self.put_in_place(disk)?;
+        self.install_manifest(disk)?;
         disk.sync_dir(parent(&self.path))
     }
 
     /// Renames the new manifest into place. The old manifest stays in effect until this succeeds, and a crash before
     /// the directory is synced may leave either.
-    fn put_in_place(&self, disk: &dyn Disk) -> io::Result<()> {
+    fn install_manifest(&self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.create(&self.temp)?;
         append_all(&*file, &self.text)?;
         file.sync()?;
@@ -147,7 +147,7 @@ impl Background {
             removed,
             shared: shared.clone(),
             wake,
-            distrusts: false,
+            has_disk_failed: false,
             unconfirmed: Vec::new(),
         };
         (Background { orders: sender, sent: 0, shared }, Box::new(job), Box::new(FreeingJob { contents }))
@@ -244,7 +244,7 @@ struct BackgroundJob {
     shared: Arc<Shared>,
     wake: Wake,
     /// Whether a disk operation has failed. No fsync is reported as successful until `Order::Trust`.
-    distrusts: bool,
+    has_disk_failed: bool,
     /// The files of commits that failed after installing their manifest. A restart may load them, so they are kept
     /// until a later commit succeeds.
     unconfirmed: Vec<PathBuf>,
@@ -252,7 +252,7 @@ struct BackgroundJob {
 
 impl BackgroundJob {
     fn fail(&mut self, what: &str, error: &io::Error) {
-        self.distrusts = true;
+        self.has_disk_failed = true;
         crate::base::log::warning(&format!("{what}: {}", reason(error)));
         *locked(&self.shared.failure) = Some(reason(error));
     }
@@ -261,7 +261,7 @@ impl BackgroundJob {
         match order {
             // Skip these orders after a failure. The current file may have lost its tail, so a manifest must not list a
             // new file after it.
-            Order::Sync { .. } | Order::Persist(_) if self.distrusts => {}
+            Order::Sync { .. } | Order::Persist(_) if self.has_disk_failed => {}
             Order::Sync { file, epoch, offset } => match file.sync() {
                 Ok(()) => {
                     self.shared.epoch.fetch_max(epoch.0, Ordering::AcqRel);
@@ -279,7 +279,7 @@ impl BackgroundJob {
                 *locked(&self.shared.commit) = Some(result);
             }
             Order::Pin(order) => {
-                let result = if self.distrusts { Err(PinFailure::Distrust) } else { pin(&*self.disk, &order) };
+                let result = if self.has_disk_failed { Err(PinFailure::Distrust) } else { pin(&*self.disk, &order) };
                 *locked(&self.shared.pin) = Some((order.number, result));
             }
             Order::Remove(paths) => self.remove(&paths),
@@ -289,7 +289,7 @@ impl BackgroundJob {
                 }
             }
             Order::Free(content) => self.free(content),
-            Order::Trust => self.distrusts = false,
+            Order::Trust => self.has_disk_failed = false,
         }
     }
 
@@ -308,7 +308,7 @@ impl BackgroundJob {
         let mut renames = commit.renames.iter();
         let renamed = renames.try_for_each(|(from, to)| self.disk.rename(from, to));
         let synced = renamed.and_then(|()| sync_names(&*self.disk, dir));
-        if let Err(error) = synced.and_then(|()| commit.manifest.put_in_place(&*self.disk)) {
+        if let Err(error) = synced.and_then(|()| commit.manifest.install_manifest(&*self.disk)) {
             // No manifest lists these files, so remove them: they would remain as an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));

@@ -289,7 +289,7 @@ impl AofSource {
                     return Some(LoadError::Aof("Fatal error: the truncated file is not the last file".to_owned()));
                 }
                 log::warning(&format!("!!! Truncating the AOF {name} at offset {valid} !!!"));
-                self.cut_off(file, valid, "aof-load-truncated")
+                self.truncate_file(file, valid, "aof-load-truncated")
             }
             Stop::Format { valid } => {
                 let size = self.disk.size(&file.path).unwrap_or(u64::MAX);
@@ -297,7 +297,7 @@ impl AofSource {
                 if is_last && rest <= self.torn_end.corrupt_max {
                     log::warning("!!! Warning: corrupt AOF file tail!!!");
                     log::warning(&format!("!!! Truncating the AOF {shown} at offset {valid} (remaining {rest}) !!!"));
-                    return self.cut_off(file, valid, "aof-load-corrupt-tail-max-size");
+                    return self.truncate_file(file, valid, "aof-load-corrupt-tail-max-size");
                 }
                 // Suggest the directive only for the last file, because no other file may be truncated.
                 let other = match is_last {
@@ -317,7 +317,7 @@ impl AofSource {
 
     /// Truncates `file` to its first `valid` bytes. `directive` names the setting that allows this, for the log.
     /// Returns an error if truncation fails.
-    fn cut_off(&self, file: &FileToLoad, valid: u64, directive: &str) -> Option<LoadError> {
+    fn truncate_file(&self, file: &FileToLoad, valid: u64, directive: &str) -> Option<LoadError> {
         let name = &file.name;
         if let Err(error) = self.disk.truncate(&file.path, valid) {
             return Some(LoadError::Aof(format!("Error truncating the AOF file {name}: {}", reason(&error))));

@@ -243,12 +243,12 @@ impl Aof {
 
     /// Are commands appended, to a file that is or will be part of the AOF?
     pub fn takes_commands(&self) -> bool {
-        self.writer.is_some() && (!matches!(self.trust, Trust::Lost(_)) || self.is_mending())
+        self.writer.is_some() && (!matches!(self.trust, Trust::Lost(_)) || self.is_repairing())
     }
 
     /// Whether a rewrite that will repair the AOF after a disk failure is running or being committed. Its files do not
     /// depend on the damaged ones.
-    fn is_mending(&self) -> bool {
+    fn is_repairing(&self) -> bool {
         let committing = self.committing.as_ref().map(|committing| &committing.rewrite);
         self.rewrite.as_ref().or(committing).is_some_and(|rewrite| rewrite.incremental_is_temp)
     }

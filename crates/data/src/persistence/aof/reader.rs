@@ -107,13 +107,13 @@ pub trait Source: Send + Sync {
 }
 
 /// A file that is opened at an offset on the first read.
-struct Later {
+struct LazyFile {
     file: Arc<dyn Source>,
     offset: u64,
     stream: Option<Box<dyn Read + Send>>,
 }
 
-impl Read for Later {
+impl Read for LazyFile {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let stream = match self.stream.take() {
             Some(stream) => stream,
@@ -206,7 +206,7 @@ impl CommandReader {
                 Ok(()) => self.note_command(begin, args),
                 Err(stop) => {
                     self.args.truncate(args);
-                    break Some(self.settle_stop(begin, stop));
+                    break Some(self.rewind_to_valid_prefix(begin, stop));
                 }
             }
             if self.commands.len() < BATCH_COMMANDS && self.at < BATCH_BYTES {
@@ -216,7 +216,7 @@ impl CommandReader {
                 None | Some(Multi::Whole) => {}
                 Some(Multi::Begun(_, _, 0)) => {
                     if let Err(stop) = self.look_ahead() {
-                        break Some(self.settle_stop(self.at, stop));
+                        break Some(self.rewind_to_valid_prefix(self.at, stop));
                     }
                     self.multi = Some(Multi::Whole);
                 }
@@ -248,7 +248,7 @@ impl CommandReader {
         let rest = self.window.get(self.at..).unwrap_or_default();
         let read = rest[..rest.len().min(AHEAD_BYTES)].to_vec();
         let offset = self.offset() + read.len() as u64;
-        let stream = Box::new(Later { file: self.file.clone(), offset, stream: None });
+        let stream = Box::new(LazyFile { file: self.file.clone(), offset, stream: None });
         let (file, name) = (self.file.clone(), self.name.clone());
         let mut ahead = CommandReader::new(file, name, self.argument_max, (read, stream), self.offset());
         loop {
@@ -307,7 +307,7 @@ impl CommandReader {
 
     /// Rewinds to the end of the valid prefix after parsing stopped in the command at `begin`, and returns `stop` with
     /// the length of that prefix. The prefix excludes an unfinished transaction.
-    fn settle_stop(&mut self, begin: usize, stop: Stop) -> Stop {
+    fn rewind_to_valid_prefix(&mut self, begin: usize, stop: Stop) -> Stop {
         let (at, in_transaction) = match self.multi.take() {
             None => (begin, false),
             Some(Multi::Begun(multi, args, commands)) => {

@@ -3,7 +3,7 @@
 
 use crate::base::time::UnixMillis;
 
-use super::TOO_EARLY;
+use super::UNEXPECTED_EOF;
 use super::load::{Item, LoadError, RdbLoader};
 
 /// The statistics of a checked file.
@@ -55,7 +55,7 @@ pub fn check(loader: &mut RdbLoader<'_>, name: &str, now: UnixMillis, line: &mut
         Err(error) => {
             // A key counts as read even if its value is unreadable.
             counts.keys += u64::from(loader.key_in_hand().is_some());
-            tell_error(loader, error, line);
+            report_error(loader, error, line);
         }
     }
     line(&format!("[info] {} keys read", counts.keys));
@@ -65,10 +65,10 @@ pub fn check(loader: &mut RdbLoader<'_>, name: &str, now: UnixMillis, line: &mut
     result.is_ok()
 }
 
-fn tell_error(loader: &RdbLoader<'_>, error: &LoadError, line: &mut dyn FnMut(&str)) {
+fn report_error(loader: &RdbLoader<'_>, error: &LoadError, line: &mut dyn FnMut(&str)) {
     line("--- RDB ERROR DETECTED ---");
     let (offset, text) = match error {
-        LoadError::Format(bad) if bad.what == TOO_EARLY => {
+        LoadError::Format(bad) if bad.what == UNEXPECTED_EOF => {
             (bad.offset as u64, "Unexpected EOF reading RDB file".to_owned())
         }
         LoadError::Format(bad) => (bad.offset as u64, format!("Internal error in RDB reading: {}", bad.what)),

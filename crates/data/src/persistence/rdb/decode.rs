@@ -212,7 +212,7 @@ impl Decoder {
             }
             code::ARRAY => self.array(reader, head),
             code::HASH_TEMPLATE_LISTPACK => {
-                let names = self.names_beside(reader)?;
+                let names = self.read_inline_names(reader)?;
                 self.read_listpack(reader)?;
                 self.hash_of_template(reader, head, &names)
             }
@@ -224,7 +224,7 @@ impl Decoder {
                 self.hash_of_template(reader, head, &names)
             }
             code::HASH_TEMPLATE_ARRAY => {
-                let names = self.names_beside(reader)?;
+                let names = self.read_inline_names(reader)?;
                 self.values_of_template(reader, head, &names)
             }
             code::HASH_TEMPLATE_ARRAY_REF => {
@@ -249,7 +249,7 @@ impl Decoder {
     }
 
     /// Reads the field names that precede a hash's values: a listpack, or separate strings if they do not fit in one.
-    fn names_beside(&mut self, reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
+    fn read_inline_names(&mut self, reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
         match reader.number()? {
             0 => self.read_listpack(reader)?,
             1 => return read_names(reader),

@@ -25,7 +25,7 @@ use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, co
 const VERSION_CHECKSUM: u32 = 5;
 
 /// The maximum number of keys to preallocate for when the file size is unknown. Beyond that, tables grow on demand.
-const ROOM_MAX: u64 = 1 << 20;
+const PREALLOCATED_KEYS_MAX: u64 = 1 << 20;
 
 /// The minimum size of a run of keys that is passed to a worker thread. A shorter run is not worth the overhead.
 const PART_BYTES_MIN: usize = 2048;
@@ -249,7 +249,7 @@ pub struct RdbLoader<'a> {
     db: DbIndex,
     notes: Notes,
     /// The number of keys for which tables have been preallocated so far.
-    promised: u64,
+    preallocated_keys: u64,
     key: Vec<u8>,
     begun: bool,
     /// Whether replicas may partially resync from the file's replication history. They still hold the expired keys, so
@@ -257,7 +257,7 @@ pub struct RdbLoader<'a> {
     has_replicas: bool,
     catalog_version: u64,
     report: LoadReport,
-    tells_all: bool,
+    yields_metadata: bool,
     doing: Doing,
     /// The type byte of the current value; initially that of a string.
     kind: Option<u8>,
@@ -274,13 +274,13 @@ impl<'a> RdbLoader<'a> {
             decoder: Decoder::new(options.limits),
             db: DbIndex(0),
             notes: Notes::default(),
-            promised: 0,
+            preallocated_keys: 0,
             key: Vec::new(),
             begun: false,
             has_replicas: false,
             catalog_version: 0,
             report: LoadReport::default(),
-            tells_all: false,
+            yields_metadata: false,
             doing: Doing::Start,
             kind: Some(code::STRING),
             unsplit_until: 0,
@@ -315,7 +315,7 @@ impl<'a> RdbLoader<'a> {
 
     /// Also yields AUX fields and database selections as items.
     pub fn tell_all(&mut self) {
-        self.tells_all = true;
+        self.yields_metadata = true;
     }
 
     /// The part of the file that is being read, or in which loading failed.
@@ -443,7 +443,7 @@ impl<'a> RdbLoader<'a> {
                         return Err(LoadError::Databases(self.options.databases));
                     }
                     self.db = DbIndex(number as u16);
-                    if self.tells_all {
+                    if self.yields_metadata {
                         return Ok(Some(Item::Selected(self.db)));
                     }
                 }
@@ -451,11 +451,11 @@ impl<'a> RdbLoader<'a> {
                     self.doing = Doing::ReadLength;
                     // Each key takes at least four bytes of the file, which bounds each size hint and their sum.
                     let possible = match self.reader.left() {
-                        u64::MAX => ROOM_MAX,
+                        u64::MAX => PREALLOCATED_KEYS_MAX,
                         left => self.reader.offset().saturating_add(left) / 4,
                     };
-                    let keys = self.reader.number()?.min(possible - self.promised);
-                    self.promised += keys;
+                    let keys = self.reader.number()?.min(possible - self.preallocated_keys);
+                    self.preallocated_keys += keys;
                     self.reader.number()?;
                     return Ok(Some(Item::Room(self.db, keys as usize)));
                 }
@@ -480,7 +480,7 @@ impl<'a> RdbLoader<'a> {
                 opcode::AUX => {
                     self.doing = Doing::ReadAux;
                     let (name, value) = (self.reader.string()?, self.reader.string()?);
-                    if self.tells_all {
+                    if self.yields_metadata {
                         return Ok(Some(Item::Aux(name, value)));
                     }
                     if name == pinned::AUX_FIELD.as_bytes() {
@@ -513,7 +513,7 @@ impl<'a> RdbLoader<'a> {
                 }
                 opcode::EOF => {
                     self.doing = Doing::CheckSum;
-                    self.check_sum()?;
+                    self.verify_checksum()?;
                     return Ok(None);
                 }
                 8 | 33..opcode::ARRIVAL => return Err(LoadError::Kind(kind)),
@@ -581,7 +581,7 @@ impl<'a> RdbLoader<'a> {
         let lru = access.bits(&policy, self.options.now);
         let head = Head { key: &self.key, expire, lru };
         let entry = self.decoder.value(&mut self.reader, kind, head).inspect_err(|_| {
-            if !self.tells_all {
+            if !self.yields_metadata {
                 let (key, kind) = (self.key.escape_ascii().to_string(), kind_name(kind));
                 log::warning(&format!("Reading key '{}' of type {kind}: integrity check failed", log::user_data(&key)));
             }
@@ -604,7 +604,7 @@ impl<'a> RdbLoader<'a> {
         Ok(Some(LoadedKey::new(self.db, self.options.hasher.hash(&self.key), entry)))
     }
 
-    fn check_sum(&mut self) -> Result<(), LoadError> {
+    fn verify_checksum(&mut self) -> Result<(), LoadError> {
         if self.report.version < VERSION_CHECKSUM {
             self.reader.leave_frame()?;
             return Ok(());
@@ -655,7 +655,7 @@ mod tests {
         while let Some(item) = loader.next_item().expect("a whole file") {
             room += if let Item::Room(_, keys) = item { keys as u64 } else { 0 };
         }
-        assert_eq!(room, ROOM_MAX);
+        assert_eq!(room, PREALLOCATED_KEYS_MAX);
     }
 
     #[test]

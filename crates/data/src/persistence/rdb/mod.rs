@@ -111,7 +111,7 @@ pub mod opcode {
 }
 
 /// The error message for truncated input.
-pub(crate) const TOO_EARLY: &str = "unexpected end of data";
+pub(crate) const UNEXPECTED_EOF: &str = "unexpected end of data";
 
 /// Malformed or truncated RDB data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

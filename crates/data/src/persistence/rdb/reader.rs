@@ -9,7 +9,7 @@ use crate::storage::module::TOO_LARGE;
 use crate::storage::paged::PagedBytes;
 
 use super::compressed::{self, Frame, FrameInput};
-use super::{BadFormat, TOO_EARLY};
+use super::{BadFormat, UNEXPECTED_EOF};
 
 /// How much is read from a stream at a time.
 const STEP_BYTES: usize = 256 * 1024;
@@ -137,7 +137,7 @@ impl<'a> Reader<'a> {
     #[cold]
     fn fill(&mut self, count: usize) -> Result<(), BadFormat> {
         if (self.source.is_none() && self.frame.is_none()) || count as u64 > self.left() {
-            return Err(self.bad(TOO_EARLY));
+            return Err(self.bad(UNEXPECTED_EOF));
         }
         self.checksum();
         let window = self.window.to_mut();
@@ -153,7 +153,7 @@ impl<'a> Reader<'a> {
             };
             window.truncate(from + read.as_ref().copied().unwrap_or(0));
             match read {
-                Ok(0) => return Err(BadFormat { offset: self.start as usize + from, what: TOO_EARLY }),
+                Ok(0) => return Err(BadFormat { offset: self.start as usize + from, what: UNEXPECTED_EOF }),
                 Ok(_) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -298,7 +298,7 @@ impl<'a> Reader<'a> {
         const CORRUPT: &str = "corrupt compressed string";
         let what = |bad: BadFormat| bad.what;
         match self.length().map_err(what)? {
-            Length::Plain(len) if len > self.left() => Err(TOO_EARLY),
+            Length::Plain(len) if len > self.left() => Err(UNEXPECTED_EOF),
             Length::Plain(len) if len > len_max as u64 => Err(TOO_LARGE),
             Length::Plain(len) => PagedBytes::from_chunks(len as usize, TOO_LARGE, |chunk| {
                 self.take(chunk.len()).map(|bytes| chunk.copy_from_slice(bytes)).map_err(what)
