@@ -28,7 +28,7 @@ pub(super) fn natives(lua: &Lua, versions: Versions, random: Random) -> Result<T
     let is_killed = |lua: &Lua, (): ()| Ok(mode_of(lua).borrow().killed().is_some());
     native.raw_set("is_killed", lua.create_function(is_killed)?)?;
     native.raw_set("pause", lua.create_function(|lua, (): ()| bounds::pause(lua))?)?;
-    native.raw_set("where", lua.create_function(|lua, (): ()| Ok(raise::place_of_script(lua, 1).unzip()))?)?;
+    native.raw_set("where", lua.create_function(|lua, (): ()| Ok(raise::script_location(lua, 1).unzip()))?)?;
     let state = random.clone();
     native.raw_set("random", lua.create_function(move |lua, args: MultiValue| random_number(lua, &args, &state))?)?;
     native.raw_set(

@@ -9,9 +9,10 @@ use super::ffi::machine;
 use super::engine::{self, mode_of};
 use super::raise::{Raised, fail_from};
 
-/// The maximum size of a result in bytes. Results of up to `LOOKED_AT` bytes are not checked against the limit.
+/// The maximum size of a result in bytes. Results of up to `UNCHECKED_BYTES_MAX` bytes are not checked against the
+/// limit.
 const BUILT_MAX: usize = 1 << 30;
-const LOOKED_AT: usize = 1 << 20;
+const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 /// Native functions count their work in steps. The time limit is checked every `TICK_STEPS` steps, and each value built
 /// costs `VALUE_STEPS`.
 const TICK_STEPS: u32 = 100_000;
@@ -34,9 +35,9 @@ pub(super) fn built_max(lua: &Lua) -> usize {
 
 /// Accounts for a new string of this size. This is needed because a script can create a large string with every
 /// instruction.
-pub(super) fn made(lua: &Lua, bytes: usize) -> Result<()> {
-    if bytes > engine::CALM_BYTES / 2 {
-        engine::look_at_memory(lua)?;
+pub(super) fn note_allocation(lua: &Lua, bytes: usize) -> Result<()> {
+    if bytes > engine::SMALL_HEAP_BYTES / 2 {
+        engine::adapt_pace_to_memory(lua)?;
     }
     if machine::note_work(bytes) { killed(lua) } else { Ok(()) }
 }
@@ -75,7 +76,7 @@ impl<'a> Bounds<'a> {
     /// If the script was killed, or the result is too large.
     #[inline]
     pub(super) fn step_of(&mut self, built: usize) -> Result<()> {
-        if built > LOOKED_AT && built > built_max(self.lua) {
+        if built > UNCHECKED_BYTES_MAX && built > built_max(self.lua) {
             return fail_from(self.lua, self.level, "resulting string too large");
         }
         self.steps += VALUE_STEPS;

@@ -11,7 +11,9 @@ use crate::base::number::{format_g, parse_f64};
 
 use super::bounds::Bounds;
 use super::convert::{up_to_nul, whole};
-use super::raise::{BEHIND, bad_argument, bad_argument_from, fail_from, number_arg, string_arg, type_name};
+use super::raise::{
+    WRAPPED_CALLER_LEVEL, bad_argument, bad_argument_from, fail_from, number_arg, string_arg, type_name,
+};
 
 /// The maximum nesting depth of tables, regardless of the options.
 const DEPTH_MAX: usize = 5000;
@@ -72,7 +74,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
     table.raw_set("decode", lua_json::decoder(lua, &changed, at_length)?)?;
     let setters: [(&str, Setter); 7] = [
         ("encode_sparse_array", |lua, args, options| {
-            most_arguments(lua, args, 3)?;
+            check_argument_count(lua, args, 3)?;
             flag(lua, args, 0, &mut options.sparse_convert)?;
             integer(lua, args, 1, (0, i64::from(i32::MAX)), &mut options.sparse_ratio)?;
             integer(lua, args, 2, (0, i64::from(i32::MAX)), &mut options.sparse_safe)?;
@@ -82,12 +84,12 @@ pub fn library(lua: &Lua) -> Result<Table> {
         ("encode_max_depth", |lua, args, options| depth(lua, args, &mut options.encode_max_depth)),
         ("decode_max_depth", |lua, args, options| depth(lua, args, &mut options.decode_max_depth)),
         ("encode_number_precision", |lua, args, options| {
-            most_arguments(lua, args, 1)?;
+            check_argument_count(lua, args, 1)?;
             integer(lua, args, 0, (1, 14), &mut options.precision)?;
             Ok(MultiValue::from_iter([Value::Integer(options.precision)]))
         }),
         ("encode_keep_buffer", |lua, args, options| {
-            most_arguments(lua, args, 1)?;
+            check_argument_count(lua, args, 1)?;
             flag(lua, args, 0, &mut options.keep_buffer)?;
             Ok(MultiValue::from_iter([Value::Boolean(options.keep_buffer)]))
         }),
@@ -109,7 +111,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
     Ok(table)
 }
 
-fn most_arguments(lua: &Lua, args: &MultiValue, most: usize) -> Result<()> {
+fn check_argument_count(lua: &Lua, args: &MultiValue, most: usize) -> Result<()> {
     if args.len() > most {
         return bad_argument(lua, most + 1, "found too many arguments");
     }
@@ -159,13 +161,13 @@ fn integer(lua: &Lua, args: &MultiValue, index: usize, (min, max): (i64, i64), v
 }
 
 fn depth(lua: &Lua, args: &MultiValue, value: &mut i64) -> Result<MultiValue> {
-    most_arguments(lua, args, 1)?;
+    check_argument_count(lua, args, 1)?;
     integer(lua, args, 0, (1, i64::from(i32::MAX)), value)?;
     Ok(MultiValue::from_iter([Value::Integer(*value)]))
 }
 
 fn invalid_numbers(lua: &Lua, args: &MultiValue, value: &mut InvalidNumbers, may_be_null: bool) -> Result<MultiValue> {
-    most_arguments(lua, args, 1)?;
+    check_argument_count(lua, args, 1)?;
     match args.front() {
         None | Some(Value::Nil) => {}
         Some(Value::Boolean(true)) => *value = InvalidNumbers::On,
@@ -188,9 +190,9 @@ fn invalid_numbers(lua: &Lua, args: &MultiValue, value: &mut InvalidNumbers, may
 
 fn encode(lua: &Lua, args: &MultiValue, options: Options) -> Result<LuaString> {
     let (Some(value), 1) = (args.front(), args.len()) else {
-        return bad_argument_from(lua, BEHIND, 1, "expected 1 argument");
+        return bad_argument_from(lua, WRAPPED_CALLER_LEVEL, 1, "expected 1 argument");
     };
-    let mut encoder = Encoder { lua, options, out: Vec::new(), bounds: Bounds::at(lua, BEHIND) };
+    let mut encoder = Encoder { lua, options, out: Vec::new(), bounds: Bounds::at(lua, WRAPPED_CALLER_LEVEL) };
     encoder.value(value, 0)?;
     lua.create_string(encoder.out)
 }
@@ -204,7 +206,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn refuse<T>(&self, value: &Value, why: &str) -> Result<T> {
-        fail_from(self.lua, BEHIND, format!("Cannot serialise {}: {why}", type_name(value)))
+        fail_from(self.lua, WRAPPED_CALLER_LEVEL, format!("Cannot serialise {}: {why}", type_name(value)))
     }
 
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
@@ -279,7 +281,7 @@ impl Encoder<'_> {
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         if depth as i64 > self.options.encode_max_depth || depth > DEPTH_MAX {
-            return fail_from(self.lua, BEHIND, format!("Cannot serialise, excessive nesting ({depth})"));
+            return fail_from(self.lua, WRAPPED_CALLER_LEVEL, format!("Cannot serialise, excessive nesting ({depth})"));
         }
         if let Some(len) = self.array_len(table)? {
             self.out.push(b'[');
@@ -318,17 +320,17 @@ impl Encoder<'_> {
 
 fn decode(lua: &Lua, args: &MultiValue, options: Options) -> Result<Value> {
     if args.len() != 1 {
-        return bad_argument_from(lua, BEHIND, 1, "expected 1 argument");
+        return bad_argument_from(lua, WRAPPED_CALLER_LEVEL, 1, "expected 1 argument");
     }
     let Some(text) = args.front().and_then(|given| lua.coerce_string(given.clone()).transpose()).transpose()? else {
         let got = args.front().map_or("no value", type_name);
-        return bad_argument_from(lua, BEHIND, 1, format!("string expected, got {got}"));
+        return bad_argument_from(lua, WRAPPED_CALLER_LEVEL, 1, format!("string expected, got {got}"));
     };
     let text = text.as_bytes();
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
-        return fail_from(lua, BEHIND, "JSON parser does not support UTF-16 or UTF-32");
+        return fail_from(lua, WRAPPED_CALLER_LEVEL, "JSON parser does not support UTF-16 or UTF-32");
     }
-    let mut decoder = Decoder { lua, text: &text, at: 0, options, bounds: Bounds::at(lua, BEHIND) };
+    let mut decoder = Decoder { lua, text: &text, at: 0, options, bounds: Bounds::at(lua, WRAPPED_CALLER_LEVEL) };
     let token = decoder.token();
     let value = decoder.value(token, 0)?;
     match decoder.token() {
@@ -382,7 +384,11 @@ impl Decoder<'_> {
             Kind::End => "T_END",
             Kind::Bad(why) => why,
         };
-        fail_from(self.lua, BEHIND, format!("Expected {what} but found {found} at character {}", token.at + 1))
+        fail_from(
+            self.lua,
+            WRAPPED_CALLER_LEVEL,
+            format!("Expected {what} but found {found} at character {}", token.at + 1),
+        )
     }
 
     fn value(&mut self, token: Token, depth: usize) -> Result<Value> {
@@ -402,7 +408,7 @@ impl Decoder<'_> {
         if depth as i64 > self.options.decode_max_depth || depth > DEPTH_MAX {
             return fail_from(
                 self.lua,
-                BEHIND,
+                WRAPPED_CALLER_LEVEL,
                 format!("Found too many nested data structures ({depth}) at character {}", self.at),
             );
         }

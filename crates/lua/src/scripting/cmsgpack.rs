@@ -7,7 +7,8 @@ use super::ffi::lua_msgpack;
 
 use super::bounds::Bounds;
 use super::raise::{
-    BEHIND, Raised, bad_argument, bad_argument_from, fail_from, integer_arg, optional_integer, string_arg, type_name,
+    Raised, WRAPPED_CALLER_LEVEL, bad_argument, bad_argument_from, fail_from, integer_arg, optional_integer,
+    string_arg, type_name,
 };
 
 /// The maximum nesting depth when packing. Deeper tables are packed as nil.
@@ -28,7 +29,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
     table.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
     table.raw_set("_DESCRIPTION", "MessagePack C implementation for Lua")?;
     table.raw_set("pack", lua.create_function(pack)?)?;
-    let at_length = lua.create_function(|lua, args: MultiValue| unpack(lua, BEHIND, &args, (0, 0)))?;
+    let at_length = lua.create_function(|lua, args: MultiValue| unpack(lua, WRAPPED_CALLER_LEVEL, &args, (0, 0)))?;
     table.raw_set("unpack", lua_msgpack::unpacker(lua, at_length)?)?;
     table.raw_set(
         "unpack_one",

@@ -29,7 +29,7 @@ pub(super) fn from_reply(lua: &Lua, reply: &[u8], raises: bool) -> Result<Value>
         return Err(Error::external(Raised::Table { err, is_counted: true }));
     }
     let value = Reader { lua, rest: reply }.value(0)?;
-    bounds::made(lua, reply.len())?;
+    bounds::note_allocation(lua, reply.len())?;
     Ok(value)
 }
 

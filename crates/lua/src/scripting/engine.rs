@@ -125,7 +125,7 @@ pub enum Step {
     End(End),
 }
 
-enum Order {
+enum Request {
     Compile { slot: Slot, code: Vec<u8> },
     Forget(Slot),
     Run(Arc<Run>),
@@ -148,16 +148,16 @@ enum Pause {
 /// The API tables through which scripts call commands: `redis` and `server`.
 const TABLES: [Words; 2] = [Words::Redis, Words::Valkey];
 /// The reply to a command call whose script was terminated in the meantime.
-const ENDED: &[u8] = b"-ERR The script was ended\r\n";
-/// The instruction hook runs every `LOOK_INSTRUCTIONS` VM instructions, and every `TICK_LOOKS` runs of the hook cause a
-/// tick, which suspends the script.
-const LOOK_INSTRUCTIONS: u32 = 1000;
-const TICK_LOOKS: u32 = 10;
+const SCRIPT_TERMINATED: &[u8] = b"-ERR The script was ended\r\n";
+/// The instruction hook runs every `HOOK_INSTRUCTIONS` VM instructions, and every `HOOKS_PER_TICK` runs of the hook
+/// cause a tick, which suspends the script.
+const HOOK_INSTRUCTIONS: u32 = 1000;
+const HOOKS_PER_TICK: u32 = 10;
 /// The memory use above which a script is checked more often. One instruction can take time proportional to memory,
 /// such as a string comparison or a table move. Above this size every hook check suspends the script, and the interval
 /// shrinks as memory grows.
-pub(super) const CALM_BYTES: usize = 8 << 20;
-const LOOK_INSTRUCTIONS_MIN: usize = 10;
+pub(super) const SMALL_HEAP_BYTES: usize = 8 << 20;
+const HOOK_INSTRUCTIONS_MIN: usize = 10;
 /// The amount of garbage that triggers a full collection, if the memory limit is much higher.
 const GARBAGE_MAX: usize = 64 << 20;
 /// The garbage threshold for a small Lua state. It is lower because garbage takes working memory away from clients and
@@ -175,7 +175,7 @@ const STACK_BYTES: usize = if cfg!(any(fuzzing, debug_assertions)) { 64 << 20 } 
 
 /// A Lua state. Nothing outside its `Machine` points into it, so another thread may free it.
 pub struct Engine {
-    machine: Machine<Order, Pause>,
+    machine: Machine<Request, Pause>,
     used_memory: usize,
     /// See `allocated_bytes`.
     allocated: i64,
@@ -188,9 +188,9 @@ pub struct Engine {
 impl Engine {
     /// Creates a Lua state that may use `memory_max` bytes. None if its stack cannot be allocated.
     pub fn new(kind: Kind, memory_max: usize, versions: Versions, random: Random) -> Option<Engine> {
-        let machine = Machine::new(STACK_BYTES, move |yielder: &Yielder<Order, Pause>, order: Order| {
+        let machine = Machine::new(STACK_BYTES, move |yielder: &Yielder<Request, Pause>, request: Request| {
             // If the state cannot be created, the coroutine ends and `resume` reports the failure.
-            if let Err(error) = live(yielder, order, kind, memory_max, (versions, random)) {
+            if let Err(error) = live(yielder, request, kind, memory_max, (versions, random)) {
                 crate::base::log::warning(&format!("Cannot create a Lua state: {error}"));
             }
         });
@@ -202,7 +202,7 @@ impl Engine {
             slots: 0,
             free: Vec::new(),
         };
-        engine.resume(Order::Continue);
+        engine.resume(Request::Continue);
         (!engine.machine.is_done()).then_some(engine)
     }
 
@@ -225,7 +225,7 @@ impl Engine {
         let slot = self.free_slot();
         // Count this copy of the code as the Lua state's memory, because the state frees it.
         self.allocated += alloc::good_size(code.len()) as i64;
-        match self.execute(Order::Compile { slot, code: code.to_vec() }) {
+        match self.execute(Request::Compile { slot, code: code.to_vec() }) {
             End::Compiled(Some(why)) => {
                 self.free.push(slot);
                 Err(why)
@@ -236,7 +236,7 @@ impl Engine {
 
     /// Removes a script or function from the Lua state.
     pub fn forget(&mut self, slot: Slot) {
-        self.execute(Order::Forget(slot));
+        self.execute(Request::Forget(slot));
         self.free.push(slot);
     }
 
@@ -249,35 +249,35 @@ impl Engine {
 
     /// Begins to run a script that was compiled, or a function that was adopted.
     pub fn start(&mut self, run: impl Into<Arc<Run>>) -> Step {
-        self.resume(Order::Run(run.into()))
+        self.resume(Request::Run(run.into()))
     }
 
     /// Begins to load a library; its functions take effect only after `adopt`.
     pub fn load(&mut self, code: &[u8]) -> Step {
         self.allocated += alloc::good_size(code.len()) as i64;
-        self.resume(Order::Load(code.to_vec()))
+        self.resume(Request::Load(code.to_vec()))
     }
 
     /// Adopts the `count` functions of the last loaded library. Returns their slots, in order.
     pub fn adopt(&mut self, count: usize) -> Vec<Slot> {
         let slots: Vec<Slot> = (0..count).map(|_| self.free_slot()).collect();
-        self.execute(Order::Adopt(slots.clone()));
+        self.execute(Request::Adopt(slots.clone()));
         slots
     }
 
     /// Resumes the script with the reply to its command call. `exchange` must be the one that the call passed out.
     pub fn answer(&mut self, exchange: Box<Exchange>) -> Step {
-        self.resume(Order::Answer(exchange))
+        self.resume(Request::Answer(exchange))
     }
 
     /// Resumes the script with the result of a permission check.
     pub fn permit(&mut self, allowed: Result<bool, String>) -> Step {
-        self.resume(Order::Permit(allowed))
+        self.resume(Request::Permit(allowed))
     }
 
     /// Resumes the script after a tick.
     pub fn proceed(&mut self) -> Step {
-        self.resume(Order::Continue)
+        self.resume(Request::Continue)
     }
 
     #[doc(hidden)]
@@ -287,12 +287,12 @@ impl Engine {
 
     /// Terminates the script with an error that it cannot catch.
     pub fn kill(&mut self, why: &'static str) -> Step {
-        self.resume(Order::Kill(why))
+        self.resume(Request::Kill(why))
     }
 
-    /// Executes an order that runs no script code, but may still trigger the instruction hook.
-    fn execute(&mut self, order: Order) -> End {
-        let mut step = self.resume(order);
+    /// Executes a request that runs no script code, but may still trigger the instruction hook.
+    fn execute(&mut self, request: Request) -> End {
+        let mut step = self.resume(request);
         loop {
             step = match step {
                 Step::End(end) => return end,
@@ -303,12 +303,12 @@ impl Engine {
         }
     }
 
-    fn resume(&mut self, order: Order) -> Step {
+    fn resume(&mut self, request: Request) -> Step {
         if self.machine.is_done() {
             let line = b"ERR The Lua state is gone".to_vec();
             return Step::End(End::Failed { line, is_counted: false });
         }
-        let (pause, growth) = alloc::measure(|| self.machine.resume(order).unwrap_or(Pause::Idle(End::Done, 0)));
+        let (pause, growth) = alloc::measure(|| self.machine.resume(request).unwrap_or(Pause::Idle(End::Done, 0)));
         self.allocated += growth;
         self.is_running = !matches!(pause, Pause::Idle(..));
         match pause {
@@ -332,10 +332,10 @@ impl Drop for Engine {
     fn drop(&mut self) {
         // The coroutine's stack holds C frames, so kill the script and let it unwind before the stack is freed.
         while self.is_running {
-            self.resume(Order::Kill("ERR The script was ended with its Lua state"));
+            self.resume(Request::Kill("ERR The script was ended with its Lua state"));
         }
         if !self.machine.is_done() {
-            self.resume(Order::Stop);
+            self.resume(Request::Stop);
         }
     }
 }
@@ -354,7 +354,7 @@ pub(super) struct Mode {
     /// The script's source position when it was killed.
     killed_at: Option<(String, usize)>,
     /// Whether the interrupt hook has a changed interval, which is reset when the script ends.
-    is_watched_closely: bool,
+    has_changed_pace: bool,
 }
 
 /// The running script's state, as stored in a Lua state.
@@ -375,7 +375,7 @@ impl Default for Mode {
             registered: Vec::new(),
             killed: None,
             killed_at: None,
-            is_watched_closely: false,
+            has_changed_pace: false,
         }
     }
 }
@@ -387,10 +387,10 @@ impl Mode {
     }
 }
 
-/// The main loop of a Lua state, which executes orders on its own stack.
+/// The main loop of a Lua state, which executes requests on its own stack.
 fn live(
-    yielder: &Yielder<Order, Pause>,
-    mut order: Order,
+    yielder: &Yielder<Request, Pause>,
+    mut request: Request,
     kind: Kind,
     memory_max: usize,
     (versions, random): (Versions, Random),
@@ -406,16 +406,16 @@ fn live(
             let call = api::call_of(lua, &args, words)?;
             bounds::killed(lua)?;
             match yielder.suspend(Pause::Call(call)) {
-                Order::Answer(exchange) => Ok(exchange.reply),
-                _ => Ok(ENDED.to_vec()),
+                Request::Answer(exchange) => Ok(exchange.reply),
+                _ => Ok(SCRIPT_TERMINATED.to_vec()),
             }
         };
         for (index, words) in TABLES.into_iter().enumerate() {
             let table: Table = native.raw_get(words.table())?;
-            let call_at_length = scope.create_function(move |lua, args: MultiValue| {
+            let call_slow_path = scope.create_function(move |lua, args: MultiValue| {
                 convert::from_reply(lua, &call(lua, args, words)?, true)
             })?;
-            table.raw_set("call", lua_calls::caller(&lua, index, call_at_length, true)?)?;
+            table.raw_set("call", lua_calls::caller(&lua, index, call_slow_path, true)?)?;
             let pcall_at_length = scope.create_function(move |lua, args: MultiValue| {
                 let reply = match call(lua, args, words) {
                     Ok(reply) => reply,
@@ -429,16 +429,16 @@ fn live(
                 scope.create_function(move |lua, args: MultiValue| {
                     let call = api::call_of(lua, &args, words)?;
                     match yielder.suspend(Pause::MayCall(call)) {
-                        Order::Permit(Ok(allowed)) => Ok(allowed),
-                        Order::Permit(Err(why)) => raise::fail_table(why),
+                        Request::Permit(Ok(allowed)) => Ok(allowed),
+                        Request::Permit(Err(why)) => raise::fail_table(why),
                         _ => raise::fail_table("ERR The script was ended"),
                     }
                 })?,
             )?;
         }
         let tick = scope.create_function(move |lua, (): ()| {
-            stand_still(lua, yielder);
-            look_at_memory(lua)
+            suspend_for_tick(lua, yielder);
+            adapt_pace_to_memory(lua)
         })?;
         lua.set_named_registry_value("russet.tick", tick)?;
         let kind_name = if kind == Kind::Eval { "eval" } else { "function" };
@@ -467,54 +467,54 @@ fn live(
         parts.raw_get::<Function>("watch_garbage")?.call::<()>(lua.named_registry_value::<Function>("russet.tick")?)?;
         lua.set_memory_limit(memory_max)?;
         let used = lua.used_memory();
-        let watcher = Rc::new(Watch { looks: Cell::new(0), before: Cell::new(used), collected: Cell::new(used) });
+        let watcher = Rc::new(Watch { hook_calls: Cell::new(0), before: Cell::new(used), collected: Cell::new(used) });
         lua.set_app_data(watcher.clone());
-        watch(&lua, watcher.clone(), Pace::CALM)?;
+        watch(&lua, watcher.clone(), Pace::NORMAL)?;
         machine::interruptible(&Server { lua: &lua, mode: &mode, yielder }, || {
             let mut end = End::Done;
             let mut uncollected = 0;
             loop {
-                uncollected += match order {
-                    Order::Compile { .. } | Order::Run(_) => 1,
+                uncollected += match request {
+                    Request::Compile { .. } | Request::Run(_) => 1,
                     // Loading a library counts double, because it leaves its source code behind as garbage.
-                    Order::Load(_) => 2,
+                    Request::Load(_) => 2,
                     _ => 0,
                 };
                 if uncollected >= COLLECT_EVERY {
                     uncollected = 0;
-                    collect_some(&lua, &watcher);
-                    tidy(&engine);
+                    collect_incrementally(&lua, &watcher);
+                    restore_state(&engine);
                 }
-                order = match order {
-                    Order::Stop => return Ok(()),
-                    Order::Compile { slot, code } => {
+                request = match request {
+                    Request::Stop => return Ok(()),
+                    Request::Compile { slot, code } => {
                         end = End::Compiled(compile(&lua, &engine, slot, &code, kind));
-                        Order::Continue
+                        Request::Continue
                     }
-                    Order::Forget(slot) => {
+                    Request::Forget(slot) => {
                         end = engine.forget.call(slot.0).map_or_else(|error| failed(&lua, error), |()| End::Done);
-                        Order::Continue
+                        Request::Continue
                     }
-                    Order::Adopt(slots) => {
+                    Request::Adopt(slots) => {
                         let slots: Vec<u32> = slots.into_iter().map(|slot| slot.0).collect();
                         end = engine.adopt.call(slots).map_or_else(|error| failed(&lua, error), |()| End::Done);
-                        Order::Continue
+                        Request::Continue
                     }
-                    Order::Run(run) => {
+                    Request::Run(run) => {
                         begin(&lua, &mode, &watcher);
                         end = run_script(&lua, &mode, &engine, &run).unwrap_or_else(|error| failed(&lua, error));
-                        end = killed_end(&mode, Some(&run.id)).unwrap_or(end);
+                        end = killed_result(&mode, Some(&run.id)).unwrap_or(end);
                         finish(&lua, &mode, &engine, &watcher, memory_max);
-                        Order::Continue
+                        Request::Continue
                     }
-                    Order::Load(code) => {
+                    Request::Load(code) => {
                         begin(&lua, &mode, &watcher);
                         end = load_library(&lua, &mode, &engine, &code).unwrap_or_else(|error| failed(&lua, error));
-                        end = killed_end(&mode, None).unwrap_or(end);
+                        end = killed_result(&mode, None).unwrap_or(end);
                         finish(&lua, &mode, &engine, &watcher, memory_max);
-                        Order::Continue
+                        Request::Continue
                     }
-                    Order::Answer(..) | Order::Permit(_) | Order::Continue | Order::Kill(_) => {
+                    Request::Answer(..) | Request::Permit(_) | Request::Continue | Request::Kill(_) => {
                         let end = std::mem::replace(&mut end, End::Done);
                         yielder.suspend(Pause::Idle(end, lua.used_memory()))
                     }
@@ -524,7 +524,7 @@ fn live(
     })
 }
 
-/// The prelude functions that execute orders.
+/// The prelude functions that execute requests.
 struct Parts {
     compile: Function,
     forget: Function,
@@ -539,12 +539,12 @@ struct Parts {
 struct Server<'a> {
     lua: &'a Lua,
     mode: &'a SharedMode,
-    yielder: &'a Yielder<Order, Pause>,
+    yielder: &'a Yielder<Request, Pause>,
 }
 
 impl machine::Outside for Server<'_> {
     fn rest(&self) -> bool {
-        stand_still(self.lua, self.yielder)
+        suspend_for_tick(self.lua, self.yielder)
     }
 
     fn call(&self, table: usize, mut exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>> {
@@ -557,13 +557,13 @@ impl machine::Outside for Server<'_> {
         }
         exchange.reply.clear();
         match self.yielder.suspend(Pause::Call(Call { exchange, proto: Proto::Resp2, repeated, words })) {
-            Order::Answer(exchange) => Ok(exchange),
-            _ => Ok(Box::new(Exchange { reply: ENDED.to_vec(), ..Exchange::default() })),
+            Request::Answer(exchange) => Ok(exchange),
+            _ => Ok(Box::new(Exchange { reply: SCRIPT_TERMINATED.to_vec(), ..Exchange::default() })),
         }
     }
 
     fn note_growth(&self) {
-        if look_at_memory(self.lua).is_err() {
+        if adapt_pace_to_memory(self.lua).is_err() {
             crate::base::log::verbose("Cannot shorten the hook interval for a script with high memory usage");
         }
     }
@@ -571,15 +571,15 @@ impl machine::Outside for Server<'_> {
 
 /// Suspends the script, and returns whether it was killed. May run in the middle of an instruction, so it touches only
 /// Lua's hook.
-fn stand_still(lua: &Lua, yielder: &Yielder<Order, Pause>) -> bool {
+fn suspend_for_tick(lua: &Lua, yielder: &Yielder<Request, Pause>) -> bool {
     let mode = mode_of(lua);
     if mode.borrow().killed.is_some() {
         return true;
     }
-    let Order::Kill(why) = yielder.suspend(Pause::Tick) else { return false };
+    let Request::Kill(why) = yielder.suspend(Pause::Tick) else { return false };
     let is_killed = mode.borrow().is_running;
     if is_killed {
-        let place = raise::place_of_script(lua, 0);
+        let place = raise::script_location(lua, 0);
         let mut mode = mode.borrow_mut();
         (mode.killed, mode.killed_at) = (Some(why), place);
     }
@@ -597,28 +597,28 @@ fn stand_still(lua: &Lua, yielder: &Yielder<Order, Pause>) -> bool {
 /// How often the instruction hook checks a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pace {
-    look_instructions: u32,
-    tick_looks: u32,
+    hook_instructions: u32,
+    hooks_per_tick: u32,
 }
 
 impl Pace {
-    const CALM: Pace = Pace { look_instructions: LOOK_INSTRUCTIONS, tick_looks: TICK_LOOKS };
-    const KILLED: Pace = Pace { look_instructions: 1, tick_looks: 1 };
+    const NORMAL: Pace = Pace { hook_instructions: HOOK_INSTRUCTIONS, hooks_per_tick: HOOKS_PER_TICK };
+    const KILLED: Pace = Pace { hook_instructions: 1, hooks_per_tick: 1 };
 
     /// The pace for a script that uses this much memory.
     fn of(bytes: usize) -> Pace {
-        if bytes <= CALM_BYTES {
-            return Pace::CALM;
+        if bytes <= SMALL_HEAP_BYTES {
+            return Pace::NORMAL;
         }
-        let instructions = (LOOK_INSTRUCTIONS as usize * CALM_BYTES / bytes).max(LOOK_INSTRUCTIONS_MIN);
-        Pace { look_instructions: instructions as u32, tick_looks: 1 }
+        let instructions = (HOOK_INSTRUCTIONS as usize * SMALL_HEAP_BYTES / bytes).max(HOOK_INSTRUCTIONS_MIN);
+        Pace { hook_instructions: instructions as u32, hooks_per_tick: 1 }
     }
 }
 
 /// The state of the instruction hook.
 struct Watch {
     /// Hook checks since the last tick.
-    looks: Cell<u32>,
+    hook_calls: Cell<u32>,
     /// The memory in use when the script began. `collected` is the memory in use after the last completed garbage
     /// collection.
     before: Cell<usize>,
@@ -627,14 +627,14 @@ struct Watch {
 
 /// Installs the hook that checks and suspends scripts at this pace.
 fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
-    let triggers = HookTriggers::new().every_nth_instruction(pace.look_instructions);
+    let triggers = HookTriggers::new().every_nth_instruction(pace.hook_instructions);
     lua.set_global_hook(triggers, move |lua, _| {
         let used = lua.used_memory().saturating_sub(watcher.before.get());
-        watcher.looks.set(watcher.looks.get() + 1);
-        if watcher.looks.get() < pace.tick_looks && used <= CALM_BYTES {
+        watcher.hook_calls.set(watcher.hook_calls.get() + 1);
+        if watcher.hook_calls.get() < pace.hooks_per_tick && used <= SMALL_HEAP_BYTES {
             return Ok(VmState::Continue);
         }
-        watcher.looks.set(0);
+        watcher.hook_calls.set(0);
         let killed = |lua: &Lua| mode_of(lua).borrow().killed;
         if killed(lua).is_none() {
             let tick: Function = lua.named_registry_value("russet.tick")?;
@@ -643,8 +643,8 @@ fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
         let Some(why) = killed(lua) else {
             // Restore the normal check rate if memory use is low again. For high memory use, the tick has already
             // raised the rate.
-            if used <= CALM_BYTES && pace != Pace::CALM {
-                watch(lua, watcher.clone(), Pace::CALM)?;
+            if used <= SMALL_HEAP_BYTES && pace != Pace::NORMAL {
+                watch(lua, watcher.clone(), Pace::NORMAL)?;
             }
             return Ok(VmState::Continue);
         };
@@ -655,22 +655,22 @@ fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
 }
 
 /// Raises the check rate if the script uses much memory, for example after a large allocation.
-pub(super) fn look_at_memory(lua: &Lua) -> mlua::Result<()> {
+pub(super) fn adapt_pace_to_memory(lua: &Lua) -> mlua::Result<()> {
     let Some(watcher) = lua.app_data_ref::<Rc<Watch>>().map(|watcher| Rc::clone(&watcher)) else { return Ok(()) };
     let used = lua.used_memory().saturating_sub(watcher.before.get());
     let is_killed = mode_of(lua).borrow().killed.is_some();
-    if used > CALM_BYTES && !is_killed { change_pace(lua, watcher, Pace::of(used)) } else { Ok(()) }
+    if used > SMALL_HEAP_BYTES && !is_killed { change_pace(lua, watcher, Pace::of(used)) } else { Ok(()) }
 }
 
 /// Changes the pace until the script ends. It applies to the running Lua coroutine and to those that it creates.
 fn change_pace(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
-    mode_of(lua).borrow_mut().is_watched_closely = true;
+    mode_of(lua).borrow_mut().has_changed_pace = true;
     watch(lua, watcher, pace)
 }
 
 /// Runs some incremental garbage collection if much garbage may have accumulated. Lua's own collector waits until
 /// memory use has doubled.
-fn collect_some(lua: &Lua, watcher: &Watch) {
+fn collect_incrementally(lua: &Lua, watcher: &Watch) {
     if lua.used_memory().saturating_sub(watcher.collected.get()) < GARBAGE_MIN {
         return;
     }
@@ -710,8 +710,8 @@ fn begin(lua: &Lua, mode: &SharedMode, watcher: &Watch) {
 /// Resets the state for the next script.
 fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, memory_max: usize) {
     // Clear the running state first, so that a kill in reply to a tick below cannot affect the next script.
-    let was_watched_closely = mode.take().is_watched_closely;
-    if was_watched_closely && let Err(error) = watch(lua, watcher.clone(), Pace::CALM) {
+    let was_watched_closely = mode.take().has_changed_pace;
+    if was_watched_closely && let Err(error) = watch(lua, watcher.clone(), Pace::NORMAL) {
         crate::base::log::warning(&format!("Cannot install the Lua hook that interrupts scripts: {error}"));
     }
     // Lua collects only at its own pace, so force a collection before one script's garbage starves the next script of
@@ -724,12 +724,12 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
             crate::base::log::warning("Lua garbage collection failed for a script");
         }
         watcher.collected.set(lua.used_memory());
-        tidy(engine);
+        restore_state(engine);
     }
 }
 
 /// Restores state that a script can have changed only through a raw write, or by running out of memory.
-fn tidy(engine: &Parts) {
+fn restore_state(engine: &Parts) {
     if engine.tidy.call::<()>(()).is_err() {
         crate::base::log::warning("Cannot reset the read-only Lua tables after a script");
     }
@@ -775,10 +775,10 @@ fn load_library(lua: &Lua, mode: &SharedMode, engine: &Parts, code: &[u8]) -> ml
 }
 
 /// The result of a killed script, however it handled the error.
-fn killed_end(mode: &SharedMode, id: Option<&[u8]>) -> Option<End> {
+fn killed_result(mode: &SharedMode, id: Option<&[u8]>) -> Option<End> {
     let mode = mode.borrow();
     let place = mode.killed_at.as_ref().map(|(source, line)| (source.as_bytes(), *line));
-    Some(End::Failed { line: with_place(mode.killed?.as_bytes(), place, id), is_counted: false })
+    Some(End::Failed { line: with_source_location(mode.killed?.as_bytes(), place, id), is_counted: false })
 }
 
 /// The result of a script that raised this value. The error includes the script's id, if known.
@@ -797,14 +797,14 @@ fn failure(value: &Value, id: Option<&[u8]>) -> End {
     };
     let line = match (field("source"), field("line")) {
         (Some(Value::String(source)), Some(Value::Integer(line))) => {
-            with_place(&text, Some((&source.as_bytes(), usize::try_from(line).unwrap_or(0))), id)
+            with_source_location(&text, Some((&source.as_bytes(), usize::try_from(line).unwrap_or(0))), id)
         }
         _ => text,
     };
     End::Failed { line, is_counted }
 }
 
-fn with_place(text: &[u8], place: Option<(&[u8], usize)>, id: Option<&[u8]>) -> Vec<u8> {
+fn with_source_location(text: &[u8], place: Option<(&[u8], usize)>, id: Option<&[u8]>) -> Vec<u8> {
     let mut line = text.to_vec();
     if let (Some((source, at)), Some(id)) = (place, id) {
         line.extend_from_slice(b" script: ");

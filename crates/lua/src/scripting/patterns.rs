@@ -10,7 +10,7 @@ use super::ffi::lua_tables;
 
 use super::bounds::{self, Bounds};
 use super::convert::up_to_nul;
-use super::raise::{BEHIND, bad_argument, fail_from, integer_arg, optional_integer, raise_again, string_arg};
+use super::raise::{WRAPPED_CALLER_LEVEL, bad_argument, fail_from, integer_arg, optional_integer, rethrow, string_arg};
 
 /// The maximum number of captures in a pattern.
 const CAPTURES_MAX: usize = 32;
@@ -50,7 +50,7 @@ fn changed(lua: &Lua, args: &MultiValue, change: Change) -> Result<LuaString> {
     let mut bytes = string_arg(lua, args, 0)?.as_bytes().to_vec();
     change(&mut bytes);
     let made = lua.create_string(&bytes)?;
-    bounds::made(lua, bytes.len())?;
+    bounds::note_allocation(lua, bytes.len())?;
     Ok(made)
 }
 
@@ -61,10 +61,10 @@ fn rep(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     match text.len().checked_mul(times) {
         Some(bytes) if bytes <= bounds::built_max(lua) => {
             let made = lua.create_string(text.repeat(if bytes == 0 { 0 } else { times }))?;
-            bounds::made(lua, bytes)?;
+            bounds::note_allocation(lua, bytes)?;
             Ok(made)
         }
-        _ => fail_from(lua, BEHIND, "resulting string too large"),
+        _ => fail_from(lua, WRAPPED_CALLER_LEVEL, "resulting string too large"),
     }
 }
 
@@ -406,7 +406,7 @@ fn search(lua: &Lua, args: &MultiValue, is_find: bool) -> Result<MultiValue> {
         return Ok(MultiValue::from_iter([Value::Integer(first as i64), Value::Integer(last as i64)]));
     }
     let is_anchored = pattern.first() == Some(&b'^');
-    let mut matcher = Matcher::new(lua, BEHIND, &text, &pattern);
+    let mut matcher = Matcher::new(lua, WRAPPED_CALLER_LEVEL, &text, &pattern);
     for at in start..=text.len() {
         if let Some(end) = matcher.run(at)? {
             if !is_find {
@@ -452,7 +452,7 @@ fn gsub(lua: &Lua, args: MultiValue) -> Result<(LuaString, usize)> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let max = optional_integer(lua, &args, 3, i64::MAX)?;
     let is_anchored = pattern.first() == Some(&b'^');
-    let mut matcher = Matcher::new(lua, BEHIND, &text, &pattern);
+    let mut matcher = Matcher::new(lua, WRAPPED_CALLER_LEVEL, &text, &pattern);
     let mut result = Vec::with_capacity(text.len());
     let (mut at, mut count) = (0, 0);
     while (count as i64) < max {
@@ -483,7 +483,7 @@ fn gsub(lua: &Lua, args: MultiValue) -> Result<(LuaString, usize)> {
 fn protected(lua: &Lua, function: &str, args: impl Iterator<Item = Value>) -> Result<Value> {
     let function: Function = lua.named_registry_value(function)?;
     let (ok, value): (bool, Value) = function.call(args.collect::<MultiValue>())?;
-    if ok { Ok(value) } else { Err(raise_again(lua, value)?) }
+    if ok { Ok(value) } else { Err(rethrow(lua, value)?) }
 }
 
 fn replace(matcher: &Matcher<'_>, with: &Value, start: usize, end: usize, result: &mut Vec<u8>) -> Result<()> {

@@ -29,7 +29,7 @@ pub(super) fn fail<T>(lua: &Lua, text: impl AsRef<[u8]>) -> Result<T> {
 }
 
 /// The caller's stack level for a function that is called through a wrapper in `scripting::ffi::lua_bounded`.
-pub(super) const BEHIND: usize = 2;
+pub(super) const WRAPPED_CALLER_LEVEL: usize = 2;
 
 /// Raises an error with the source location of the caller at this stack level.
 pub(super) fn fail_from<T>(lua: &Lua, level: usize, text: impl AsRef<[u8]>) -> Result<T> {
@@ -126,7 +126,7 @@ pub(super) fn error_table(lua: &Lua, err: &[u8], is_counted: bool) -> Result<Tab
 
 /// The source name and line of the innermost function that belongs to the running script, not to the server. The search
 /// starts at stack level `from`.
-pub(super) fn place_of_script(lua: &Lua, from: usize) -> Option<(String, usize)> {
+pub(super) fn script_location(lua: &Lua, from: usize) -> Option<(String, usize)> {
     for level in from.. {
         let found = lua.inspect_stack(level, |at| {
             let source = at.source().source.map(|source| source.into_owned());
@@ -178,7 +178,7 @@ pub(super) fn optional_integer(lua: &Lua, args: &MultiValue, index: usize, or: i
 }
 
 /// Wraps a value that a script raised, so that it can be raised again.
-pub(super) fn raise_again(lua: &Lua, value: Value) -> Result<Error> {
+pub(super) fn rethrow(lua: &Lua, value: Value) -> Result<Error> {
     let value = value_of(lua, value)?;
     if let Value::Table(table) = &value
         && let Ok(Value::String(err)) = table.raw_get::<Value>("err")

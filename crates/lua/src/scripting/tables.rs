@@ -4,7 +4,7 @@
 use mlua::{Lua, LuaString, MultiValue, Result, Value};
 
 use super::bounds::{self, Bounds};
-use super::raise::{BEHIND, expected, fail_from, integer_arg, optional_integer, string_arg, type_name};
+use super::raise::{WRAPPED_CALLER_LEVEL, expected, fail_from, integer_arg, optional_integer, string_arg, type_name};
 
 pub(super) fn concat(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     let Some(Value::Table(table)) = args.front() else { return expected(lua, 1, "table", args.front()) };
@@ -15,7 +15,7 @@ pub(super) fn concat(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     // Truncate the positions to 32 bits, as C does.
     let first = optional_integer(lua, &args, 2, 1)? as i32;
     let last = if is_given(3) { integer_arg(lua, &args, 3)? as i32 } else { table.raw_len() as i32 };
-    let (mut out, mut bounds) = (Vec::new(), Bounds::at(lua, BEHIND));
+    let (mut out, mut bounds) = (Vec::new(), Bounds::at(lua, WRAPPED_CALLER_LEVEL));
     for index in first..=last {
         let value = table.raw_get::<Value>(index)?;
         match &value {
@@ -29,7 +29,7 @@ pub(super) fn concat(lua: &Lua, args: MultiValue) -> Result<LuaString> {
                 let kind = type_name(other);
                 return fail_from(
                     lua,
-                    BEHIND,
+                    WRAPPED_CALLER_LEVEL,
                     format!("invalid value ({kind}) at index {index} in table for 'concat'"),
                 );
             }
@@ -40,6 +40,6 @@ pub(super) fn concat(lua: &Lua, args: MultiValue) -> Result<LuaString> {
         bounds.step_of(out.len())?;
     }
     let made = lua.create_string(&out)?;
-    bounds::made(lua, out.len())?;
+    bounds::note_allocation(lua, out.len())?;
     Ok(made)
 }

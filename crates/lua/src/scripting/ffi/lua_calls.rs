@@ -22,7 +22,7 @@ const LARGE_BYTES: usize = 1 << 20;
 /// Integers up to this value are formatted with all their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 /// KEYS and ARGV tables with at most this many strings are reused.
-const LENT_MAX: usize = 64;
+const REUSED_STRINGS_MAX: usize = 64;
 /// The maximum nesting depth of arrays in a command's reply.
 const DEPTH_MAX: usize = 1000;
 
@@ -112,7 +112,7 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
     // Access to them is exclusive, because the script is suspended until the reply arrives.
     unsafe {
         let kept = ffi::lua_touserdata(state, ffi::lua_upvalueindex(4)).cast::<Kept>();
-        let Some(reply) = serve(state, kept) else { return call_at_length(state, 1) };
+        let Some(reply) = serve(state, kept) else { return call_slow_path(state, 1) };
         ffi::lua_settop(state, 0);
         let raises = ffi::lua_toboolean(state, ffi::lua_upvalueindex(2)) != 0;
         // The reply's buffer stays valid here, because only the next command call changes it.
@@ -137,7 +137,7 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
 /// # Safety
 /// A closure with such an upvalue must be running, and no frame up to the enclosing protected call may hold anything
 /// that needs dropping.
-pub(super) unsafe fn call_at_length(state: *mut ffi::lua_State, upvalue: c_int) -> c_int {
+pub(super) unsafe fn call_slow_path(state: *mut ffi::lua_State, upvalue: c_int) -> c_int {
     // SAFETY: the caller upholds this function's safety contract.
     unsafe {
         ffi::lua_pushvalue(state, ffi::lua_upvalueindex(upvalue));
@@ -269,7 +269,7 @@ pub struct Runner {
     /// Holds a non-scalar result until it is taken.
     other: Table,
     /// The registry index of `other`.
-    other_place: c_int,
+    other_registry_index: c_int,
 }
 
 impl Runner {
@@ -287,23 +287,23 @@ impl Runner {
         report: Function,
     ) -> Result<Runner> {
         let other = lua.create_sequence_from([false])?;
-        let (mut state, mut function, mut other_place) = (std::ptr::null_mut(), 0, 0);
+        let (mut state, mut function, mut other_registry_index) = (std::ptr::null_mut(), 0, 0);
         // SAFETY: eight values are on the stack, and become the upvalues of the closure that replaces them. It is kept
         // in the registry, and returned.
         let kept = unsafe {
             lua.exec_raw((globals, functions, report, &other, quick, "KEYS", "ARGV", lending), |own| {
                 ffi::lua_pushvalue(own, -5);
-                other_place = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
+                other_registry_index = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
                 ffi::lua_pushcclosure(own, run_script, 8);
                 ffi::lua_pushvalue(own, -1);
                 (state, function) = (own, ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX));
             })?
         };
         // SAFETY: the Lua state is alive, and reserved stack space is never released.
-        if unsafe { ffi::lua_checkstack(state, 8 + lua_lists::ROOM) } == 0 {
+        if unsafe { ffi::lua_checkstack(state, 8 + lua_lists::STACK_SLOTS_NEEDED) } == 0 {
             return Err(mlua::Error::MemoryError("no room on the stack".to_owned()));
         }
-        Ok(Runner { state, function, _kept: kept, other, other_place })
+        Ok(Runner { state, function, _kept: kept, other, other_registry_index })
     }
 
     /// Runs a script. A table result is offered to `list`. Any other result, or a table that `list` declines, goes to
@@ -337,7 +337,7 @@ impl Runner {
             }
             let is_done = ffi::lua_toboolean(state, -2) != 0;
             if !is_done || ffi::lua_islightuserdata(state, -1) != 0 {
-                ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.other_place as _);
+                ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.other_registry_index as _);
                 ffi::lua_rawgeti(state, -1, 1);
                 let is_table = is_done && ffi::lua_type(state, -1) == ffi::LUA_TTABLE;
                 if is_table && let Some(result) = list(List::on(state)) {
@@ -381,7 +381,7 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
             }
             for (name, texts) in [(6, (*run).keys), (7, (*run).args)] {
                 let name = ffi::lua_upvalueindex(name);
-                if !is_lent || !fill_again(state, name, texts) {
+                if !is_lent || !refill_table(state, name, texts) {
                     ffi::lua_pushvalue(state, name);
                     push_texts(state, texts);
                     ffi::lua_rawset(state, 3);
@@ -411,13 +411,13 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
 ///
 /// # Safety
 /// The stack must have four free slots.
-unsafe fn fill_again(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> bool {
+unsafe fn refill_table(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> bool {
     // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
     unsafe {
         ffi::lua_pushvalue(state, name);
         let is_there = ffi::lua_rawget(state, 3) == ffi::LUA_TTABLE;
         let before = if is_there { ffi::lua_objlen(state, -1) } else { 0 };
-        let serves = is_there && before <= LENT_MAX && texts.len() <= LENT_MAX;
+        let serves = is_there && before <= REUSED_STRINGS_MAX && texts.len() <= REUSED_STRINGS_MAX;
         if serves {
             for (index, text) in (1..).zip(texts.iter()) {
                 ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len());

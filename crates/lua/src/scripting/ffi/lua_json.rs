@@ -7,7 +7,7 @@ use std::ffi::c_int;
 
 use mlua::{Function, Lua, Result, Table, ffi};
 
-use super::lua_calls::{call_at_length, push_owned};
+use super::lua_calls::{call_slow_path, push_owned};
 use super::machine;
 use crate::base::number::format_g;
 
@@ -59,7 +59,7 @@ fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_C
 ///
 /// # Safety
 /// A closure created by this module must be running.
-unsafe fn is_usual(state: *mut ffi::lua_State) -> bool {
+unsafe fn is_default_call(state: *mut ffi::lua_State) -> bool {
     // SAFETY: the caller upholds this function's safety contract.
     unsafe {
         ffi::lua_rawgeti(state, ffi::lua_upvalueindex(1), 1);
@@ -74,12 +74,12 @@ unsafe extern "C-unwind" fn encode(state: *mut ffi::lua_State) -> c_int {
     unsafe {
         let out = ffi::lua_touserdata(state, ffi::lua_upvalueindex(3)).cast::<Vec<u8>>();
         (*out).clear();
-        if !is_usual(state) {
-            return call_at_length(state, 2);
+        if !is_default_call(state) {
+            return call_slow_path(state, 2);
         }
         if !write_value(state, out, 0) {
             ffi::lua_settop(state, 1);
-            return call_at_length(state, 2);
+            return call_slow_path(state, 2);
         }
         machine::note_work((*out).len().saturating_mul(BYTE_WORK));
         ffi::lua_pushlstring(state, (*out).as_ptr().cast(), (*out).len());
@@ -255,7 +255,7 @@ unsafe extern "C-unwind" fn decode(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: as in `encode`. The text stays on the stack while it is read.
     unsafe {
         let scratch = ffi::lua_touserdata(state, ffi::lua_upvalueindex(3)).cast::<Vec<u8>>();
-        if is_usual(state) && ffi::lua_type(state, 1) == ffi::LUA_TSTRING {
+        if is_default_call(state) && ffi::lua_type(state, 1) == ffi::LUA_TSTRING {
             let mut len = 0;
             let text = ffi::lua_tolstring(state, 1, &raw mut len);
             let text: &[u8] = std::slice::from_raw_parts(text.cast(), len);
@@ -269,7 +269,7 @@ unsafe extern "C-unwind" fn decode(state: *mut ffi::lua_State) -> c_int {
             }
             ffi::lua_settop(state, 1);
         }
-        call_at_length(state, 2)
+        call_slow_path(state, 2)
     }
 }
 

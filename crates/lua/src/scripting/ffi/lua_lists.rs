@@ -13,9 +13,9 @@ const DEPTH_MAX: c_int = 10;
 /// The number of stack slots needed per nested list: the list, a key and a value.
 const SLOTS: c_int = 3;
 /// The free Lua stack slots needed to read a list.
-pub(super) const ROOM: c_int = DEPTH_MAX * SLOTS;
+pub(super) const STACK_SLOTS_NEEDED: c_int = DEPTH_MAX * SLOTS;
 
-/// A table on top of a Lua stack that has `ROOM` free slots.
+/// A table on top of a Lua stack that has `STACK_SLOTS_NEEDED` free slots.
 pub struct List<'a> {
     state: *mut ffi::lua_State,
     _stack: PhantomData<&'a ()>,
@@ -33,8 +33,8 @@ impl List<'_> {
     /// The table on top of this stack.
     ///
     /// # Safety
-    /// The top of the stack must be a table, with `ROOM` free slots above it, for the lifetime of the result. No code
-    /// may run in the state meanwhile.
+    /// The top of the stack must be a table, with `STACK_SLOTS_NEEDED` free slots above it, for the lifetime of the
+    /// result. No code may run in the state meanwhile.
     pub(super) unsafe fn on(state: *mut ffi::lua_State) -> Self {
         List { state, _stack: PhantomData }
     }

@@ -7,7 +7,7 @@ use std::ffi::c_int;
 
 use mlua::{Function, Lua, Result, ffi};
 
-use super::lua_calls::call_at_length;
+use super::lua_calls::call_slow_path;
 use super::machine;
 
 /// The maximum input length on the fast path.
@@ -40,7 +40,7 @@ unsafe extern "C-unwind" fn unpack(state: *mut ffi::lua_State) -> c_int {
             }
             ffi::lua_settop(state, 1);
         }
-        call_at_length(state, 1)
+        call_slow_path(state, 1)
     }
 }
 

@@ -12,7 +12,7 @@ use super::machine;
 pub use super::released::{lists, moving};
 
 /// Lua's own sort handles up to this many elements. At worst it makes a few million comparisons.
-const FEW: usize = 5000;
+const LUA_SORT_ELEMENTS_MAX: usize = 5000;
 /// Lua's own per-byte functions handle strings of up to this length.
 const SHORT_BYTES: usize = 64 << 10;
 /// The cost per element of sorting a few thousand elements, in bytes copied.
@@ -108,7 +108,7 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
     unsafe {
         let is_proper = ffi::lua_type(state, 1) == ffi::LUA_TTABLE
             && matches!(ffi::lua_type(state, 2), ffi::LUA_TNONE | ffi::LUA_TNIL | ffi::LUA_TFUNCTION);
-        if is_proper && ffi::lua_objlen(state, 1) > FEW {
+        if is_proper && ffi::lua_objlen(state, 1) > LUA_SORT_ELEMENTS_MAX {
             ffi::lua_settop(state, 2);
             if ffi::lua_type(state, 2) == ffi::LUA_TNIL {
                 ffi::lua_pushvalue(state, ffi::lua_upvalueindex(2));
@@ -123,7 +123,8 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
         if is_proper {
             let len = ffi::lua_objlen(state, 1);
             machine::note_work(len.saturating_mul(SORT_WORK));
-            if len <= FEW && ffi::lua_type(state, 2) != ffi::LUA_TFUNCTION && sort_numbers(state, len) {
+            if len <= LUA_SORT_ELEMENTS_MAX && ffi::lua_type(state, 2) != ffi::LUA_TFUNCTION && sort_numbers(state, len)
+            {
                 return 0;
             }
         }
