@@ -44,7 +44,7 @@ impl Cluster {
         self.now = now;
         let (plain, tls) = if self.settings.tls_cluster { (0, port) } else { (port, 0) };
         self.begin_handshake(Address { ip, port: plain, tls_port: tls, bus_port }, NodeFlags::MEET);
-        self.settle();
+        self.finish_call();
     }
 
     /// CLUSTER FORGET.
@@ -75,7 +75,7 @@ impl Cluster {
         // Notify the other nodes immediately.
         let nodes = self.linked_nodes();
         self.send_pongs(&nodes);
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -99,7 +99,7 @@ impl Cluster {
         if myself.master != Some(key) {
             self.replicate_node(key);
         }
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -111,8 +111,8 @@ impl Cluster {
         myself.shard_id = NodeId::random(&mut self.rng);
         self.migrating.clear();
         self.importing.clear();
-        self.has_news = true;
-        self.settle();
+        self.needs_broadcast = true;
+        self.finish_call();
     }
 
     /// CLUSTER RESET: forgets all other nodes, and with `is_hard` also this node's identity. A replica's keys are to be
@@ -144,7 +144,7 @@ impl Cluster {
             log::notice(&format!("Node hard reset, now I'm {id}"));
         }
         self.touch(SaveNeed::Synced);
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Cluster {
             self.nodes.assign(*slot, Some(MYSELF));
         }
         self.touch(SaveNeed::Synced);
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -181,7 +181,7 @@ impl Cluster {
             self.nodes.assign(*slot, None);
         }
         self.touch(SaveNeed::Synced);
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -209,7 +209,7 @@ impl Cluster {
         self.migrating.clear();
         self.nodes.disown(MYSELF);
         self.touch(SaveNeed::Synced);
-        self.settle();
+        self.finish_call();
     }
 
     /// Validates a SETSLOT action. `has_keys` is whether this node stores any key in the slot.
@@ -254,11 +254,11 @@ impl Cluster {
         };
         let before = own_part(self);
         match action {
-            SlotAction::Node(to) => self.settle_slot(slot, to, has_keys),
+            SlotAction::Node(to) => self.complete_slot_migration(slot, to, has_keys),
             note => self.note(slot, note),
         }
         self.touch(if own_part(self) == before { SaveNeed::Gathered } else { SaveNeed::Synced });
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl Cluster {
     }
 
     /// Completes a slot's migration by assigning it to `to`.
-    fn settle_slot(&mut self, slot: Slot, to: NodeKey, has_keys: bool) {
+    fn complete_slot_migration(&mut self, slot: Slot, to: NodeKey, has_keys: bool) {
         let was_mine = self.nodes.owner(slot) == Some(MYSELF);
         if !has_keys {
             self.migrating.remove(&slot);
@@ -318,7 +318,7 @@ impl Cluster {
         self.current_epoch = self.current_epoch.max(epoch);
         log::notice(&format!("configEpoch set to {epoch} via CLUSTER SET-CONFIG-EPOCH"));
         self.touch(SaveNeed::Synced);
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -327,7 +327,7 @@ impl Cluster {
     pub fn bump_epoch(&mut self, now: Now) -> (bool, u64) {
         self.now = now;
         let has_bumped = self.bump();
-        self.settle();
+        self.finish_call();
         (has_bumped, self.nodes.myself().config_epoch)
     }
 
@@ -377,13 +377,13 @@ impl Cluster {
                 self.current_epoch += super::election::EPOCHS_AHEAD;
                 self.trust_gossip_for_skipped_pings();
                 self.take_over(self.current_epoch);
-                self.settle();
+                self.finish_call();
                 return Ok(());
             }
         }
         self.begin_manual_failover(key, how == Failover::Force);
         self.election_step();
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
@@ -391,7 +391,7 @@ impl Cluster {
     pub fn save_config(&mut self, now: Now) {
         self.now = now;
         self.save_later(SaveNeed::Synced);
-        self.settle();
+        self.finish_call();
     }
 
     /// CLUSTER COUNT-FAILURE-REPORTS.

@@ -75,7 +75,7 @@ impl Cluster {
         if self.manual.can_start() {
             return (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)).then_some(Reason::Manual);
         }
-        if !self.is_willing() || self.readiness.is_draining_stream {
+        if !self.allows_automatic_failover() || self.readiness.is_draining_stream {
             return None;
         }
         if self.readiness.has_master_yielded
@@ -111,13 +111,13 @@ impl Cluster {
     }
 
     /// Whether this replica may fail over automatically, without an operator's command.
-    pub(super) fn is_willing(&self) -> bool {
+    pub(super) fn allows_automatic_failover(&self) -> bool {
         !self.settings.replica_no_failover && !self.readiness.is_shutting_down
     }
 
     /// Could this replica replace a master that has restarted without data?
     pub fn can_replace_empty_master(&self) -> bool {
-        self.is_willing() && !self.local.is_incomplete && self.candidacy.origin != Origin::Foreign
+        self.allows_automatic_failover() && !self.local.is_incomplete && self.candidacy.origin != Origin::Foreign
     }
 
     /// Could this replica replace a master that has restarted with older data?

@@ -13,7 +13,7 @@ impl Cluster {
     ///
     /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
     /// already serves.
-    pub(super) fn hears_majority(&self, now: Now) -> bool {
+    pub(super) fn has_majority_contact(&self, now: Now) -> bool {
         let lately_us = self.settings.contact_us() / 4 * 3;
         let answered = |key: NodeKey, node: &Node| {
             key == MYSELF || node.pong_received.is_some_and(|pong| now.mono.since(pong.mono) < lately_us)
@@ -31,7 +31,7 @@ impl Cluster {
         log::notice(&format!("Imported slots {slots} with their keys"));
         self.touch(SaveNeed::Synced);
         self.announce_claim();
-        self.settle();
+        self.finish_call();
     }
 
     /// Raises this master's configuration epoch above every epoch that it knows of, unless it is already the highest.
@@ -40,14 +40,14 @@ impl Cluster {
         if self.nodes.myself().is_voter() && self.bump() {
             self.announce_claim();
         }
-        self.settle();
+        self.finish_call();
     }
 
     /// Asks all nodes whether they know a newer claim to this master's slots. A node that does replies with an UPDATE.
     pub fn ask_about_slots(&mut self, now: Now) {
         self.now = now;
         self.linked_nodes().into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
-        self.settle();
+        self.finish_call();
     }
 
     /// Reclaims slots that this master granted to another master, which has been silent since. The other master may
@@ -69,7 +69,7 @@ impl Cluster {
         log::notice(&format!("Reclaiming slots with configEpoch {}", self.current_epoch));
         self.touch(SaveNeed::Synced);
         self.announce_claim();
-        self.settle();
+        self.finish_call();
         true
     }
 

@@ -70,7 +70,7 @@ impl Cluster {
             ));
             waiting.yield_until = Some(now.mono.plus_us(YIELD_US));
             waiting.confirmed_by.clear();
-            self.settle();
+            self.finish_call();
         }
         self.is_yielding()
     }
@@ -88,8 +88,8 @@ impl Cluster {
         if self.is_unconfirmed() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
             return;
         }
-        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && self.has_hung_up(node)).count();
-        let may_be_elected = |node: &Node| can_take_over(node) && self.has_hung_up(node);
+        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && self.has_disconnected(node)).count();
+        let may_be_elected = |node: &Node| can_take_over(node) && self.has_disconnected(node);
         if voters >= self.nodes.quorum() && self.nodes.replicas_of(MYSELF).any(|(_, node)| may_be_elected(node)) {
             log::warning(
                 "A replica and a majority of masters closed their links; serving no keys until a majority is back",

@@ -21,7 +21,7 @@ const DELAY_US_MAX: u64 = 500_000;
 const STAGGER_US: u64 = 30_000;
 /// How long the first election attempt waits for votes. Each further attempt waits twice as long, up to four node
 /// timeouts.
-const FIRST_PATIENCE_US: u64 = 1_000_000;
+const FIRST_VOTE_TIMEOUT_US: u64 = 1_000_000;
 /// The number of epochs that a replica skips when it replaces a master without its agreement. A master can increment
 /// its epoch once or twice without votes when it claims slots, and may crash or be partitioned before any node learns
 /// of that. If it returns, its epoch must still be lower than its successor's.
@@ -188,8 +188,8 @@ impl Cluster {
         self.current_epoch += if self.manual.is_agreed() { 1 } else { EPOCHS_AHEAD };
         let epoch = self.current_epoch;
         debug_assert!(self.last_vote_epoch < epoch, "a candidate has not voted in the epoch of its election");
-        let longest_us = self.settings.node_timeout_us().saturating_mul(4).max(FIRST_PATIENCE_US);
-        let patience_us = (FIRST_PATIENCE_US << self.election.attempts.min(10)).min(longest_us);
+        let longest_us = self.settings.node_timeout_us().saturating_mul(4).max(FIRST_VOTE_TIMEOUT_US);
+        let patience_us = (FIRST_VOTE_TIMEOUT_US << self.election.attempts.min(10)).min(longest_us);
         let until = self.now.mono.plus_us(patience_us);
         self.election.phase = Phase::Asked { epoch, until, votes: BTreeSet::new() };
         self.wake_at(until);
@@ -304,7 +304,7 @@ impl Cluster {
             self.close_slots();
         }
         self.end_manual_failover();
-        self.has_news = true;
+        self.needs_broadcast = true;
         self.touch(SaveNeed::Synced);
     }
 }

@@ -38,7 +38,7 @@ impl Cluster {
                 // Reconnect, in case only the connection is broken and the node is healthy.
                 self.reconnect(key);
             }
-            self.suspect_if_gone(key);
+            self.suspect_if_exited(key);
             self.fail_if_majority(key);
         }
     }
@@ -51,9 +51,11 @@ impl Cluster {
     }
 
     /// Marks a node without slots as `fail?` if its process is gone.
-    pub(super) fn suspect_if_gone(&mut self, key: NodeKey) {
-        let is_gone = self.nodes.get(key).is_some_and(|node| self.is_gone(node));
-        let Some(node) = self.nodes.get_mut(key).filter(|node| is_gone && !node.flags.has(NodeFlags::HANDSHAKE)) else {
+    pub(super) fn suspect_if_exited(&mut self, key: NodeKey) {
+        let is_process_gone = self.nodes.get(key).is_some_and(|node| self.is_process_gone(node));
+        let Some(node) =
+            self.nodes.get_mut(key).filter(|node| is_process_gone && !node.flags.has(NodeFlags::HANDSHAKE))
+        else {
             return;
         };
         if !std::mem::replace(&mut node.is_refusing, true) {
@@ -140,7 +142,7 @@ impl Cluster {
         node.flags = node.flags.without(NodeFlags::PFAIL).or(NodeFlags::FAIL);
         node.failed_at = now;
         let id = node.id;
-        self.tell(Event::NodeFailed { id });
+        self.emit_event(Event::NodeFailed { id });
         self.touch(SaveNeed::Lazy);
     }
 

@@ -83,7 +83,7 @@ impl Cluster {
             }
             // Ping a suspected node more often, to detect its recovery quickly.
             let interval_us = if node.is_suspect() { interval_us.min(RANDOM_PING_US) } else { interval_us };
-            let skipped = if self.is_known_to_be_well(node, interval_us) { PINGS_SKIPPED_MAX } else { 0 };
+            let skipped = if self.is_known_healthy(node, interval_us) { PINGS_SKIPPED_MAX } else { 0 };
             let is_due =
                 node.pong_received.is_none_or(|pong| now.since(pong.mono) > interval_us.saturating_mul(1 + skipped));
             if node.ping_sent.is_none() && (is_due || paused_for == Some(key)) {
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Whether the node was seen recently enough to skip its ping. With `cluster-ping-interval`, no ping is skipped.
-    fn is_known_to_be_well(&self, node: &Node, interval_us: u64) -> bool {
+    fn is_known_healthy(&self, node: &Node, interval_us: u64) -> bool {
         let myself = self.nodes.myself();
         let is_watched = myself.is_master() && node.is_voter() || myself.shard_id == node.shard_id;
         let is_in_doubt = node.is_suspect() || !node.failure_reports.is_empty();
@@ -270,7 +270,7 @@ impl Cluster {
             let sender = self.links.get(link).and_then(|link| link.node);
             return match (sender, packet.body) {
                 (Some(_), Body::Publish { is_sharded, channel, message }) => {
-                    self.tell(Event::Publish { channel, message, is_sharded });
+                    self.emit_event(Event::Publish { channel, message, is_sharded });
                 }
                 (Some(_), _) => {}
                 (None, _) => self.close_link(link),
@@ -292,7 +292,7 @@ impl Cluster {
             }
             (Body::Fail(failed), Some(sender)) => self.handle_fail(sender, &failed),
             (Body::Publish { is_sharded, channel, message }, Some(_)) => {
-                self.tell(Event::Publish { channel, message, is_sharded });
+                self.emit_event(Event::Publish { channel, message, is_sharded });
             }
             (Body::AuthRequest, Some(sender)) => self.handle_auth_request(sender, &header),
             (Body::AuthAck, Some(sender)) => self.handle_auth_ack(sender, &header),
@@ -346,7 +346,7 @@ impl Cluster {
         if kind != Kind::Pong {
             self.learn_own_ip(&local_ip, kind, sender.is_some());
             if sender.is_none() && kind == Kind::Meet && header.sender != self.nodes.myself().id {
-                let ip = if is_sound_ip(&header.ip) { header.ip.clone() } else { peer_ip.clone() };
+                let ip = if is_valid_host(&header.ip) { header.ip.clone() } else { peer_ip.clone() };
                 let address = self.address_of(ip, header.port, header.other_port, header.bus_port);
                 self.begin_handshake(address, NodeFlags::default());
             }
@@ -368,7 +368,7 @@ impl Cluster {
             self.note_confirmation(sender, header.status);
         }
         if kind == Kind::Ping && own_target.is_none() {
-            let ip = if is_sound_ip(&header.ip) { header.ip.clone() } else { peer_ip };
+            let ip = if is_valid_host(&header.ip) { header.ip.clone() } else { peer_ip };
             let address = self.address_of(ip, header.port, header.other_port, header.bus_port);
             self.update_address(sender, address);
             if let Some(node) = self.nodes.get_mut(sender) {
@@ -384,7 +384,7 @@ impl Cluster {
         if gossip.iter().all(|entry| entry.id.is_valid()) {
             gossip.iter().for_each(|entry| self.handle_gossip(sender, entry));
         }
-        self.take_extensions(sender, header, extensions);
+        self.apply_extensions(sender, header, extensions);
     }
 
     /// Whether this header was sent by a replica before its promotion. Messages on a node's two links are not ordered,
@@ -413,7 +413,7 @@ impl Cluster {
     ) -> Option<NodeKey> {
         let node = self.nodes.get(target)?;
         let (peer_ip, is_by_name) = self.links.get(link).map(|link| (link.peer_ip.clone(), link.is_by_name))?;
-        let ip = if is_sound_ip(&header.ip) { header.ip.clone() } else { peer_ip.clone() };
+        let ip = if is_valid_host(&header.ip) { header.ip.clone() } else { peer_ip.clone() };
         let answered_at = self.address_of(ip, header.port, header.other_port, header.bus_port);
         if node.flags.has(NodeFlags::HANDSHAKE) {
             if sender.is_some() || header.sender == self.nodes.myself().id || !header.sender.is_valid() {
@@ -568,7 +568,7 @@ impl Cluster {
             log::notice(&format!("Node {} is now a replica of node {master_id}", node.shown_at()));
             // The demoted node's slots pass directly to its new master, so that no request finds them unassigned.
             if let Some(master) = master.filter(|master| *master != MYSELF) {
-                self.take_newer_claim(master, header.config_epoch, &header.slots);
+                self.apply_newer_claim(master, header.config_epoch, &header.slots);
             }
             self.nodes.disown(sender);
         }
@@ -624,7 +624,7 @@ impl Cluster {
             return;
         }
         if is_master {
-            self.take_claim(sender, header.config_epoch, &header.slots);
+            self.apply_claim(sender, header.config_epoch, &header.slots);
         }
         let newer = header.slots.iter().find_map(|slot| {
             let is_newer = |owner: &Node| owner.config_epoch > header.config_epoch && owner.claims(slot);
@@ -646,21 +646,21 @@ impl Cluster {
         }
     }
 
-    /// Records `epoch` as the configuration epoch of `master` and applies its claim with `take_claim`. Does nothing
+    /// Records `epoch` as the configuration epoch of `master` and applies its claim with `apply_claim`. Does nothing
     /// unless `epoch` is higher than the epoch known for that master.
-    fn take_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
+    fn apply_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
         let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
         node.config_epoch = epoch;
         node.note_claim(epoch, slots);
         if node.is_replica() {
             self.set_master(master);
         }
-        self.take_claim(master, epoch, slots);
+        self.apply_claim(master, epoch, slots);
         self.touch(SaveNeed::Synced);
     }
 
     /// Assigns to a master the slots that it claims, except those whose current owner has an equal or higher epoch.
-    fn take_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
+    fn apply_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
         let is_older = |slot: Slot, owner: Option<NodeKey>| {
             owner
@@ -739,7 +739,7 @@ impl Cluster {
 
     fn handle_update(&mut self, id: &NodeId, config_epoch: u64, slots: &SlotSet) {
         if let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) {
-            self.take_newer_claim(key, config_epoch, slots);
+            self.apply_newer_claim(key, config_epoch, slots);
         }
     }
 
@@ -762,8 +762,9 @@ impl Cluster {
         }
         // Gossip may still carry an old address that the node itself has just corrected.
         let has_told = node.told_address_at.is_some_and(|told| self.now.mono.since(told) < RANDOM_PING_US);
-        let is_lost = node.is_suspect() && !has_told || node.flags.has(NodeFlags::NOADDR) || self.is_missed(key, entry);
-        if is_lost && is_well_there && is_sound_ip(&entry.ip) {
+        let is_lost =
+            node.is_suspect() && !has_told || node.flags.has(NodeFlags::NOADDR) || self.has_stale_address(key, entry);
+        if is_lost && is_well_there && is_valid_host(&entry.ip) {
             let address = self.address_of(entry.ip.clone(), entry.port, entry.other_port, entry.bus_port);
             self.update_address(key, address);
         }
@@ -771,7 +772,7 @@ impl Cluster {
 
     /// Is the node unreachable at its known address, although another node has heard from it since? An address that the
     /// node announced itself overrides gossip until the announcement has had time to spread.
-    fn is_missed(&self, key: NodeKey, entry: &GossipEntry) -> bool {
+    fn has_stale_address(&self, key: NodeKey, entry: &GossipEntry) -> bool {
         let Some(node) = self.nodes.get(key) else { return false };
         let now = self.now.mono;
         let has_told = node.told_address_at.is_some_and(|told| now.since(told) < MOVED_US);
@@ -781,7 +782,7 @@ impl Cluster {
 
     fn add_by_gossip(&mut self, entry: &GossipEntry) {
         let is_unwanted = entry.flags.has(NodeFlags::NOADDR.or(NodeFlags::HANDSHAKE)) || entry.bus_port == 0;
-        if is_unwanted || !is_sound_ip(&entry.ip) || self.is_banned(&entry.id) || self.nodes.len() >= NODES_MAX {
+        if is_unwanted || !is_valid_host(&entry.ip) || self.is_banned(&entry.id) || self.nodes.len() >= NODES_MAX {
             return;
         }
         let role = if entry.flags.has(NodeFlags::REPLICA) { NodeFlags::REPLICA } else { NodeFlags::MASTER };
@@ -806,7 +807,7 @@ impl Cluster {
     }
 
     /// Applies the metadata in the sender's extensions.
-    fn take_extensions(&mut self, sender: NodeKey, header: &Header, extensions: Vec<Extension>) {
+    fn apply_extensions(&mut self, sender: NodeKey, header: &Header, extensions: Vec<Extension>) {
         // The first messages between two nodes never carry extensions, so their absence must not clear the metadata.
         if extensions.is_empty() && header.message_flags.has(MessageFlags::EXTENSIONS) {
             return;
@@ -818,13 +819,13 @@ impl Cluster {
             match extension {
                 Extension::Hostname(name) if check_hostname(name.as_bytes()).is_ok() => hostname = name,
                 Extension::HumanName(name) if check_human_nodename(name.as_bytes()).is_ok() => human_name = name,
-                Extension::Forgotten(id, seconds) => self.forget_as_told(sender, id, seconds),
+                Extension::Forgotten(id, seconds) => self.handle_forgotten_node(sender, id, seconds),
                 Extension::ShardId(id) if id.is_valid() => shard_id = Some(id),
                 Extension::Ambiguous(data) if speaks_valkey => {
                     let end = memchr::memchr(0, &data).unwrap_or(data.len());
                     client.ipv4 = String::from_utf8_lossy(&data[..end]).into_owned();
                 }
-                Extension::Ambiguous(data) => self.take_secret(sender, &data),
+                Extension::Ambiguous(data) => self.handle_secret(sender, &data),
                 Extension::ClientIpv6(ip) => client.ipv6 = ip,
                 Extension::ClientPort(port) => client.port = port,
                 Extension::ClientTlsPort(port) => client.tls_port = port,
@@ -855,17 +856,17 @@ impl Cluster {
 
     /// Handles the internal secret that a Redis 8 node announces. All nodes converge on the smallest secret that any of
     /// them started with.
-    fn take_secret(&mut self, sender: NodeKey, data: &[u8]) {
+    fn handle_secret(&mut self, sender: NodeKey, data: &[u8]) {
         let Some(secret) = data.first_chunk::<ID_BYTES>().map(|secret| NodeId::from_wire(*secret)) else { return };
         self.secret = Some(self.secret.map_or(secret, |own| own.min(secret)));
         if let Some(node) = self.nodes.get_mut(sender) {
             // The sender may still need to learn the smallest secret from this node.
-            self.has_news |= node.secret.replace(secret) != Some(secret);
+            self.needs_broadcast |= node.secret.replace(secret) != Some(secret);
         }
     }
 
     /// Forgets a node because a peer has received CLUSTER FORGET for it.
-    fn forget_as_told(&mut self, teller: NodeKey, id: NodeId, seconds: u64) {
+    fn handle_forgotten_node(&mut self, teller: NodeKey, id: NodeId, seconds: u64) {
         let Some(key) = self.nodes.find(&id) else { return };
         if key == MYSELF || key == teller || self.nodes.myself().master == Some(key) || seconds == 0 {
             return;
@@ -887,7 +888,7 @@ impl Cluster {
 }
 
 /// Is this text safe to display and save as an address? Hostnames are allowed, since some clusters announce them.
-fn is_sound_ip(ip: &str) -> bool {
+fn is_valid_host(ip: &str) -> bool {
     !ip.is_empty()
         && ip.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b':' | b'-' | b'%' | b'_'))
 }

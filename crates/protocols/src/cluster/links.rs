@@ -17,11 +17,11 @@ const RETRY_US: u64 = 100_000;
 /// a new connection at once, or its process has exited.
 const FIRST_RETRY_US: u64 = 30_000;
 /// The interval between connection attempts by hostname, each of which queries DNS.
-const LOOK_UP_US: u64 = 1_000_000;
+const DNS_RETRY_US: u64 = 1_000_000;
 /// The minimum idle time after which an abandoned inbound link is closed.
 const ABANDONED_MIN_US: u64 = 10_000_000;
 /// The maximum number of bytes accepted from an unidentified peer: enough for a first message with its gossip.
-const STRANGER_BYTES_MAX: usize = 1 << 20;
+const UNIDENTIFIED_BYTES_MAX: usize = 1 << 20;
 
 /// A connection to another node.
 #[derive(Clone, Debug)]
@@ -148,7 +148,7 @@ impl Cluster {
         if let Some(node) = self.nodes.get_mut(key) {
             node.ping_sent = pending.or(node.ping_sent);
         }
-        self.settle();
+        self.finish_call();
     }
 
     /// Records that this many bytes were written to a link.
@@ -179,7 +179,7 @@ impl Cluster {
         }
         self.manual_step();
         self.election_step();
-        self.settle();
+        self.finish_call();
     }
 
     /// Handles the complete packets at the start of a stream, and returns the bytes consumed.
@@ -189,7 +189,7 @@ impl Cluster {
         while let Some(link) = self.links.by_number.get(&number) {
             let rest = &stream[done..];
             let length = match wire::frame(rest) {
-                Ok(Some(length)) if link.node.is_some() || length <= STRANGER_BYTES_MAX => length,
+                Ok(Some(length)) if link.node.is_some() || length <= UNIDENTIFIED_BYTES_MAX => length,
                 Ok(None) => break,
                 Ok(Some(_)) | Err(_) => {
                     log::warning("Protocol error on the cluster bus; closing the link");
@@ -213,9 +213,9 @@ impl Cluster {
         self.links_over_limit += u64::from(end == LinkEnd::Full);
         let Some(link) = self.forget_link(link.number) else { return };
         let Some(key) = link.node else { return };
-        if self.lasting_link_beside(&link).is_some() {
+        if self.other_inbound_link(&link).is_some() {
             // The link served only for a handshake, so its closing does not show that the peer has exited.
-            return self.settle();
+            return self.finish_call();
         }
         if let Some(node) = self.nodes.get_mut(key).filter(|_| end == LinkEnd::Eof && link.has_answered) {
             node.process.eof_at = Some(now.mono);
@@ -224,7 +224,7 @@ impl Cluster {
             self.fence_if_abandoned();
         }
         if link.is_inbound {
-            return self.settle();
+            return self.finish_call();
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
         if link.is_by_name && !link.is_open {
@@ -246,11 +246,11 @@ impl Cluster {
             now.mono.plus_us(pause)
         };
         if end == LinkEnd::Refused {
-            self.suspect_if_gone(key);
+            self.suspect_if_exited(key);
         }
         self.open_links();
         self.election_step();
-        self.settle();
+        self.finish_call();
     }
 
     /// Connects to each node that has no link and is due for a retry. A node that is unreachable at its last address is also
@@ -292,7 +292,7 @@ impl Cluster {
         }
         let number = self.links.add(Link { is_by_name: true, ..Link::outbound(key, now) });
         node.link_by_name = Some(number);
-        node.look_up_after = now.mono.plus_us(LOOK_UP_US);
+        node.look_up_after = now.mono.plus_us(DNS_RETRY_US);
         let (host, port) = (node.hostname.clone(), node.address.bus_port);
         self.outputs.push_back(Output::Connect { link: link_id(number), host, port });
     }
@@ -349,7 +349,7 @@ impl Cluster {
         let Some(node) = self.nodes.get(key) else { return };
         let numbers = [node.link.filter(|_| outbound), node.inbound.filter(|_| inbound)];
         numbers.into_iter().flatten().for_each(|number| self.close_link(number));
-        self.settle();
+        self.finish_call();
     }
 
     /// Closes the links of a node that is no longer known.
@@ -359,7 +359,7 @@ impl Cluster {
 
     fn forget_link(&mut self, number: u64) -> Option<Link> {
         let link = self.links.by_number.remove(&number)?;
-        let lasting = self.lasting_link_beside(&link);
+        let lasting = self.other_inbound_link(&link);
         if let Some(node) = link.node.and_then(|key| self.nodes.get_mut(key)) {
             if node.link == Some(number) {
                 node.link = None;
@@ -377,7 +377,7 @@ impl Cluster {
     /// Returns the number of another inbound link from the same process, if `closed` was an inbound link that served
     /// only for a handshake. A peer opens such a second link when CLUSTER MEET names an address that turns out to be
     /// this node's.
-    fn lasting_link_beside(&self, closed: &Link) -> Option<u64> {
+    fn other_inbound_link(&self, closed: &Link) -> Option<u64> {
         if !closed.is_inbound || closed.is_established {
             return None;
         }

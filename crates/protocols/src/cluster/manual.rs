@@ -17,7 +17,7 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
 /// The polling interval while waiting for the server to pause writes.
-const LOOK_US: u64 = 1000;
+const POLL_US: u64 = 1000;
 /// How long a replica has to start the requested failover before the master asks the next replica.
 const ANSWER_US: u64 = 1_000_000;
 /// How long a master that shuts down keeps serving before it fails over. If all nodes are being stopped, the others
@@ -51,12 +51,12 @@ struct Master {
     replica: NodeKey,
     /// The link on which the replica requested the failover.
     link: u64,
-    has_told_offset: bool,
+    has_sent_offset: bool,
 }
 
 /// The state of a master that is shutting down and looking for a replica to fail over to.
 #[derive(Clone, Debug)]
-struct Leaving {
+struct ShutdownFailover {
     /// Replicas that were already asked, or are ineligible.
     asked: BTreeSet<NodeKey>,
     /// The replica that was asked last. None during the initial wait of `JOINT_STOP_US`.
@@ -70,7 +70,7 @@ struct Leaving {
 pub(super) struct ManualFailover {
     as_replica: Option<Replica>,
     as_master: Option<Master>,
-    leaving: Option<Leaving>,
+    shutdown_failover: Option<ShutdownFailover>,
     /// The former master, if this node had its complete replication stream when it was last promoted.
     pub(super) predecessor: Option<NodeId>,
 }
@@ -132,7 +132,8 @@ impl Cluster {
         let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));
         let asked: BTreeSet<NodeKey> = weaker.map(|(key, _)| key).collect();
         if self.nodes.myself().is_voter() && self.has_linked_majority() && self.best_successor(&asked).is_some() {
-            self.manual.leaving = Some(Leaving { asked, last: None, until: now.mono.plus_us(JOINT_STOP_US) });
+            self.manual.shutdown_failover =
+                Some(ShutdownFailover { asked, last: None, until: now.mono.plus_us(JOINT_STOP_US) });
             self.wake_at(now.mono);
         }
         self.is_handing_over()
@@ -146,13 +147,13 @@ impl Cluster {
 
     /// Is a replica about to take over from this node?
     pub fn is_handing_over(&self) -> bool {
-        self.manual.leaving.is_some()
+        self.manual.shutdown_failover.is_some()
     }
 
     /// Cancels the graceful failover because the shutdown was aborted.
     pub fn keep_slots(&mut self, now: Now) {
         self.now = now;
-        if self.manual.leaving.take().is_some() {
+        if self.manual.shutdown_failover.take().is_some() {
             self.end_manual_failover();
         }
     }
@@ -174,7 +175,7 @@ impl Cluster {
         log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_at()));
         asked.insert(key);
         let until = self.now.mono.plus_us(ANSWER_US);
-        self.manual.leaving = Some(Leaving { asked, last: Some(key), until });
+        self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: Some(key), until });
         self.send_to(key, Body::MfStart);
         self.wake_at(self.now.mono);
         true
@@ -188,8 +189,8 @@ impl Cluster {
 
     /// Advances the graceful failover of a master that is shutting down, which asks one replica after another to take
     /// over.
-    fn leaving_step(&mut self) {
-        let Some(leaving) = self.manual.leaving.take() else { return };
+    fn shutdown_failover_step(&mut self) {
+        let Some(shutdown_failover) = self.manual.shutdown_failover.take() else { return };
         if self.nodes.myself().is_replica() {
             return log::notice("Graceful failover completed.");
         }
@@ -197,21 +198,21 @@ impl Cluster {
             log::notice("Graceful failover aborted: a majority of masters is not reachable.");
             return self.end_manual_failover();
         }
-        let is_there = leaving.last.is_none_or(|last| self.open_link_to(last).is_some());
-        if is_there && (self.manual.as_master.is_some() || self.now.mono < leaving.until) {
-            self.wake_at(leaving.until.max(self.now.mono.plus_us(LOOK_US)));
-            self.manual.leaving = Some(leaving);
+        let is_there = shutdown_failover.last.is_none_or(|last| self.open_link_to(last).is_some());
+        if is_there && (self.manual.as_master.is_some() || self.now.mono < shutdown_failover.until) {
+            self.wake_at(shutdown_failover.until.max(self.now.mono.plus_us(POLL_US)));
+            self.manual.shutdown_failover = Some(shutdown_failover);
             return;
         }
         self.end_manual_failover();
-        if !self.ask_successor(leaving.asked) {
+        if !self.ask_successor(shutdown_failover.asked) {
             log::notice("Graceful failover failed: no replica was promoted.");
         }
     }
 
     /// Handles a request to take over from this replica's master, which is shutting down.
-    fn succeed(&mut self, master: NodeKey) {
-        let is_fit = self.local.is_master_link_up && self.is_willing() && !self.readiness.is_not_durable;
+    fn handle_takeover_request(&mut self, master: NodeKey) {
+        let is_fit = self.local.is_master_link_up && self.allows_automatic_failover() && !self.readiness.is_not_durable;
         if is_fit && self.manual.as_replica.is_none() {
             log::notice("The master is shutting down; starting a graceful failover.");
             self.begin_manual_failover(master, false);
@@ -222,7 +223,7 @@ impl Cluster {
     /// over.
     pub(super) fn handle_mfstart(&mut self, link: u64, sender: NodeKey) {
         if self.nodes.myself().master == Some(sender) {
-            return self.succeed(sender);
+            return self.handle_takeover_request(sender);
         }
         let Some(node) = self.nodes.get(sender) else { return };
         if !self.nodes.myself().is_master() || node.master != Some(super::MYSELF) {
@@ -231,8 +232,8 @@ impl Cluster {
         log::warning(&format!("Manual failover requested by replica {}.", node.shown_at()));
         let pause_us = self.settings.manual_failover_timeout_ms.saturating_mul(2000);
         let until = self.now.mono.plus_us(pause_us);
-        self.manual.as_master = Some(Master { until, replica: sender, link, has_told_offset: false });
-        self.tell(Event::PauseWrites { until });
+        self.manual.as_master = Some(Master { until, replica: sender, link, has_sent_offset: false });
+        self.emit_event(Event::PauseWrites { until });
     }
 
     /// Records the offset at which this replica's master has paused.
@@ -270,7 +271,7 @@ impl Cluster {
             } else if !replica.can_start {
                 // The remaining writes arrive on the replication link, which does not wake this state machine, so poll
                 // the offset.
-                self.wake_at(now.plus_us(LOOK_US));
+                self.wake_at(now.plus_us(POLL_US));
             }
         }
         if let Some(master) = self.manual.as_master {
@@ -278,21 +279,21 @@ impl Cluster {
                 log::warning("Manual failover timed out.");
                 self.end_manual_failover();
             } else if !self.local.is_paused {
-                self.wake_at(now.plus_us(LOOK_US));
-            } else if !master.has_told_offset {
-                self.manual.as_master = Some(Master { has_told_offset: true, ..master });
+                self.wake_at(now.plus_us(POLL_US));
+            } else if !master.has_sent_offset {
+                self.manual.as_master = Some(Master { has_sent_offset: true, ..master });
                 let ping = self.heartbeat(Some(master.replica), Kind::Ping);
                 self.send_on(master.link, ping);
             }
         }
-        self.leaving_step();
+        self.shutdown_failover_step();
     }
 
     /// Ends a manual failover, whatever its outcome.
     pub(super) fn end_manual_failover(&mut self) {
         self.manual.as_replica = None;
         if self.manual.as_master.take().is_some() {
-            self.tell(Event::ResumeWrites);
+            self.emit_event(Event::ResumeWrites);
         }
     }
 }

@@ -241,15 +241,15 @@ pub struct Cluster {
     pub closes_on_drop: bool,
     outputs: VecDeque<Output>,
     save_need: SaveNeed,
-    /// Must `settle` recompute the derived state?
+    /// Must `finish_call` recompute the derived state?
     has_changed: bool,
     /// Whether this node's role or description has changed, and must be broadcast before the next regular ping.
-    has_news: bool,
+    needs_broadcast: bool,
     /// Was this node a replica without data at the last cron?
     was_loading: bool,
-    told_role: Role,
+    reported_role: Role,
     /// This shard's slots as last reported to the server.
-    told_slots: SlotSet,
+    reported_slots: SlotSet,
     /// The slots whose requests are served here without further checks.
     served: SlotSet,
     /// The slots whose reads are served here without further checks for READONLY connections.
@@ -272,7 +272,7 @@ impl Cluster {
         crate::base::log::notice(&format!("No cluster configuration found, I'm {id}"));
         let mut cluster = Cluster::with_nodes(settings, now, rng, Nodes::new(Node::new(id, shard_id, flags, now.mono)));
         cluster.save_later(SaveNeed::Synced);
-        cluster.settle();
+        cluster.finish_call();
         cluster
     }
 
@@ -290,13 +290,13 @@ impl Cluster {
         cluster.importing = file.importing;
         cluster.has_inherited_slots = true;
         crate::base::log::notice(&format!("Node configuration loaded, I'm {}", cluster.nodes.myself().id));
-        cluster.told_slots = cluster.shard_slots();
+        cluster.reported_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
         cluster.confirmation = Some(confirmation::Confirmation::after_restart());
         // The server loads its files next, so this node must already count as loading when its initial state is
         // computed.
         cluster.readiness.is_loading_files = true;
-        cluster.settle();
+        cluster.finish_call();
         cluster.readiness.is_loading_files = false;
         Ok(cluster)
     }
@@ -339,10 +339,10 @@ impl Cluster {
             outputs: VecDeque::new(),
             save_need: SaveNeed::None,
             has_changed: true,
-            has_news: false,
+            needs_broadcast: false,
             was_loading: false,
-            told_role: Role::Master,
-            told_slots: SlotSet::default(),
+            reported_role: Role::Master,
+            reported_slots: SlotSet::default(),
             served: SlotSet::default(),
             served_reads: SlotSet::default(),
             next_cron: now.mono,
@@ -361,10 +361,10 @@ impl Cluster {
         if settings != self.settings {
             self.settings = settings;
             self.describe_myself();
-            self.has_news = true;
+            self.needs_broadcast = true;
             self.touch(SaveNeed::Lazy);
         }
-        self.settle();
+        self.finish_call();
     }
 
     /// The directives in force.
@@ -396,18 +396,18 @@ impl Cluster {
             self.next_cron = now.mono.plus_us(CRON_US);
             self.has_new_answers = true;
             let is_loading = self.is_loading(MYSELF);
-            self.has_news |= std::mem::replace(&mut self.was_loading, is_loading) != is_loading;
+            self.needs_broadcast |= std::mem::replace(&mut self.was_loading, is_loading) != is_loading;
             self.heartbeat_cron();
             self.failure_cron();
             self.confirmation_cron();
             self.election_cron();
             self.close_abandoned_links();
             self.migration_cron();
-            self.has_changed |= !self.state.is_ok || self.is_cut_off();
+            self.has_changed |= !self.state.is_ok || self.has_lost_majority();
         }
         self.manual_step();
         self.election_step();
-        self.settle();
+        self.finish_call();
     }
 
     /// Asks for a call of `handle_timeout` at this time, or sooner.
@@ -436,23 +436,23 @@ impl Cluster {
             let Node { config_epoch, slot_count, .. } = *self.nodes.myself();
             let (saved_epoch, saved_count) = std::mem::replace(&mut self.saved_claim, (config_epoch, slot_count));
             if slot_count > saved_count || slot_count > 0 && config_epoch > saved_epoch {
-                self.tell(Event::ClaimChanged);
+                self.emit_event(Event::ClaimChanged);
             }
         }
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit_event(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
     }
 
     /// Runs at the end of each call: recomputes the derived state and emits events for the server.
-    fn settle(&mut self) {
+    fn finish_call(&mut self) {
         if std::mem::take(&mut self.has_changed) {
             self.follow_open_slots();
             self.update_confirmation();
             self.update_state();
-            self.tell_lost_slots();
-            self.tell_role();
+            self.emit_lost_slots();
+            self.emit_role_change();
             self.update_served();
             self.has_new_answers = true;
         }
@@ -461,8 +461,8 @@ impl Cluster {
         }
         assert!(self.last_vote_epoch <= self.current_epoch, "no vote in a future epoch");
         let flags = self.own_status().flags;
-        self.has_news |= std::mem::replace(&mut self.announced, flags) != flags;
-        if std::mem::take(&mut self.has_news) {
+        self.needs_broadcast |= std::mem::replace(&mut self.announced, flags) != flags;
+        if std::mem::take(&mut self.needs_broadcast) {
             let nodes = self.linked_nodes();
             self.send_pongs(&nodes);
         }
@@ -474,25 +474,25 @@ impl Cluster {
         master.map(|master| master.slots.clone()).unwrap_or_default()
     }
 
-    fn tell_lost_slots(&mut self) {
+    fn emit_lost_slots(&mut self) {
         let slots = self.shard_slots();
-        if slots == self.told_slots {
+        if slots == self.reported_slots {
             return;
         }
-        let lost = self.told_slots.without(&slots);
-        self.told_slots = slots;
+        let lost = self.reported_slots.without(&slots);
+        self.reported_slots = slots;
         if let Some(offset) = self.master_node().map(|master| master.repl_offset) {
             self.lost_at.extend(lost.iter().map(|slot| (slot, offset)));
         }
         let (taken, free): (Vec<Slot>, Vec<Slot>) = lost.iter().partition(|slot| self.nodes.owner(*slot).is_some());
         for (slots, delete_keys) in [(taken, self.nodes.myself().is_master()), (free, false)] {
             if !slots.is_empty() {
-                self.tell(Event::SlotsLost { slots: Box::new(slots.into_iter().collect()), delete_keys });
+                self.emit_event(Event::SlotsLost { slots: Box::new(slots.into_iter().collect()), delete_keys });
             }
         }
     }
 
-    fn tell_role(&mut self) {
+    fn emit_role_change(&mut self) {
         let myself = self.nodes.myself();
         let role = if myself.is_master() {
             Role::Master
@@ -503,11 +503,11 @@ impl Cluster {
             let port = if self.settings.tls_replication { address.tls_port } else { address.port };
             Role::ReplicaOf(master.id, address.ip.clone(), port)
         };
-        if role == self.told_role {
+        if role == self.reported_role {
             return;
         }
-        let former = std::mem::replace(&mut self.told_role, role.clone());
-        self.tell(match role {
+        let former = std::mem::replace(&mut self.reported_role, role.clone());
+        self.emit_event(match role {
             Role::Master => Event::Promoted,
             Role::ReplicaOf(id, host, port) => {
                 let has_moved = matches!(former, Role::ReplicaOf(former, ..) if former == id);

@@ -64,7 +64,7 @@ impl Cluster {
             self.nodes.assign(slot, Some(master));
         }
         self.touch(SaveNeed::Lazy);
-        self.settle();
+        self.finish_call();
     }
 
     /// Handles a new connection to this replica's master, which now sends all migrating and importing slots. The states
@@ -77,7 +77,7 @@ impl Cluster {
         {
             self.close_slots();
             self.touch(SaveNeed::Lazy);
-            self.settle();
+            self.finish_call();
         }
     }
 
@@ -121,7 +121,7 @@ impl Cluster {
             let is_lost = |slot: Slot| slots.has(slot) && self.nodes.owner(slot) == Some(sender);
             let lost: SlotSet = self.accepted.extract_if(.., |slot, _| is_lost(*slot)).map(|(slot, _)| slot).collect();
             if !lost.is_empty() {
-                self.tell(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
+                self.emit_event(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
             }
         } else if self
             .nodes
@@ -188,7 +188,7 @@ impl Cluster {
         if self.migrating.is_empty() && self.importing.is_empty() {
             return;
         }
-        let heir = |key: &NodeKey| self.heir_of(*key).unwrap_or(*key);
+        let heir = |key: &NodeKey| self.successor_of(*key).unwrap_or(*key);
         let mut migrating = self.migrating.clone();
         migrating.values_mut().for_each(|to| *to = heir(to));
         migrating.retain(|slot, to| self.nodes.is_in_own_shard(*slot) && Some(*to) != own);
@@ -202,7 +202,7 @@ impl Cluster {
     }
 
     /// The master that has replaced the given node, if any.
-    fn heir_of(&self, key: NodeKey) -> Option<NodeKey> {
+    fn successor_of(&self, key: NodeKey) -> Option<NodeKey> {
         let node = self.nodes.get(key)?;
         if node.is_replica() {
             return node.master;

@@ -60,7 +60,7 @@ impl Process {
 
 impl Cluster {
     /// Whether the node has closed its links and not reconnected.
-    pub(super) fn has_hung_up(&self, node: &Node) -> bool {
+    pub(super) fn has_disconnected(&self, node: &Node) -> bool {
         node.process.eof_at.is_some() && !self.is_linked(node)
     }
 
@@ -70,15 +70,15 @@ impl Cluster {
     }
 
     /// Is no process running for this node?
-    pub(super) fn is_gone(&self, node: &Node) -> bool {
-        self.settings.fail_on_refused && node.refusals >= REFUSALS && self.has_hung_up(node)
+    pub(super) fn is_process_gone(&self, node: &Node) -> bool {
+        self.settings.fail_on_refused && node.refusals >= REFUSALS && self.has_disconnected(node)
     }
 
     /// The run ID of the last process of `node` that may have served writes. None unless that process has exited.
     pub(super) fn exited_run(&self, node: &Node) -> Option<RunId> {
         let Process { status, loaded_run, .. } = node.process;
         let has_restarted = status.has(StatusFlags::LOADING) && status.run != loaded_run;
-        loaded_run.filter(|_| self.is_gone(node) || has_restarted && self.settings.fail_on_refused)
+        loaded_run.filter(|_| self.is_process_gone(node) || has_restarted && self.settings.fail_on_refused)
     }
 
     /// Does this packet come from a second process with a running node's id, such as one started from a copy of its directory?
@@ -140,7 +140,7 @@ impl Cluster {
             process.pushed = status.flags;
         }
         if has_restarted && is_my_master {
-            self.tell(Event::MasterRestarted);
+            self.emit_event(Event::MasterRestarted);
         }
     }
 

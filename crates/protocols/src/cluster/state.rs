@@ -26,7 +26,7 @@ impl Cluster {
     /// Has this master heard nothing from a majority for the node timeout? Other nodes cannot replace it sooner,
     /// because their timeout starts with a later ping. Refusing writes from this point on therefore prevents their
     /// loss.
-    pub(super) fn is_cut_off(&self) -> bool {
+    pub(super) fn has_lost_majority(&self) -> bool {
         let (now, timeout_us) = (self.now.mono, self.settings.contact_us());
         let is_heard = |key: NodeKey, node: &Node| key == MYSELF || now.since(node.data_received) < timeout_us;
         let heard = self.nodes.iter().filter(|(key, node)| node.is_voter() && is_heard(*key, node)).count();
@@ -41,7 +41,7 @@ impl Cluster {
     /// Whether a majority of the masters is answering this master, and has been for long enough that it would have
     /// learned of a successor.
     pub fn is_up_to_date(&self, now: Now) -> bool {
-        self.hears_majority(now)
+        self.has_majority_contact(now)
             && !self.is_unconfirmed()
             && self.state.minority_at.is_none_or(|minority| now.mono.since(minority) >= self.rejoin_us())
     }
@@ -59,7 +59,7 @@ impl Cluster {
             has_failed_owner |= node.flags.has(NodeFlags::FAIL);
         }
         let is_whole = covered == SLOTS && !has_failed_owner;
-        let has_majority = reachable >= self.nodes.quorum() && !self.is_cut_off();
+        let has_majority = reachable >= self.nodes.quorum() && !self.has_lost_majority();
         if !has_majority {
             self.state.minority_at = Some(now);
         }
@@ -70,6 +70,6 @@ impl Cluster {
         }
         self.state.is_ok = is_ok;
         log::notice(&format!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" }));
-        self.tell(Event::StateChanged { is_ok });
+        self.emit_event(Event::StateChanged { is_ok });
     }
 }

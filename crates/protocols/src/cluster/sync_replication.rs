@@ -31,7 +31,7 @@ impl Cluster {
         if facts != self.in_sync {
             (self.now, self.in_sync) = (now, facts);
             self.election_step();
-            self.settle();
+            self.finish_call();
         }
     }
 
@@ -71,7 +71,7 @@ impl Cluster {
 
     pub(super) fn handle_module_message(&mut self, sender: NodeId, id: [u8; 8], payload: Vec<u8>) {
         if id == MODULE_ID {
-            self.tell(Event::QuorumMessage { sender, payload });
+            self.emit_event(Event::QuorumMessage { sender, payload });
         }
     }
 }

@@ -23,13 +23,13 @@ pub(super) const FILES_MAX: usize = 8;
 /// Bytes read at a time from a file.
 pub const READ_BYTES: u64 = 256 << 10;
 /// The maximum number of bytes queued for the disk at a time. It is limited because reads wait behind these writes.
-const HANDED_MAX: u64 = 8 << 20;
+const QUEUED_BYTES_MAX: u64 = 8 << 20;
 
 /// Where the bytes of a block are.
 enum Block {
     Memory(Vec<u8>),
     /// In memory, and queued to be written to the file.
-    Handed(Arc<Vec<u8>>),
+    Queued(Arc<Vec<u8>>),
     File,
 }
 
@@ -40,8 +40,8 @@ struct Overflow {
     files: VecDeque<(u64, Arc<TempFile>)>,
     /// The offset up to which blocks have been queued for writing. The next field is the offset up to which they are
     /// known to be written.
-    handed: u64,
-    filed: u64,
+    queued_end: u64,
+    written_end: u64,
     writing: Arc<Writing>,
 }
 
@@ -110,8 +110,9 @@ impl Log {
 
     /// The memory of the log's blocks, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        let filed = self.overflow.as_ref().map_or(0, |overflow| overflow.filed.saturating_sub(self.blocks_start));
-        self.blocks.len() * BLOCK_BYTES - filed as usize
+        let written_end =
+            self.overflow.as_ref().map_or(0, |overflow| overflow.written_end.saturating_sub(self.blocks_start));
+        self.blocks.len() * BLOCK_BYTES - written_end as usize
     }
 
     /// Memory that `memory_bytes` leaves out because it cannot be spilled: the index of blocks, and discarded blocks.
@@ -122,7 +123,7 @@ impl Log {
     /// The offset up to which the log has been written to spill files or queued for them. None if the log has no spill
     /// files.
     pub fn spilled_end(&self) -> Option<ReplOffset> {
-        self.overflow.as_ref().map(|overflow| ReplOffset(overflow.handed))
+        self.overflow.as_ref().map(|overflow| ReplOffset(overflow.queued_end))
     }
 
     /// Appends bytes of the stream.
@@ -155,7 +156,7 @@ impl Log {
         let (index, at) = ((distance / BLOCK_BYTES as u64) as usize, (distance % BLOCK_BYTES as u64) as usize);
         let block = match self.blocks.get(index) {
             Some(Block::Memory(block)) => block,
-            Some(Block::Handed(block)) => block,
+            Some(Block::Queued(block)) => block,
             Some(Block::File) => {
                 if back.has(offset)? {
                     return Ok(Some(back.bytes(offset)));
@@ -177,7 +178,7 @@ impl Log {
             let distance = (self.start..end).contains(&offset).then(|| offset - self.blocks_start)?;
             let block: &[u8] = match self.blocks.get((distance / BLOCK_BYTES as u64) as usize)? {
                 Block::Memory(block) => block,
-                Block::Handed(block) => block,
+                Block::Queued(block) => block,
                 Block::File => return None,
             };
             let rest = &block[(distance % BLOCK_BYTES as u64) as usize..];
@@ -208,31 +209,32 @@ impl Log {
         let blocks_end = self.blocks_start + (self.blocks.len() * BLOCK_BYTES) as u64;
         let memory_max = memory_max.max(BLOCK_BYTES) as u64;
         loop {
-            let handed = self.overflow.as_ref().map_or(self.blocks_start, |overflow| overflow.handed);
-            if result.is_err() || blocks_end - handed <= memory_max {
+            let queued_end = self.overflow.as_ref().map_or(self.blocks_start, |overflow| overflow.queued_end);
+            if result.is_err() || blocks_end - queued_end <= memory_max {
                 return result;
             }
             let overflow = self.overflow.get_or_insert_with(|| Overflow {
                 queue: queue.clone(),
                 files: VecDeque::new(),
-                handed,
-                filed: handed,
-                writing: Writing::from(handed),
+                queued_end,
+                written_end: queued_end,
+                writing: Writing::from(queued_end),
             });
-            if handed - overflow.filed >= HANDED_MAX {
+            if queued_end - overflow.written_end >= QUEUED_BYTES_MAX {
                 return result;
             }
-            let Some(block) = self.blocks.get_mut(((handed - self.blocks_start) / BLOCK_BYTES as u64) as usize) else {
+            let Some(block) = self.blocks.get_mut(((queued_end - self.blocks_start) / BLOCK_BYTES as u64) as usize)
+            else {
                 return result;
             };
             let bytes = match block {
                 Block::Memory(bytes) => Arc::new(std::mem::take(bytes)),
                 // This block is being retried: it was already queued when an earlier write failed.
-                Block::Handed(bytes) => bytes.clone(),
+                Block::Queued(bytes) => bytes.clone(),
                 Block::File => return result,
             };
-            *block = Block::Handed(bytes.clone());
-            overflow.hand(bytes, disk, path);
+            *block = Block::Queued(bytes.clone());
+            overflow.queue_block(bytes, disk, path);
         }
     }
 
@@ -247,16 +249,16 @@ impl Log {
         // Check for a failure first: nothing is written after a failure, so the end read afterwards is final.
         let failure = overflow.writing.failure.get().map(|error| io::Error::new(error.kind(), error.to_string()));
         let end = overflow.writing.end.load(Ordering::Acquire);
-        for at in (overflow.filed.max(self.blocks_start)..end).step_by(BLOCK_BYTES) {
+        for at in (overflow.written_end.max(self.blocks_start)..end).step_by(BLOCK_BYTES) {
             if let Some(block) = self.blocks.get_mut(((at - self.blocks_start) / BLOCK_BYTES as u64) as usize) {
                 *block = Block::File;
             }
         }
-        debug_assert!(overflow.filed <= end, "the spilled offset never decreases");
-        debug_assert!(end <= overflow.handed, "only queued blocks are written");
-        overflow.filed = end;
+        debug_assert!(overflow.written_end <= end, "the spilled offset never decreases");
+        debug_assert!(end <= overflow.queued_end, "only queued blocks are written");
+        overflow.written_end = end;
         let Some(error) = failure else { return Ok(()) };
-        (overflow.handed, overflow.writing) = (end, Writing::from(end));
+        (overflow.queued_end, overflow.writing) = (end, Writing::from(end));
         overflow.files.retain(|(start, _)| *start <= end);
         if end <= self.blocks_start {
             self.overflow = None;
@@ -269,7 +271,7 @@ impl Log {
         self.start = self.start.max(offset.min(self.end));
         while self.blocks_start + BLOCK_BYTES as u64 <= self.start {
             self.blocks_start += BLOCK_BYTES as u64;
-            if let Some(Block::Handed(block)) = self.blocks.pop_front() {
+            if let Some(Block::Queued(block)) = self.blocks.pop_front() {
                 self.forgotten.push_back(block);
             }
             if self.blocks.len() < self.blocks.capacity() / 4 {
@@ -280,7 +282,7 @@ impl Log {
         debug_assert!(self.has_exact_blocks(), "only whole blocks are discarded");
         while self.forgotten.pop_front_if(|block| Arc::strong_count(block) == 1).is_some() {}
         let Some(overflow) = &mut self.overflow else { return };
-        if overflow.handed <= self.blocks_start {
+        if overflow.queued_end <= self.blocks_start {
             self.overflow = None;
             return;
         }
@@ -293,20 +295,20 @@ impl Log {
 
 impl Overflow {
     /// Queues the write of the next block.
-    fn hand(&mut self, bytes: Arc<Vec<u8>>, disk: &Arc<dyn Disk>, path: &Path) {
+    fn queue_block(&mut self, bytes: Arc<Vec<u8>>, disk: &Arc<dyn Disk>, path: &Path) {
         // Each file grows as large as all earlier files combined, so that even a long log needs few files.
         let needs_file = match (self.files.front(), self.files.back()) {
-            (Some((first, _)), Some((last, _))) => self.handed - last >= FILE_BYTES.max(last - first),
+            (Some((first, _)), Some((last, _))) => self.queued_end - last >= FILE_BYTES.max(last - first),
             _ => true,
         };
         if needs_file && self.files.len() < FILES_MAX {
             let mut path = path.as_os_str().to_owned();
-            path.push(format!(".{}", self.handed));
+            path.push(format!(".{}", self.queued_end));
             let file = TempFile::with_budget(disk.clone(), path.into(), Some(self.queue.budget.clone()));
-            self.files.push_back((self.handed, file));
+            self.files.push_back((self.queued_end, file));
         }
         debug_assert_eq!(bytes.len(), BLOCK_BYTES, "only full blocks are spilled");
-        self.handed += BLOCK_BYTES as u64;
+        self.queued_end += BLOCK_BYTES as u64;
         let (file, writing) = (self.files[self.files.len() - 1].1.clone(), self.writing.clone());
         self.queue.push(move || writing.write(&file, &bytes));
     }
@@ -315,7 +317,7 @@ impl Overflow {
     fn read(&self, offset: u64, back: &mut ReadBack) {
         let Some(index) = self.files.iter().rposition(|(start, _)| *start <= offset) else { return };
         let (start, file) = self.files[index].clone();
-        let end = self.files.get(index + 1).map_or(self.filed, |(next, _)| self.filed.min(*next));
+        let end = self.files.get(index + 1).map_or(self.written_end, |(next, _)| self.written_end.min(*next));
         let len = READ_BYTES.min(end - offset) as usize;
         back.ask(offset, &self.queue, move || file.read(offset - start, len));
     }

@@ -19,7 +19,7 @@ pub struct Garbled;
 
 /// A command's location in the buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Place {
+struct CommandSpan {
     /// The indexes of the command's arguments in `Stream::args`.
     args: Range<usize>,
     /// The offset in the buffer after the command's last byte.
@@ -35,7 +35,7 @@ pub struct Stream {
     bytes: Vec<u8>,
     /// Arguments of the commands in `commands` and of the one that is being parsed.
     args: Vec<Range<usize>>,
-    commands: Vec<Place>,
+    commands: Vec<CommandSpan>,
     /// The number of bytes at the start of `bytes` that have been applied and forwarded.
     done: usize,
     /// The number of commands that `next_command` has returned.
@@ -45,7 +45,7 @@ pub struct Stream {
     /// The number of arguments missing from the incomplete command; None between commands.
     missing: Option<u64>,
     /// Have bytes arrived since the last `parse`?
-    has_news: bool,
+    has_unparsed_bytes: bool,
     /// The index in `commands` of a MULTI whose EXEC has not arrived yet.
     multi: Option<usize>,
 }
@@ -54,12 +54,13 @@ impl Stream {
     /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
-        self.has_news |= !bytes.is_empty();
+        self.has_unparsed_bytes |= !bytes.is_empty();
     }
 
     /// The memory of the buffers.
     pub fn memory_bytes(&self) -> usize {
-        let parsed = self.args.capacity() * size_of::<Range<usize>>() + self.commands.capacity() * size_of::<Place>();
+        let parsed =
+            self.args.capacity() * size_of::<Range<usize>>() + self.commands.capacity() * size_of::<CommandSpan>();
         self.bytes.capacity() + parsed
     }
 
@@ -80,7 +81,7 @@ impl Stream {
 
     /// Whether more commands may be ready to apply. Unparsed bytes count as such.
     pub fn has_more(&self) -> bool {
-        self.taken < self.multi.unwrap_or(self.commands.len()) || self.has_news
+        self.taken < self.multi.unwrap_or(self.commands.len()) || self.has_unparsed_bytes
     }
 
     /// Discards everything.
@@ -93,7 +94,7 @@ impl Stream {
     /// # Errors
     /// On a protocol error.
     pub fn parse(&mut self) -> Result<(), Garbled> {
-        self.has_news = false;
+        self.has_unparsed_bytes = false;
         loop {
             let Some(missing) = self.missing else {
                 if !self.begin_command()? {
@@ -136,7 +137,7 @@ impl Stream {
             Some(b'\n' | b'\r') => {
                 self.parsed += 1;
                 let args = self.args.len()..self.args.len();
-                self.commands.push(Place { args, end: self.parsed });
+                self.commands.push(CommandSpan { args, end: self.parsed });
                 Ok(true)
             }
             Some(b'*') => {
@@ -162,7 +163,7 @@ impl Stream {
             at += word.len() + 1;
         }
         self.parsed += len + 1;
-        self.commands.push(Place { args: first..self.args.len(), end: self.parsed });
+        self.commands.push(CommandSpan { args: first..self.args.len(), end: self.parsed });
         Ok(true)
     }
 
@@ -192,7 +193,7 @@ impl Stream {
         } else if is(b"exec") {
             self.multi = None;
         }
-        self.commands.push(Place { args, end: self.parsed });
+        self.commands.push(CommandSpan { args, end: self.parsed });
     }
 
     /// The arguments and end offset of the next command to apply. A transaction is withheld until its EXEC has arrived.
@@ -201,7 +202,7 @@ impl Stream {
         if self.taken == self.multi.unwrap_or(self.commands.len()) {
             return None;
         }
-        let Place { args, end } = self.commands[self.taken].clone();
+        let CommandSpan { args, end } = self.commands[self.taken].clone();
         self.taken += 1;
         Some((self.args[args].iter().map(|range| &self.bytes[range.clone()]).collect(), end))
     }
@@ -230,7 +231,7 @@ impl Stream {
         self.commands.drain(..self.taken);
         self.args.iter_mut().for_each(|range| *range = range.start - done..range.end - done);
         for place in &mut self.commands {
-            *place = Place { args: place.args.start - args..place.args.end - args, end: place.end - done };
+            *place = CommandSpan { args: place.args.start - args..place.args.end - args, end: place.end - done };
         }
         self.parsed -= done;
         self.multi = self.multi.map(|number| number - self.taken);

@@ -66,35 +66,35 @@ impl Sentinel {
             return Err(MonitorRefusal::Duplicate);
         }
         self.add_master(name, &Address::new(ip, port), quorum);
-        self.tell_of_monitor(name);
+        self.emit_monitor_event(name);
         Ok(())
     }
 
     /// Is `host` a hostname that may be resolved? False for an IP address, or if `resolve-hostnames` is off.
     pub fn wants_ip(&self, host: &str) -> bool {
-        self.names.are_taken && host.parse::<IpAddr>().is_err()
+        self.names.resolve_hostnames && host.parse::<IpAddr>().is_err()
     }
 
-    pub(super) fn tell_of_monitor(&mut self, name: &str) {
+    pub(super) fn emit_monitor_event(&mut self, name: &str) {
         let Some(master) = self.masters.get(name) else { return };
         let text = format!("{} quorum {}", master.text(&self.names), master.quorum);
-        self.tell(name, "+monitor", &text);
+        self.emit_event(name, "+monitor", &text);
     }
 
     /// Completes an operator's change. Call it after the change and before polling the outputs.
     pub fn commit(&mut self) {
-        self.settle();
+        self.finish_call();
     }
 
     /// SENTINEL REMOVE: stops monitoring a master. Returns false if no master has this name.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let Some(name) = self.find(name) else { return false };
         let text = self.masters.get(&name).map(|master| master.text(&self.names)).unwrap_or_default();
-        self.tell(&name, "-monitor", &text);
+        self.emit_event(&name, "-monitor", &text);
         let instances = self.masters.remove(&name).map(|master| master.instances()).unwrap_or_default();
         instances.into_iter().for_each(|key| self.release_instance(key));
         self.needs_save = true;
-        self.settle();
+        self.finish_call();
         true
     }
 
@@ -114,12 +114,12 @@ impl Sentinel {
             // Delay the reconnection, so that a query right after the reset sees the empty state.
             let pause_until = self.now.mono.plus_us(RESET_PAUSE_US);
             let key = self.masters.get(name).map_or(0, |master| master.instance);
-            self.instances.get_mut(&key).into_iter().for_each(|instance| instance.put_off_links(pause_until));
+            self.instances.get_mut(&key).into_iter().for_each(|instance| instance.delay_links(pause_until));
             let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
-            self.tell(name, "+reset-master", &text);
+            self.emit_event(name, "+reset-master", &text);
             self.needs_save = true;
         }
-        self.settle();
+        self.finish_call();
         names.len()
     }
 
@@ -134,7 +134,7 @@ impl Sentinel {
         let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
         // Keep the password out of events and the log.
         let shown = if option.eq_ignore_ascii_case("auth-pass") { "******" } else { value };
-        self.tell(name, "+set", &format!("{text} {option} {shown}"));
+        self.emit_event(name, "+set", &format!("{text} {option} {shown}"));
         self.needs_save = true;
         Ok(())
     }
@@ -160,7 +160,7 @@ impl Sentinel {
             master.renamed.insert(command.clone(), to.to_owned());
         }
         let text = master.text(&self.names);
-        self.tell(name, "+set", &format!("{text} rename-command {command} {to}"));
+        self.emit_event(name, "+set", &format!("{text} rename-command {command} {to}"));
         self.needs_save = true;
     }
 
@@ -223,7 +223,7 @@ impl Sentinel {
     pub fn flush_config(&mut self) {
         self.needs_save = true;
         self.save_after = self.now.mono;
-        self.settle();
+        self.finish_call();
     }
 
     /// The timing parameters that SENTINEL DEBUG shows, in milliseconds.

@@ -72,7 +72,7 @@ impl Sentinel {
         // The lines with passwords and scripts are read after the `monitor` lines, so apply those settings only now.
         for name in sentinel.names_of_masters() {
             sentinel.follow_credentials(&name);
-            sentinel.tell_of_monitor(&name);
+            sentinel.emit_monitor_event(&name);
         }
         Ok(sentinel)
     }
@@ -224,7 +224,7 @@ impl Sentinel {
             last_hello: None,
             failover: None,
             last_failover: None,
-            stands_at: MonoTime(0),
+            election_not_before: MonoTime(0),
             in_sync_shard: None,
             excluded_at: None,
         };

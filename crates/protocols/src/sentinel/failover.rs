@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::candidates::RECENT_START_SECONDS;
 use super::info::{Role, ServerInfo};
 use super::instance::{InstanceKey, KILL_NORMAL, KILL_PUBSUB, REWRITE};
-use super::master::{Master, Replica, Witness};
+use super::master::{Master, PeerSentinel, Replica};
 use super::{Address, Crash, EPOCH_MAX, Output, Period, Sentinel};
 use crate::base::time::MonoTime;
 
@@ -108,13 +108,14 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
         let pause_us = master.failover_timeout_us().saturating_mul(2);
-        let is_free = master.last_failover.is_none_or(|last| now.since(last) > pause_us) && now >= master.stands_at;
+        let is_free =
+            master.last_failover.is_none_or(|last| now.since(last) > pause_us) && now >= master.election_not_before;
         // Without an in-sync member to promote, an attempt would fail, and delay the next attempt by twice the failover
         // timeout.
         let has_candidate = || self.in_sync_shard(master).is_none() || self.best_replica(name, Reason::Down).is_some();
         if master.failover.is_none() && master.odown.is_some() && is_free && has_candidate() {
             self.start_failover(name, Reason::Down);
-            self.ask_others(name, true);
+            self.ask_other_sentinels(name, true);
         }
         self.restore_only_member(name);
         // Each step may end the failover or start the next step. The bound guards against an infinite loop.
@@ -154,8 +155,8 @@ impl Sentinel {
         });
         master.last_failover = Some(now.plus_us(delay));
         let text = master.text(&self.names);
-        self.tell(name, "+new-epoch", &epoch.to_string());
-        self.tell(name, "+try-failover", &text);
+        self.emit_event(name, "+new-epoch", &epoch.to_string());
+        self.emit_event(name, "+try-failover", &text);
     }
 
     /// SENTINEL FAILOVER: promotes a replica without asking other sentinels. `reason` is `Forced` or `Coordinated`.
@@ -177,20 +178,20 @@ impl Sentinel {
         }
         self.start_failover(&name, reason);
         self.fail_over(&name);
-        self.settle();
+        self.finish_call();
         Ok(())
     }
 
     /// Votes for the first candidate that asks in an epoch. Returns the candidate and the epoch of this sentinel's
     /// latest vote for the master `name`.
     pub(super) fn vote(&mut self, name: &str, epoch: u64, candidate: &str) -> Option<(String, u64)> {
-        if !self.believes(epoch) {
+        if !self.is_plausible_epoch(epoch) {
             return self.masters.get(name)?.vote.clone();
         }
         if epoch > self.current_epoch {
             self.current_epoch = epoch;
             self.needs_save = true;
-            self.tell(name, "+new-epoch", &epoch.to_string());
+            self.emit_event(name, "+new-epoch", &epoch.to_string());
         }
         let (now, delay) = (self.now.mono, self.rng.below(DESYNC_US));
         let master = self.masters.get_mut(name)?;
@@ -203,7 +204,7 @@ impl Sentinel {
                 master.last_failover = Some(now.plus_us(delay));
             }
             self.needs_save = true;
-            self.tell(name, "+vote-for-leader", &format!("{candidate} {epoch}"));
+            self.emit_event(name, "+vote-for-leader", &format!("{candidate} {epoch}"));
         }
         self.masters.get(name)?.vote.clone()
     }
@@ -242,15 +243,15 @@ impl Sentinel {
         let text = master.text(&self.names);
         let leader = self.elected(name, failover.epoch);
         if failover.reason != Reason::Down || leader.as_ref() == Some(&self.id) {
-            self.tell(name, "+elected-leader", &text);
-            self.crash_if_told(Crash::AfterElection);
-            self.go_to(name, Step::SelectSlave);
-            self.tell(name, "+failover-state-select-slave", &text);
+            self.emit_event(name, "+elected-leader", &text);
+            self.crash_if_simulated(Crash::AfterElection);
+            self.enter_step(name, Step::SelectSlave);
+            self.emit_event(name, "+failover-state-select-slave", &text);
         } else if self.is_split(name, failover.epoch) {
             self.abort(name, "-failover-abort-not-elected", &text);
             let retry_at = now.plus_us(CANDIDACY_DELAY_US + self.rng.below(DESYNC_US));
             if let Some(master) = self.masters.get_mut(name) {
-                (master.last_failover, master.stands_at) = (None, retry_at);
+                (master.last_failover, master.election_not_before) = (None, retry_at);
             }
         } else if now.since(failover.since) > timeout_us {
             self.abort(name, "-failover-abort-not-elected", &text);
@@ -263,8 +264,9 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return false };
         let votes = master.sentinels.values().filter_map(|witness| witness.vote.as_ref()).chain(&master.vote);
         let leaders: Vec<&String> = votes.filter(|(_, of)| *of == epoch).map(|(leader, _)| leader).collect();
-        let may_vote =
-            |witness: &&Witness| witness.sdown.is_none() && witness.vote.as_ref().is_none_or(|(_, of)| *of != epoch);
+        let may_vote = |witness: &&PeerSentinel| {
+            witness.sdown.is_none() && witness.vote.as_ref().is_none_or(|(_, of)| *of != epoch)
+        };
         let undecided = master.sentinels.values().filter(may_vote).count();
         let can_win = |leader: &&String| {
             leaders.iter().filter(|other| *other == leader).count() + undecided >= master.votes_needed()
@@ -273,13 +275,13 @@ impl Sentinel {
     }
 
     /// Requests a crash of the process if SENTINEL SIMULATE-FAILURE has selected the failover step `crash`.
-    fn crash_if_told(&mut self, crash: Crash) {
+    fn crash_if_simulated(&mut self, crash: Crash) {
         if self.crashes.contains(&crash) {
             self.outputs.push_back(Output::Crash);
         }
     }
 
-    fn go_to(&mut self, name: &str, step: Step) {
+    fn enter_step(&mut self, name: &str, step: Step) {
         let now = self.now.mono;
         if let Some(failover) = self.masters.get_mut(name).and_then(|master| master.failover.as_mut()) {
             (failover.step, failover.since) = (step, now);
@@ -287,7 +289,7 @@ impl Sentinel {
     }
 
     fn abort(&mut self, name: &str, event: &str, text: &str) {
-        self.tell(name, event, text);
+        self.emit_event(name, event, text);
         if let Some(master) = self.masters.get_mut(name) {
             master.failover = None;
             master.replicas.values_mut().for_each(|replica| replica.reconf = Reconf::None);
@@ -320,9 +322,9 @@ impl Sentinel {
         if let Some(failover) = &mut master.failover {
             failover.promoted = Some(address);
         }
-        self.tell(name, "+selected-slave", &text);
-        self.go_to(name, Step::SendSlaveofNoone);
-        self.tell(name, "+failover-state-send-slaveof-noone", &text);
+        self.emit_event(name, "+selected-slave", &text);
+        self.enter_step(name, Step::SendSlaveofNoone);
+        self.emit_event(name, "+failover-state-send-slaveof-noone", &text);
     }
 
     /// The instance and address of the replica being promoted, and its description for events.
@@ -344,8 +346,8 @@ impl Sentinel {
             _ => self.send_slaveof(key, None),
         };
         if is_sent {
-            self.go_to(name, Step::WaitPromotion);
-            self.tell(name, "+failover-state-wait-promotion", &text);
+            self.enter_step(name, Step::WaitPromotion);
+            self.emit_event(name, "+failover-state-wait-promotion", &text);
         } else {
             self.await_promotion(name);
         }
@@ -358,7 +360,7 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return false };
         let begun = master.failover.as_ref().map_or(now, |failover| failover.begun);
         let left_ms = (master.failover_timeout_us().saturating_sub(now.since(begun)) / 1000).max(1).to_string();
-        let (key, to) = (master.instance, self.names.told(to));
+        let (key, to) = (master.instance, self.names.announced(to));
         let (port, left_ms) = (to.port.to_string(), left_ms.as_bytes());
         let failover: &[&[u8]] = &[b"FAILOVER", b"TO", to.host.as_bytes(), port.as_bytes(), b"TIMEOUT", left_ms];
         self.send_transaction(key, &[&[b"CLIENT", b"PAUSE", left_ms, b"WRITE"], failover])
@@ -409,13 +411,13 @@ impl Sentinel {
             .filter(|(address, replica)| is_left(address, replica) && replica.reconf == Reconf::None)
             .map(|(address, replica)| (address.clone(), replica.instance))
             .collect();
-        texts.iter().for_each(|text| self.tell(name, "-slave-reconf-sent-timeout", text));
+        texts.iter().for_each(|text| self.emit_event(name, "-slave-reconf-sent-timeout", text));
         let mut sent = 0;
         for (address, key) in next {
             if sent == room {
                 break;
             }
-            let target = self.names.told(&promoted);
+            let target = self.names.announced(&promoted);
             if self.send_slaveof(key, Some(&target)) {
                 sent += 1;
                 self.note_reconf(name, &address, Reconf::Sent);
@@ -424,9 +426,9 @@ impl Sentinel {
         if is_done || is_late {
             let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
             if is_late && !is_done {
-                self.tell(name, "+failover-end-for-timeout", &text);
+                self.emit_event(name, "+failover-end-for-timeout", &text);
             }
-            self.tell(name, "+failover-end", &text);
+            self.emit_event(name, "+failover-end", &text);
             self.switch_master(name, &promoted);
         }
     }
@@ -443,7 +445,7 @@ impl Sentinel {
             Reconf::InProgress => "+slave-reconf-inprog",
             Reconf::Done => "+slave-reconf-done",
         };
-        self.tell(name, event, &text);
+        self.emit_event(name, event, &text);
     }
 
     /// Makes the server at `to` the master that is monitored under `name`. The old master is recorded as one of its
@@ -466,10 +468,10 @@ impl Sentinel {
         }
         self.reset_master(name, to);
         if let Some(instance) = self.masters.get(name).map(|master| master.instance) {
-            self.keep_links(instance, u64::MAX);
+            self.maintain_links(instance, u64::MAX);
         }
-        let (from, to) = (self.names.told(&old), self.names.told(to));
-        self.tell(name, "+switch-master", &format!("{name} {} {} {} {}", from.host, from.port, to.host, to.port));
+        let (from, to) = (self.names.announced(&old), self.names.announced(to));
+        self.emit_event(name, "+switch-master", &format!("{name} {} {} {} {}", from.host, from.port, to.host, to.port));
         for (address, is_demoted) in replicas {
             self.add_replica(name, &address);
             if let Some(replica) = self.masters.get_mut(name).and_then(|master| master.replicas.get_mut(&address)) {
@@ -490,7 +492,7 @@ impl Sentinel {
         let old = std::mem::replace(&mut master.instance, 0);
         to.clone_into(&mut master.address);
         for witness in master.sentinels.values_mut() {
-            witness.opinion = None;
+            witness.down_report = None;
         }
         self.release_instance(old);
         replicas.values().for_each(|replica| self.release_instance(replica.instance));
@@ -526,13 +528,13 @@ impl Sentinel {
         let Some(master) = self.masters.get_mut(name) else { return false };
         master.replicas.insert(address.clone(), replica);
         let text = master.replica_text(address, &self.names);
-        self.tell(name, "+slave", &text);
-        self.keep_links(instance, u64::MAX);
+        self.emit_event(name, "+slave", &text);
+        self.maintain_links(instance, u64::MAX);
         true
     }
 
     /// Handles a server's INFO reply.
-    pub(super) fn take_info(&mut self, key: InstanceKey, text: &[u8]) {
+    pub(super) fn handle_info(&mut self, key: InstanceKey, text: &[u8]) {
         let now = self.now.mono;
         let info = ServerInfo::parse(text);
         let Some(instance) = self.instances.get_mut(&key) else { return };
@@ -565,15 +567,15 @@ impl Sentinel {
             .as_ref()
             .map_or_else(|| master.text(&self.names), |address| master.replica_text(address, &self.names));
         if is_reboot {
-            self.tell(&name, "+reboot", &text);
+            self.emit_event(&name, "+reboot", &text);
             // A restarted master may have lost its data, which only its replicas can report, so query them.
             self.ask_replicas_for_info(&name);
         }
         if is_new_role {
             let event = if role == expected { "+role-change" } else { "-role-change" };
-            self.tell(&name, event, &format!("{text} new reported role is {}", role.name()));
+            self.emit_event(&name, event, &format!("{text} new reported role is {}", role.name()));
         }
-        self.has_news = true;
+        self.has_new_input = true;
         match address {
             None if role == Role::Master && !self.is_foreign_server(&name, key) => {
                 for address in info.replicas.iter().filter(|address| self.names.takes(address)).collect::<Vec<_>>() {
@@ -619,7 +621,7 @@ impl Sentinel {
         {
             return;
         }
-        let (target, text) = (self.names.told(&master.address), master.replica_text(address, &self.names));
+        let (target, text) = (self.names.announced(&master.address), master.replica_text(address, &self.names));
         // Wait before enforcing the configuration, so that a newer one has time to reach this sentinel.
         let event = if role == Role::Master && role_us > 4 * self.period_us(Period::Publish) {
             "+convert-to-slave"
@@ -635,7 +637,7 @@ impl Sentinel {
             if let Some(replica) = self.masters.get_mut(name).and_then(|master| master.replicas.get_mut(address)) {
                 replica.reconf_at = now;
             }
-            self.tell(name, event, &text);
+            self.emit_event(name, event, &text);
         }
     }
 
@@ -649,11 +651,11 @@ impl Sentinel {
         master.config_epoch = failover.epoch;
         self.needs_save = true;
         let (master_text, text) = (master.text(&self.names), master.replica_text(address, &self.names));
-        self.tell(name, "+promoted-slave", &text);
-        self.go_to(name, Step::ReconfSlaves);
-        self.tell(name, "+failover-state-reconf-slaves", &master_text);
+        self.emit_event(name, "+promoted-slave", &text);
+        self.enter_step(name, Step::ReconfSlaves);
+        self.emit_event(name, "+failover-state-reconf-slaves", &master_text);
         self.call_reconfig_script(name, "leader", &old.1, address);
-        self.crash_if_told(Crash::AfterPromotion);
+        self.crash_if_simulated(Crash::AfterPromotion);
         if is_coordinated {
             // Both servers already have their roles. They must still persist them, and disconnect their clients so that
             // the clients query a sentinel again.
@@ -667,7 +669,7 @@ impl Sentinel {
         if has_master_lost_data && !self.is_foreign_server(name, old.0) {
             // Demote the old master immediately: it is still running, and every further write that it accepts will be
             // lost.
-            self.send_slaveof(old.0, Some(&self.names.told(address)));
+            self.send_slaveof(old.0, Some(&self.names.announced(address)));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::failover::{CANDIDACY_DELAY_US, Reason};
 use super::info::Role;
-use super::instance::{InstanceKey, Question};
+use super::instance::{InstanceKey, RequestKind};
 use super::{Address, Period, Sentinel};
 use crate::base::log;
 use crate::base::number::parse_u64;
@@ -22,7 +22,7 @@ impl Sentinel {
         let ping_us = self.period_us(Period::Ping).min(down_after_us);
         let (info_us, quick_us) = (self.period_us(Period::Info), self.period_us(Period::Ping));
         for key in master.instances() {
-            self.keep_links(key, down_after_us);
+            self.maintain_links(key, down_after_us);
             let Some(instance) = self.instances.get(&key) else { continue };
             let is_due = |last: Option<MonoTime>, period: u64| last.is_none_or(|last| now.since(last) >= period);
             let is_unanswered = instance.last_ping.is_some_and(|last| instance.last_reply < last);
@@ -42,7 +42,7 @@ impl Sentinel {
     }
 
     /// Updates the subjective down state (sdown) of the master `name`, its replicas and its other sentinels.
-    pub(super) fn judge(&mut self, name: &str) {
+    pub(super) fn update_sdown(&mut self, name: &str) {
         let now = self.now.mono;
         let info_us = self.period_us(Period::Info);
         let has_lost_data = self.has_lost_data(name);
@@ -85,42 +85,43 @@ impl Sentinel {
             }
         }
         for (event, text) in changes {
-            self.tell(name, event, &text);
+            self.emit_event(name, event, &text);
         }
-        self.judge_together(name);
+        self.update_odown(name);
     }
 
     /// Checks whether enough sentinels consider the master down (odown).
-    fn judge_together(&mut self, name: &str) {
+    fn update_odown(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
-        let others = master.sentinels.values().filter(|witness| matches!(witness.opinion, Some((_, true)))).count();
+        let others = master.sentinels.values().filter(|witness| matches!(witness.down_report, Some((_, true)))).count();
         let votes = if master.sdown.is_some() { 1 + others } else { 0 };
         let is_down = votes >= master.quorum;
         let text = master.text(&self.names);
         if is_down && master.odown.is_none() {
             master.odown = Some(now);
             if !master.sentinels.is_empty() {
-                master.stands_at = master.stands_at.max(now.plus_us(self.rng.below(CANDIDACY_DELAY_US)));
+                master.election_not_before =
+                    master.election_not_before.max(now.plus_us(self.rng.below(CANDIDACY_DELAY_US)));
             }
             let quorum = master.quorum;
-            self.tell(name, "+odown", &format!("{text} #quorum {votes}/{quorum}"));
+            self.emit_event(name, "+odown", &format!("{text} #quorum {votes}/{quorum}"));
         } else if !is_down && master.odown.take().is_some() {
-            self.tell(name, "-odown", &text);
+            self.emit_event(name, "-odown", &text);
         }
     }
 
     /// Asks the other sentinels whether the master is down. If this sentinel wants to lead the failover, also requests
     /// their votes.
-    pub(super) fn ask_others(&mut self, name: &str, at_once: bool) {
+    pub(super) fn ask_other_sentinels(&mut self, name: &str, at_once: bool) {
         let now = self.now.mono;
         let ask_us = self.period_us(Period::Ask);
         let Some(master) = self.masters.get_mut(name) else { return };
         let is_candidate = master.failover.as_ref().is_some_and(|failover| failover.reason == Reason::Down);
         for witness in master.sentinels.values_mut() {
             // Another sentinel's opinion on the master expires after five ask periods.
-            if witness.opinion.is_some_and(|(at, _)| now.since(at) > 5 * ask_us) {
-                witness.opinion = None;
+            if witness.down_report.is_some_and(|(at, _)| now.since(at) > 5 * ask_us) {
+                witness.down_report = None;
             }
         }
         if master.sdown.is_none() {
@@ -133,7 +134,7 @@ impl Sentinel {
             .filter(|(_, witness)| is_due(witness.last_asked))
             .map(|(id, witness)| (id.clone(), witness.instance))
             .collect();
-        let Address { host, port } = self.names.told(&master.address);
+        let Address { host, port } = self.names.announced(&master.address);
         let port = port.to_string();
         let (epoch, candidate) =
             (self.current_epoch.to_string(), if is_candidate { self.id.clone() } else { "*".into() });
@@ -146,7 +147,7 @@ impl Sentinel {
                 epoch.as_bytes(),
                 candidate.as_bytes(),
             ];
-            if self.ask(key, Question::IsDown(name.to_owned()), &words)
+            if self.ask(key, RequestKind::IsDown(name.to_owned()), &words)
                 && let Some(witness) = self.masters.get_mut(name).and_then(|master| master.sentinels.get_mut(&id))
             {
                 witness.last_asked = Some(now);
@@ -155,17 +156,17 @@ impl Sentinel {
     }
 
     /// Records another sentinel's reply: whether the master is down, its vote, and the vote's epoch.
-    pub(super) fn take_opinion(&mut self, name: &str, key: InstanceKey, parts: &[Reply]) {
+    pub(super) fn handle_is_down_reply(&mut self, name: &str, key: InstanceKey, parts: &[Reply]) {
         let [Reply::Int(is_down), leader, Reply::Int(epoch)] = parts else { return };
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
         let Some(witness) = master.sentinels.values_mut().find(|witness| witness.instance == key) else { return };
-        witness.opinion = Some((now, *is_down == 1));
+        witness.down_report = Some((now, *is_down == 1));
         let leader = leader.text().and_then(|text| std::str::from_utf8(text).ok()).filter(|leader| *leader != "*");
         if let Some(leader) = leader {
             witness.vote = Some((leader.to_owned(), u64::try_from(*epoch).unwrap_or(0)));
         }
-        self.has_news = true;
+        self.has_new_input = true;
     }
 
     /// Answers SENTINEL IS-MASTER-DOWN-BY-ADDR: is this master down, and whom has this sentinel voted for? A vote must
@@ -181,7 +182,7 @@ impl Sentinel {
             Ok(candidate) if candidate != "*" && !candidate.is_empty() => self.vote(&name, epoch, candidate),
             _ => None,
         };
-        self.settle();
+        self.finish_call();
         Opinion { is_down, vote }
     }
 }

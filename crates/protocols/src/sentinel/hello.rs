@@ -2,7 +2,7 @@
 //! to all known sentinels. The newest configuration wins.
 
 use super::failover::{Reason, Step};
-use super::master::{Master, Witness};
+use super::master::{Master, PeerSentinel};
 use super::{Address, Sentinel};
 use crate::base::log;
 
@@ -68,7 +68,7 @@ impl Sentinel {
             id: self.id.clone(),
             current_epoch: self.current_epoch,
             name: name.to_owned(),
-            master: self.names.told(master.current_address()),
+            master: self.names.announced(master.current_address()),
             config_epoch: master.config_epoch,
         })
     }
@@ -95,16 +95,16 @@ impl Sentinel {
 
     /// Handles a hello message that another sentinel has published directly to this one.
     pub fn handle_hello(&mut self, hello: &Hello) {
-        self.take_hello(hello);
-        self.settle();
+        self.apply_hello(hello);
+        self.finish_call();
     }
 
     /// Handles a hello message, which may be this sentinel's own.
-    pub(super) fn take_hello(&mut self, hello: &Hello) {
+    pub(super) fn apply_hello(&mut self, hello: &Hello) {
         let takes = |address: &Address| self.names.takes(address);
         let is_usable = takes(&hello.sentinel)
             && takes(&hello.master)
-            && self.believes(hello.current_epoch.max(hello.config_epoch))
+            && self.is_plausible_epoch(hello.current_epoch.max(hello.config_epoch))
             && self.masters.contains_key(&hello.name);
         if hello.id == self.id || !is_usable {
             return;
@@ -113,7 +113,7 @@ impl Sentinel {
         if hello.current_epoch > self.current_epoch {
             self.current_epoch = hello.current_epoch;
             self.needs_save = true;
-            self.tell(&hello.name, "+new-epoch", &hello.current_epoch.to_string());
+            self.emit_event(&hello.name, "+new-epoch", &hello.current_epoch.to_string());
         }
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(&hello.name) else { return };
@@ -130,7 +130,7 @@ impl Sentinel {
         if !self.names.is_same(&master.address, &hello.master) || master.duplicates.contains_key(&hello.master) {
             let old = master.address.clone();
             let text = master.sentinel_text(&hello.id, &self.names);
-            self.tell(&hello.name, "+config-update-from", &text);
+            self.emit_event(&hello.name, "+config-update-from", &text);
             self.switch_master(&hello.name, &hello.master);
             self.call_reconfig_script(&hello.name, "observer", &old, &hello.master);
         }
@@ -146,7 +146,7 @@ impl Sentinel {
             }
             let (ip, port, id) = (&hello.sentinel.host, hello.sentinel.port, &hello.id);
             let text = format!("{} ip {ip} port {port} for {id}", master.text(&self.names));
-            self.tell(&hello.name, "+sentinel-address-switch", &text);
+            self.emit_event(&hello.name, "+sentinel-address-switch", &text);
         }
         let is_full =
             |master: &Master| master.sentinels.len() >= SENTINELS_MAX && !master.sentinels.contains_key(&hello.id);
@@ -169,7 +169,7 @@ impl Sentinel {
             witness.last_hello = now;
         }
         let text = master.sentinel_text(&hello.id, &self.names);
-        self.tell(&hello.name, "+sentinel", &text);
+        self.emit_event(&hello.name, "+sentinel", &text);
     }
 
     /// Notes another sentinel that watches a master.
@@ -178,7 +178,7 @@ impl Sentinel {
             return;
         }
         let instance = self.sentinel_instance(id, address);
-        let witness = Witness::new(instance, address.clone(), self.now.mono);
+        let witness = PeerSentinel::new(instance, address.clone(), self.now.mono);
         if let Some(master) = self.masters.get_mut(name) {
             master.sentinels.insert(id.to_owned(), witness);
         }

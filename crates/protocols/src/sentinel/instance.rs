@@ -34,7 +34,7 @@ pub(super) struct Credentials {
 
 /// The request that an expected reply belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum RequestKind {
     /// The answer is ignored.
     Plain,
     Ping,
@@ -63,7 +63,7 @@ pub(super) struct Connection {
     /// Whether the last connection attempt was to a hostname and reached no host.
     has_lookup_failed: bool,
     received: Vec<u8>,
-    pub(super) asked: VecDeque<Question>,
+    pub(super) asked: VecDeque<RequestKind>,
 }
 
 #[derive(Debug)]
@@ -136,7 +136,7 @@ impl Instance {
     }
 
     /// Delays new links until this time.
-    pub(super) fn put_off_links(&mut self, until: MonoTime) {
+    pub(super) fn delay_links(&mut self, until: MonoTime) {
         (self.command.retry_at, self.pubsub.retry_at) = (until, until);
     }
 
@@ -208,7 +208,7 @@ impl Sentinel {
     }
 
     /// Opens missing links, and closes those that have gone silent.
-    pub(super) fn keep_links(&mut self, key: InstanceKey, down_after_us: u64) {
+    pub(super) fn maintain_links(&mut self, key: InstanceKey, down_after_us: u64) {
         let now = self.now.mono;
         let (reconnect_us, publish_us) = (self.period_us(Period::MinLinkReconnect), self.period_us(Period::Publish));
         let Some(instance) = self.instances.get_mut(&key) else { return };
@@ -291,7 +291,7 @@ impl Sentinel {
     /// Handles the successful opening of a link, given its remote and local IP addresses.
     pub fn handle_connected(&mut self, now: Now, link: LinkId, peer_ip: IpAddr, local_ip: IpAddr) {
         self.now = now;
-        let rechecked = self.take_recheck(link.number).map(|address| address.host);
+        let rechecked = self.complete_recheck(link.number).map(|address| address.host);
         if let Some(host) = self.slow_lookups.remove(&link.number).or(rechecked) {
             return self.finish_lookup(link.number, &host, peer_ip);
         }
@@ -327,7 +327,7 @@ impl Sentinel {
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             write_renamed(&mut bytes, &renamed, &words);
             if !is_subscribe {
-                connection.asked.push_back(Question::Plain);
+                connection.asked.push_back(RequestKind::Plain);
             }
         }
         self.outputs.push_back(Output::Send { link, bytes });
@@ -335,14 +335,14 @@ impl Sentinel {
             self.ping(key);
             self.ask_info(key);
         }
-        self.settle();
+        self.finish_call();
     }
 
     /// Handles a link that has closed or failed to open.
     pub fn handle_closed(&mut self, now: Now, link: LinkId, end: LinkEnd) {
         self.now = now;
         self.slow_lookups.remove(&link.number);
-        if let Some(address) = self.take_recheck(link.number) {
+        if let Some(address) = self.complete_recheck(link.number) {
             // The recheck failed, so keep rechecking the hostname for as long as DNS fails.
             self.distrust(&address);
         }
@@ -357,7 +357,7 @@ impl Sentinel {
             // A link can fail while its server is healthy, so the timeout starts now, not at the last reply.
             instance.ping_unanswered_since.get_or_insert(now.mono);
         }
-        self.settle();
+        self.finish_call();
     }
 
     /// Handles bytes received on a link, split at any point.
@@ -375,8 +375,8 @@ impl Sentinel {
                 Ok(Some((reply, length))) => {
                     done += length;
                     match channel {
-                        Channel::Command => self.take_reply(key, &reply),
-                        Channel::Pubsub => self.take_message(key, &reply),
+                        Channel::Command => self.handle_command_reply(key, &reply),
+                        Channel::Pubsub => self.handle_pubsub_message(key, &reply),
                     }
                 }
                 Ok(None) => break,
@@ -395,10 +395,10 @@ impl Sentinel {
         {
             instance.connection(channel).received = received[done..].to_vec();
         }
-        self.settle();
+        self.finish_call();
     }
 
-    fn take_message(&mut self, key: InstanceKey, reply: &Reply) {
+    fn handle_pubsub_message(&mut self, key: InstanceKey, reply: &Reply) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
         instance.last_heard = self.now.mono;
         if instance.pubsub.asked.pop_front().is_some() {
@@ -416,15 +416,15 @@ impl Sentinel {
         if let Some(payload) = text.strip_prefix(super::SYNC_REPLICATION_PREFIX) {
             self.handle_sync_replication_request(key, payload);
         } else if let Some(hello) = Hello::parse(text) {
-            self.take_hello(&hello);
+            self.apply_hello(&hello);
         }
     }
 
-    fn take_reply(&mut self, key: InstanceKey, reply: &Reply) {
+    fn handle_command_reply(&mut self, key: InstanceKey, reply: &Reply) {
         let now = self.now.mono;
         let Some(instance) = self.instances.get_mut(&key) else { return };
         match (instance.command.asked.pop_front(), reply) {
-            (Some(Question::Ping), _) => {
+            (Some(RequestKind::Ping), _) => {
                 instance.last_reply = now;
                 let is_loading = matches!(reply, Reply::Error(line) if line.starts_with(b"LOADING"));
                 instance.loading_since = is_loading.then(|| instance.loading_since.unwrap_or(now));
@@ -441,15 +441,15 @@ impl Sentinel {
                     self.kill_script(key);
                 }
             }
-            (Some(Question::Info), Reply::Bulk(text)) => self.take_info(key, text),
-            (Some(Question::IsDown(name)), Reply::Array(parts)) => self.take_opinion(&name, key, parts),
+            (Some(RequestKind::Info), Reply::Bulk(text)) => self.handle_info(key, text),
+            (Some(RequestKind::IsDown(name)), Reply::Array(parts)) => self.handle_is_down_reply(&name, key, parts),
             _ => {}
         }
     }
 
     /// Sends SCRIPT KILL to a server that counts as down because a script keeps it busy.
     fn kill_script(&mut self, key: InstanceKey) {
-        let is_down = self.masters.values().any(|master| master.is_down_here(key));
+        let is_down = self.masters.values().any(|master| master.is_member_sdown(key));
         let Some(instance) = self.instances.get_mut(&key) else { return };
         if is_down && !instance.is_script_killed {
             instance.is_script_killed = true;
@@ -459,7 +459,7 @@ impl Sentinel {
 
     /// Sends a request on an instance's command link. Returns false, and sends nothing, if the link is not open or has
     /// `ASKED_MAX` outstanding requests.
-    pub(super) fn ask(&mut self, key: InstanceKey, question: Question, words: &[&[u8]]) -> bool {
+    pub(super) fn ask(&mut self, key: InstanceKey, question: RequestKind, words: &[&[u8]]) -> bool {
         let renamed = self.renamed(key);
         let Some(instance) = self.instances.get_mut(&key) else { return false };
         let Some(number) = instance.command.link.filter(|_| instance.command.is_open) else { return false };
@@ -480,12 +480,12 @@ impl Sentinel {
     }
 
     pub(super) fn ask_plain(&mut self, key: InstanceKey, words: &[&[u8]]) -> bool {
-        self.ask(key, Question::Plain, words)
+        self.ask(key, RequestKind::Plain, words)
     }
 
     pub(super) fn ping(&mut self, key: InstanceKey) {
         let now = self.now.mono;
-        if self.ask(key, Question::Ping, &[b"PING"])
+        if self.ask(key, RequestKind::Ping, &[b"PING"])
             && let Some(instance) = self.instances.get_mut(&key)
         {
             instance.last_ping = Some(now);
@@ -497,7 +497,7 @@ impl Sentinel {
         let now = self.now.mono;
         let is_server = self.instances.get(&key).is_some_and(|instance| instance.master.is_some());
         if is_server
-            && self.ask(key, Question::Info, &[b"INFO"])
+            && self.ask(key, RequestKind::Info, &[b"INFO"])
             && let Some(instance) = self.instances.get_mut(&key)
         {
             instance.info_asked = Some(now);

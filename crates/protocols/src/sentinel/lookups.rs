@@ -72,7 +72,7 @@ impl Sentinel {
     }
 
     /// If this link is a pending recheck, completes it and returns its address.
-    pub(super) fn take_recheck(&mut self, number: u64) -> Option<Address> {
+    pub(super) fn complete_recheck(&mut self, number: u64) -> Option<Address> {
         let (address, recheck) = self.rechecks.iter_mut().find(|(_, recheck)| recheck.link == Some(number))?;
         recheck.link = None;
         Some(address.clone())
@@ -93,9 +93,9 @@ impl Sentinel {
         let moved: Vec<_> =
             self.instances.iter().filter(|(_, instance)| has_moved(instance)).map(|(key, _)| *key).collect();
         self.reconnect(&moved);
-        // Reopen the links now. If `keep_links` found them closed, it would extend the rechecks forever for a hostname
-        // with several addresses.
+        // Reopen the links now. If `maintain_links` found them closed, it would extend the rechecks forever for a
+        // hostname with several addresses.
         moved.into_iter().for_each(|key| self.open_links(key));
-        self.settle();
+        self.finish_call();
     }
 }

@@ -25,21 +25,29 @@ pub(super) struct Replica {
 
 /// Another sentinel's state with respect to one master.
 #[derive(Clone, Debug)]
-pub(super) struct Witness {
+pub(super) struct PeerSentinel {
     pub(super) instance: InstanceKey,
     pub(super) address: Address,
     pub(super) sdown: Option<MonoTime>,
     pub(super) last_hello: MonoTime,
     pub(super) last_asked: Option<MonoTime>,
     /// The time of the other sentinel's last report on the master, and whether it reported the master down.
-    pub(super) opinion: Option<(MonoTime, bool)>,
+    pub(super) down_report: Option<(MonoTime, bool)>,
     /// The ID of the candidate that the other sentinel has voted for, and the epoch of that vote.
     pub(super) vote: Option<(String, u64)>,
 }
 
-impl Witness {
-    pub(super) fn new(instance: InstanceKey, address: Address, now: MonoTime) -> Witness {
-        Witness { instance, address, sdown: None, last_hello: now, last_asked: None, opinion: None, vote: None }
+impl PeerSentinel {
+    pub(super) fn new(instance: InstanceKey, address: Address, now: MonoTime) -> PeerSentinel {
+        PeerSentinel {
+            instance,
+            address,
+            sdown: None,
+            last_hello: now,
+            last_asked: None,
+            down_report: None,
+            vote: None,
+        }
     }
 }
 
@@ -71,13 +79,13 @@ pub(super) struct Master {
     /// added again if a stale DNS record was the cause.
     pub(super) duplicates: BTreeMap<Address, bool>,
     /// The other sentinels that monitor this master, keyed by sentinel ID.
-    pub(super) sentinels: BTreeMap<String, Witness>,
+    pub(super) sentinels: BTreeMap<String, PeerSentinel>,
     pub(super) last_hello: Option<MonoTime>,
     pub(super) failover: Option<Failover>,
     /// When this sentinel, or the one that it voted for, last started a failover. May be slightly in the future.
     pub(super) last_failover: Option<MonoTime>,
     /// This sentinel starts no election before this time.
-    pub(super) stands_at: MonoTime,
+    pub(super) election_not_before: MonoTime,
     /// The shard ID of the in-sync set that this sentinel has stored for this master.
     pub(super) in_sync_shard: Option<String>,
     /// When the master last reported that it is outside its in-sync set.
@@ -114,19 +122,19 @@ impl Master {
     }
 
     /// Is the instance `key` this master or one of its replicas, and subjectively down?
-    pub(super) fn is_down_here(&self, key: InstanceKey) -> bool {
+    pub(super) fn is_member_sdown(&self, key: InstanceKey) -> bool {
         let is_replica_down = |replica: &Replica| replica.instance == key && replica.sdown.is_some();
         (self.instance == key && self.sdown.is_some()) || self.replicas.values().any(is_replica_down)
     }
 
     /// The description that event messages use.
     pub(super) fn text(&self, names: &Names) -> String {
-        let address = names.told(&self.address);
+        let address = names.announced(&self.address);
         format!("master {} {} {}", self.name, address.host, address.port)
     }
 
     pub(super) fn replica_text(&self, address: &Address, names: &Names) -> String {
-        self.member_text(Role::Replica.name(), &names.told(address).to_string(), address, names)
+        self.member_text(Role::Replica.name(), &names.announced(address).to_string(), address, names)
     }
 
     pub(super) fn sentinel_text(&self, id: &str, names: &Names) -> String {
@@ -135,7 +143,7 @@ impl Master {
     }
 
     fn member_text(&self, kind: &str, name: &str, address: &Address, names: &Names) -> String {
-        let (Address { host, port }, master) = (names.told(address), names.told(&self.address));
+        let (Address { host, port }, master) = (names.announced(address), names.announced(&self.address));
         format!("{kind} {name} {host} {port} @ {} {} {}", self.name, master.host, master.port)
     }
 }

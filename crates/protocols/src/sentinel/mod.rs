@@ -198,7 +198,7 @@ pub struct Sentinel {
     last_cron: MonoTime,
     next_cron: MonoTime,
     /// Has a reply or a message arrived that may advance a failover?
-    has_news: bool,
+    has_new_input: bool,
     needs_save: bool,
     /// Is the current configuration on disk?
     is_saved: bool,
@@ -230,7 +230,7 @@ impl Sentinel {
             total_tilt: 0,
             last_cron: now.mono,
             next_cron: now.mono,
-            has_news: false,
+            has_new_input: false,
             needs_save: true,
             is_saved: false,
             is_save_failing: false,
@@ -266,23 +266,23 @@ impl Sentinel {
         self.next_cron = now.mono.plus_us(CRON_US - self.rng.below(CRON_US / 5));
         for name in self.names_of_masters() {
             self.watch(&name);
-            self.react(&name);
+            self.evaluate_master(&name);
         }
         self.run_rechecks();
         self.run_scripts();
-        self.settle();
+        self.finish_call();
     }
 
     /// Re-evaluates a master's state and acts on it.
-    fn react(&mut self, name: &str) {
+    fn evaluate_master(&mut self, name: &str) {
         if self.tilt_since.is_some() {
             return;
         }
         let is_down = |sentinel: &Sentinel| sentinel.masters.get(name).is_some_and(|master| master.sdown.is_some());
         let was_down = is_down(self);
-        self.judge(name);
+        self.update_sdown(name);
         let is_new = !was_down && is_down(self);
-        self.ask_others(name, is_new);
+        self.ask_other_sentinels(name, is_new);
         if is_new {
             // Refresh the replicas' INFO, which decides which of them is promoted.
             self.ask_replicas_for_info(name);
@@ -304,25 +304,25 @@ impl Sentinel {
             None if is_late => {
                 self.total_tilt += 1;
                 self.tilt_since = Some(now);
-                self.tell("", "+tilt", "#tilt mode entered");
+                self.emit_event("", "+tilt", "#tilt mode entered");
             }
             Some(_) if is_late => self.tilt_since = Some(now),
             Some(since) if now.since(since) > self.period_us(Period::Tilt) => {
                 self.tilt_since = None;
-                self.tell("", "-tilt", "#tilt mode exited");
+                self.emit_event("", "-tilt", "#tilt mode exited");
             }
             _ => {}
         }
     }
 
     /// Runs at the end of each call: reacts to new input, and requests a configuration write if needed.
-    fn settle(&mut self) {
+    fn finish_call(&mut self) {
         // One pass over the masters is enough, because a failover step causes new input only later, through the links.
-        if std::mem::take(&mut self.has_news) {
+        if std::mem::take(&mut self.has_new_input) {
             for name in self.names_of_masters() {
                 let is_busy = |master: &Master| master.sdown.is_some() || master.failover.is_some();
                 if self.masters.get(&name).is_some_and(is_busy) {
-                    self.react(&name);
+                    self.evaluate_master(&name);
                 }
             }
         }
@@ -356,7 +356,7 @@ impl Sentinel {
 
     /// Is `epoch`, which came in a message, plausible? It must be at most `EPOCHS_AHEAD_MAX` ahead of the current
     /// epoch, and at most `EPOCH_MAX`.
-    fn believes(&self, epoch: u64) -> bool {
+    fn is_plausible_epoch(&self, epoch: u64) -> bool {
         epoch <= self.current_epoch.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX)
     }
 
@@ -373,7 +373,7 @@ impl Sentinel {
     }
 
     /// Emits an event about a master, or a global event if `master` is empty.
-    fn tell(&mut self, master: &str, event: &str, text: &str) {
+    fn emit_event(&mut self, master: &str, event: &str, text: &str) {
         let is_grave = !LIGHT_EVENTS.contains(&event);
         self.outputs.push_back(Output::Event { name: event.to_owned(), text: text.to_owned(), is_grave });
         if is_grave && let Some(path) = self.masters.get(master).map(|master| master.notification_script.clone()) {

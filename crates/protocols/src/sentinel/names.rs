@@ -12,16 +12,16 @@ const NAMES_MAX: usize = 4096;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     /// `resolve-hostnames`: may an address be a hostname?
-    pub(super) are_taken: bool,
+    pub(super) resolve_hostnames: bool,
     /// `announce-hostnames`: are hostnames announced instead of IP addresses?
-    pub(super) are_told: bool,
+    pub(super) announce_hostnames: bool,
     ips: BTreeMap<String, String>,
 }
 
 impl Names {
     /// Whether this address is allowed for a server or sentinel under `resolve-hostnames`.
     pub(super) fn takes(&self, address: &Address) -> bool {
-        self.are_taken || address.host.parse::<IpAddr>().is_ok()
+        self.resolve_hostnames || address.host.parse::<IpAddr>().is_ok()
     }
 
     /// Records the IP address at which a hostname was reached.
@@ -51,8 +51,8 @@ impl Names {
 
     /// The address as it is announced: unchanged with `announce-hostnames`, or else with the hostname replaced by its
     /// IP address if that is known.
-    pub(super) fn told(&self, address: &Address) -> Address {
-        match self.are_told {
+    pub(super) fn announced(&self, address: &Address) -> Address {
+        match self.announce_hostnames {
             true => address.clone(),
             false => Address::new(self.ip(&address.host), address.port),
         }
@@ -63,7 +63,7 @@ impl Sentinel {
     /// Records the current IP address of a hostname.
     pub fn learn_name(&mut self, host: &str, ip: IpAddr) {
         self.names.learn(host, ip);
-        self.forget_doubles();
+        self.remove_duplicate_replicas();
         self.restore_duplicates();
     }
 
@@ -118,7 +118,7 @@ impl Sentinel {
     }
 
     /// Removes replicas that duplicate another replica, or the master, under a second name.
-    fn forget_doubles(&mut self) {
+    fn remove_duplicate_replicas(&mut self) {
         for name in self.names_of_masters() {
             let Some(master) = self.masters.get(&name) else { continue };
             let mut known = vec![&master.address];
@@ -157,8 +157,8 @@ mod tests {
         assert!(!names.takes(&by_name) && names.takes(&by_ip) && !names.is_same(&by_name, &by_ip));
         names.learn("db.example", "::ffff:10.0.0.7".parse().expect("an address"));
         assert!(names.is_same(&by_name, &by_ip) && !names.is_same(&by_name, &Address::new("10.0.0.7", 1)));
-        assert_eq!(names.told(&by_name), by_ip);
-        names.are_told = true;
-        assert_eq!(names.told(&by_name), by_name);
+        assert_eq!(names.announced(&by_name), by_ip);
+        names.announce_hostnames = true;
+        assert_eq!(names.announced(&by_name), by_name);
     }
 }

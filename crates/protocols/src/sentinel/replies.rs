@@ -39,7 +39,7 @@ impl Sentinel {
     /// The master's address, as reported to clients.
     pub fn master_address(&self, name: &[u8]) -> Option<Address> {
         let name = self.find(name)?;
-        self.masters.get(&name).map(|master| self.names.told(master.current_address()))
+        self.masters.get(&name).map(|master| self.names.announced(master.current_address()))
     }
 
     /// SENTINEL MASTER.
@@ -91,7 +91,8 @@ impl Sentinel {
             let mut flags = vec![Role::Replica.name()];
             flags.extend((promoted == Some(address)).then_some("promoted"));
             flags.extend(replica.reconf.flag());
-            let mut fields = self.common_fields(&self.names.told(address).to_string(), instance, replica.sdown, flags);
+            let mut fields =
+                self.common_fields(&self.names.announced(address).to_string(), instance, replica.sdown, flags);
             fields.push(("down-after-milliseconds", master.down_after_ms.to_string()));
             fields.extend(self.role_fields(instance));
             let info = &instance.info;
@@ -149,7 +150,7 @@ impl Sentinel {
         let last_ping = instance.ping_unanswered_since.map_or_else(|| "0".to_owned(), |since| self.ms_since(since));
         let mut fields = vec![
             ("name", name.to_owned()),
-            ("ip", self.names.told(&instance.address).host),
+            ("ip", self.names.announced(&instance.address).host),
             ("port", instance.address.port.to_string()),
             ("runid", instance.run_id.clone()),
             ("flags", flags.join(",")),
@@ -213,7 +214,7 @@ impl Sentinel {
                 (None, Some(_)) => "sdown",
                 (None, None) => "ok",
             };
-            let (name, address) = (&master.name, self.names.told(&master.address));
+            let (name, address) = (&master.name, self.names.announced(&master.address));
             let (replicas, sentinels) = (master.replicas.len(), master.sentinels.len() + 1);
             text += &format!(
                 "master{number}:name={name},status={status},address={address},slaves={replicas},sentinels={sentinels}\r\n"

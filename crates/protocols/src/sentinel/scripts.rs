@@ -77,7 +77,7 @@ impl Sentinel {
     /// Queues `client-reconfig-script`, once for each change of master.
     pub(super) fn call_reconfig_script(&mut self, name: &str, role: &str, from: &Address, to: &Address) {
         let Some(path) = self.masters.get(name).map(|master| master.reconfig_script.clone()) else { return };
-        let (from, to) = (self.names.told(from), self.names.told(to));
+        let (from, to) = (self.names.announced(from), self.names.announced(to));
         let (from_port, to_port) = (from.port.to_string(), to.port.to_string());
         self.call_script(&path, &[name, role, "start", &from.host, &from_port, &to.host, &to_port]);
     }
@@ -132,7 +132,7 @@ impl Sentinel {
             ScriptEnd::Exit(code) => (0, code),
             ScriptEnd::Signal(signal) => (signal, 0),
         };
-        self.tell("", "-script-error", &format!("{} {signal} {code}", script.argv[0]));
+        self.emit_event("", "-script-error", &format!("{} {signal} {code}", script.argv[0]));
     }
 
     /// SENTINEL PENDING-SCRIPTS.

@@ -68,8 +68,8 @@ impl Sentinel {
     pub fn config_fields(&self) -> Fields {
         let settings = &self.settings;
         vec![
-            ("resolve-hostnames", yes_or_no(self.names.are_taken)),
-            ("announce-hostnames", yes_or_no(self.names.are_told)),
+            ("resolve-hostnames", yes_or_no(self.names.resolve_hostnames)),
+            ("announce-hostnames", yes_or_no(self.names.announce_hostnames)),
             ("announce-ip", settings.announce_ip.clone()),
             ("announce-port", settings.announce_port.to_string()),
             ("sentinel-user", settings.sentinel_user.clone()),
@@ -106,8 +106,8 @@ impl Sentinel {
         }
         let settings = &mut self.settings;
         match name.to_ascii_lowercase().as_str() {
-            "resolve-hostnames" => self.names.are_taken = parse_yes_or_no(value) == Some(true),
-            "announce-hostnames" => self.names.are_told = parse_yes_or_no(value) == Some(true),
+            "resolve-hostnames" => self.names.resolve_hostnames = parse_yes_or_no(value) == Some(true),
+            "announce-hostnames" => self.names.announce_hostnames = parse_yes_or_no(value) == Some(true),
             "announce-ip" => value.clone_into(&mut settings.announce_ip),
             "announce-port" => settings.announce_port = value.parse().unwrap_or(0),
             "sentinel-user" => value.clone_into(&mut settings.sentinel_user),

@@ -74,7 +74,7 @@ impl Master {
     pub fn handle_opened(&mut self, now: MonoTime, greeting: &Greeting) -> Step {
         self.last_io = now;
         if let Some(way) = self.early.way {
-            let (text, left) = greet_again(greeting, way);
+            let (text, left) = second_handshake_requests(greeting, way);
             self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
             return Step::Send(text);
         }
@@ -100,7 +100,7 @@ impl Master {
                     return Some(Step::GiveUp);
                 }
                 log::notice("Master replied to PING, replication can continue...");
-                let (text, left) = greet(greeting, self.loads_directly);
+                let (text, left) = handshake_requests(greeting, self.loads_directly);
                 self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
                 Some(Step::Send(text))
             }
@@ -363,7 +363,7 @@ pub(crate) fn login(greeting: &Greeting) -> Option<Vec<&[u8]>> {
 }
 
 /// The handshake of the second connection, and the number of replies to expect.
-fn greet_again(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
+fn second_handshake_requests(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let login = login(greeting);
     login.iter().for_each(|argv| write_request(&mut out, argv));
@@ -383,7 +383,7 @@ fn greet_again(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
 }
 
 /// The pipelined requests that follow the reply to PING, and the number of replies to expect.
-fn greet(greeting: &Greeting, loads_directly: bool) -> (Vec<u8>, usize) {
+fn handshake_requests(greeting: &Greeting, loads_directly: bool) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut replies = 0;
     let mut request = |argv: &[&[u8]]| {
