@@ -6,7 +6,7 @@ use crate::base::log;
 use super::sys;
 
 /// CPU numbers in a list must be below this value.
-const PROCESSORS_MAX: usize = 1024;
+const CPUS_MAX: usize = 1024;
 
 /// Binds the calling thread to the CPUs in a list. An empty list changes nothing.
 pub(super) fn bind_thread(directive: &str, list: &str) {
@@ -29,7 +29,7 @@ fn parse(list: &str) -> Option<Vec<usize>> {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let (first, last): (usize, usize) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
         let step: usize = step.trim().parse().ok()?;
-        if step == 0 || first > last || last >= PROCESSORS_MAX {
+        if step == 0 || first > last || last >= CPUS_MAX {
             return None;
         }
         processors.extend((first..=last).step_by(step));

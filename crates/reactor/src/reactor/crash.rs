@@ -74,7 +74,7 @@ fn handle_panic(panic: &PanicHookInfo<'_>) {
     }
     write_fatal_report(log_cause);
     if EXITS_ON_PANIC.load(Ordering::Relaxed) {
-        sys::exit_at_once(1);
+        sys::exit_immediately(1);
     }
     sys::die_by_signal(libc::SIGABRT);
 }

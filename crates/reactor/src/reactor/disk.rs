@@ -32,7 +32,7 @@ struct Locked {
 
 impl Locked {
     /// Whether `path` still refers to the open file, rather than to nothing or to a new file.
-    fn is_in_place(&self) -> bool {
+    fn is_still_at_path(&self) -> bool {
         let number = |facts: io::Result<fs::Metadata>| facts.map(|facts| (facts.dev(), facts.ino())).ok();
         let ours = number(self.file.metadata());
         ours.is_some() && ours == number(fs::metadata(&self.path))
@@ -43,7 +43,7 @@ impl Drop for Locked {
     fn drop(&mut self) {
         // The file is removed while it is still locked. A process that locks it afterwards sees that it is gone, and
         // creates another.
-        if self.is_in_place() {
+        if self.is_still_at_path() {
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -170,7 +170,7 @@ impl Disk for RealDisk {
                 }
             }
             let mut locked = Locked { file, path: path.to_owned() };
-            if locked.is_in_place() {
+            if locked.is_still_at_path() {
                 // A write error is ignored: the owner's name is used only in messages, and the lock works without it.
                 let _ = locked.file.set_len(0).and_then(|()| locked.file.write_all(owner.as_bytes()));
                 return Ok(Some(Box::new(locked)));

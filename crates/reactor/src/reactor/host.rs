@@ -26,7 +26,7 @@ use crate::storage::alloc;
 
 use super::cgroup::Cgroup;
 use super::disk::RealDisk;
-use super::jobs::{Jobs, LOOK_AGAIN};
+use super::jobs::{JOB_POLL_INTERVAL, Jobs};
 use super::net::listener::{self, Kind, Listener};
 use super::ping_responder::PingResponder;
 use super::start::RESERVED_FILES;
@@ -361,7 +361,7 @@ impl Host for RealHost {
     }
 
     fn wait_for_jobs(&mut self) {
-        self.jobs.wait(LOOK_AGAIN);
+        self.jobs.wait(JOB_POLL_INTERVAL);
     }
 
     fn wait_for_jobs_at_most(&mut self, us: u64) {

@@ -11,7 +11,7 @@ use crate::storage::alloc;
 use super::{affinity, sys};
 
 /// The longest time that a command sleeps while it waits for a job, before it checks the job again.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(5);
+pub(super) const JOB_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The scheduler time slice that an urgent job requests, in microseconds. With a shorter slice, the job gets a
 /// contended CPU sooner.
@@ -90,7 +90,7 @@ impl YieldBudget {
 
 /// Records this thread's CPU in `own`, and returns whether it equals the CPU in `other`. If so, the caller should
 /// yield, because two busy threads on one CPU would otherwise alternate in slices of several milliseconds.
-fn meet(own: &AtomicUsize, other: &AtomicUsize) -> bool {
+fn shares_cpu(own: &AtomicUsize, other: &AtomicUsize) -> bool {
     let Some(cpu) = sys::current_cpu() else { return false };
     own.store(cpu + 1, Ordering::Relaxed);
     other.load(Ordering::Relaxed) == cpu + 1
@@ -133,7 +133,7 @@ impl Jobs {
     pub(super) fn breathe(&self) -> Breathe {
         let (last_cpus, yields) = (self.last_cpus.clone(), self.yields.clone());
         Arc::new(move || {
-            meet(&last_cpus.job, &last_cpus.node);
+            shares_cpu(&last_cpus.job, &last_cpus.node);
             // Yield even if the event loop runs on another CPU: another process may be waiting for this CPU, such as a
             // client that cannot send its next request until it is scheduled.
             yields.yield_now();
@@ -141,7 +141,7 @@ impl Jobs {
     }
 
     pub(super) fn give_way(&self) {
-        if meet(&self.last_cpus.node, &self.last_cpus.job) {
+        if shares_cpu(&self.last_cpus.node, &self.last_cpus.job) {
             self.yields.yield_now();
         }
     }

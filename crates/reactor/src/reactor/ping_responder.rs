@@ -16,9 +16,9 @@ use crate::base::log;
 
 use super::net::SharedLine;
 
-/// The ping responder checks the event loop this many times per node timeout. `LOOK_MS` bounds the interval.
-const LOOKS: u64 = 10;
-const LOOK_MS: std::ops::RangeInclusive<u64> = 10..=1000;
+/// The ping responder checks the event loop this many times per node timeout. `CHECK_INTERVAL_MS` bounds the interval.
+const CHECKS_PER_TIMEOUT: u64 = 10;
+const CHECK_INTERVAL_MS: std::ops::RangeInclusive<u64> = 10..=1000;
 
 /// The state shared by the ping responder and the event loop.
 #[derive(Default)]
@@ -28,20 +28,20 @@ pub(super) struct PingResponder {
     /// Has the ping responder used a link since the loop last checked?
     has_acted: AtomicBool,
     /// Is the server shutting down?
-    is_ending: AtomicBool,
-    orders: Mutex<Orders>,
+    is_shutting_down: AtomicBool,
+    settings: Mutex<Settings>,
 }
 
 #[derive(Default)]
-struct Orders {
+struct Settings {
     lines: BTreeMap<LinkId, SharedLine>,
     node_timeout_ms: u64,
     busy_timeout_ms: u64,
 }
 
 impl PingResponder {
-    fn orders(&self) -> MutexGuard<'_, Orders> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts the thread.
@@ -58,18 +58,18 @@ impl PingResponder {
 
     /// Applies the timeout directives.
     pub(super) fn set_timeouts(&self, node_timeout_ms: u64, busy_timeout_ms: u64) {
-        let mut orders = self.orders();
-        (orders.node_timeout_ms, orders.busy_timeout_ms) = (node_timeout_ms, busy_timeout_ms);
+        let mut settings = self.settings();
+        (settings.node_timeout_ms, settings.busy_timeout_ms) = (node_timeout_ms, busy_timeout_ms);
     }
 
     /// Registers a link on which another node may ping.
     pub(super) fn watch(&self, id: LinkId, line: SharedLine) {
-        self.orders().lines.insert(id, line);
+        self.settings().lines.insert(id, line);
     }
 
     /// Unregisters a closed link.
     pub(super) fn forget(&self, id: LinkId) {
-        self.orders().lines.remove(&id);
+        self.settings().lines.remove(&id);
     }
 
     /// Has the ping responder used links that the loop has not read since?
@@ -84,16 +84,20 @@ impl PingResponder {
 
     /// Marks the start or cancellation of a shutdown. During shutdown a replica may take over, however long the final
     /// save takes.
-    pub(super) fn set_ending(&self, is_ending: bool) {
-        self.is_ending.store(is_ending, Ordering::Release);
+    pub(super) fn set_ending(&self, is_shutting_down: bool) {
+        self.is_shutting_down.store(is_shutting_down, Ordering::Release);
     }
 
     fn run(&self) {
         let (mut turn, mut since, mut has_warned) = (0, Instant::now(), false);
         loop {
             let (look_ms, busy_timeout_ms) = {
-                let orders = self.orders();
-                ((orders.node_timeout_ms / LOOKS).clamp(*LOOK_MS.start(), *LOOK_MS.end()), orders.busy_timeout_ms)
+                let settings = self.settings();
+                (
+                    (settings.node_timeout_ms / CHECKS_PER_TIMEOUT)
+                        .clamp(*CHECK_INTERVAL_MS.start(), *CHECK_INTERVAL_MS.end()),
+                    settings.busy_timeout_ms,
+                )
             };
             std::thread::sleep(Duration::from_millis(look_ms));
             let present = self.turns.load(Ordering::Acquire);
@@ -113,7 +117,7 @@ impl PingResponder {
     }
 
     fn answer(&self) {
-        let lines: Vec<SharedLine> = self.orders().lines.values().cloned().collect();
+        let lines: Vec<SharedLine> = self.settings().lines.values().cloned().collect();
         // An operator has requested a manual failover, to which this master cannot agree while it is blocked. Stop
         // answering pings, so that the node timeout applies, as in Redis.
         if lines.iter().any(|line| line.lock().has_failover_request()) {
@@ -121,7 +125,7 @@ impl PingResponder {
         }
         for line in lines {
             // Once the turn has ended, the loop answers the same pings itself.
-            if self.turns.load(Ordering::Acquire).is_multiple_of(2) || self.is_ending.load(Ordering::Acquire) {
+            if self.turns.load(Ordering::Acquire).is_multiple_of(2) || self.is_shutting_down.load(Ordering::Acquire) {
                 return;
             }
             line.lock().answer_pings();

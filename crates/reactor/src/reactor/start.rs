@@ -41,7 +41,7 @@ pub(super) const RESERVED_FILES: u64 = 32;
 
 /// Runs a server or a sentinel until it exits. `usage` is shown if the first argument is neither a file nor an option.
 pub fn run(called: &str, arguments: &[OsString], role: Role, usage: &str) -> ExitCode {
-    sys::survive_closed_pipes();
+    sys::ignore_sigpipe();
     let title_area = sys::TitleArea::claim();
     match start(called, arguments, role, usage, title_area) {
         Ok(code) => ExitCode::from(code),
@@ -122,7 +122,7 @@ fn start(
         options: &line.options,
     };
     let loaded = file::load(sources, role, &mut RealFiles).map_err(|error| {
-        let usage = if is_no_command(&error, line.path.as_deref()) { usage } else { "" };
+        let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
         format!("{}{usage}", error.report(PRODUCT))
     })?;
     logging::probe(&loaded.config).map_err(|why| LoadError::Whole(why).report(PRODUCT))?;
@@ -138,7 +138,7 @@ fn start(
     let here = std::env::current_dir().map_err(|error| reason(&error))?;
     config.dir = Text(here.into_os_string().into_vec());
     let supervisor = Supervisor::find(config.supervised);
-    if config.daemonize && !supervisor.is_there() {
+    if config.daemonize && !supervisor.is_present() {
         sys::daemonize().map_err(|error| format!("Can't daemonize: {}", reason(&error)))?;
         if config.pidfile.is_empty() {
             config.pidfile = Text::from("/var/run/redis.pid");
@@ -356,7 +356,7 @@ fn check_sentinel_file(path: Option<&Path>) -> Result<(), String> {
 }
 
 /// Is the missing file more likely a mistyped command? True for `russet chekc-rdb`, but not for `russet my.conf`.
-fn is_no_command(error: &LoadError, path: Option<&[u8]>) -> bool {
+fn is_mistyped_command(error: &LoadError, path: Option<&[u8]>) -> bool {
     let LoadError::Open { path: missing, error } = error else { return false };
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
     error.kind() == io::ErrorKind::NotFound && path == Some(missing) && missing.iter().all(is_word)
@@ -469,7 +469,7 @@ fn register_signal(
                 log::warning("You insist... exiting now.");
                 // Remove the temporary RDB file, which exists if the final save was being written.
                 let _ = std::fs::remove_file(format!("temp-{}.rdb", std::process::id()));
-                sys::exit_at_once(1);
+                sys::exit_immediately(1);
             }
             if writer.write_all(&[signal as u8]).is_err() {
                 return;

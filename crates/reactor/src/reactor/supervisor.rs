@@ -41,7 +41,7 @@ impl Supervisor {
 
     /// Whether the process has a supervisor. If so, the server must not daemonize, because the supervisor tracks this
     /// process.
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn is_present(&self) -> bool {
         self.name() != "no"
     }
 

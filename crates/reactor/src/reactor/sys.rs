@@ -260,14 +260,14 @@ pub fn end_at_closed_pipe() {
 }
 
 /// Makes writes to closed pipes and sockets fail instead of terminating the process, as a server requires.
-pub(super) fn survive_closed_pipes() {
+pub(super) fn ignore_sigpipe() {
     // SAFETY: a signal that is ignored runs no handler.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
 }
 
 /// Terminates the process without waiting for its other threads. The handlers of an orderly exit could need locks that
 /// those threads hold.
-pub(super) fn exit_at_once(code: i32) -> ! {
+pub(super) fn exit_immediately(code: i32) -> ! {
     // SAFETY: _exit has no precondition and does not return.
     unsafe { libc::_exit(code) }
 }
@@ -314,7 +314,7 @@ pub(super) fn die_by_signal(signal: i32) -> ! {
         libc::raise(signal);
     }
     // The init process of a container ignores signals with their default action, so exit explicitly.
-    exit_at_once(128 + signal)
+    exit_immediately(128 + signal)
 }
 
 /// Terminates the process after this time, whatever its threads are doing.

@@ -51,7 +51,7 @@ impl MainLoop {
         if event.is_writable() {
             self.node.server.schedule_write(index);
         }
-        let was_read = |connection: &Connection| connection.read_on_in == self.turns;
+        let was_read = |connection: &Connection| connection.last_pending_read_turn == self.turns;
         if ended
             || event.is_readable()
                 && !self.connections.get(index.as_usize()).and_then(Option::as_ref).is_some_and(was_read)
@@ -68,7 +68,7 @@ impl MainLoop {
     }
 
     /// Reads each connection in `unread` once, as far as the turn's time allows.
-    pub(super) fn read_on(&mut self) {
+    pub(super) fn read_pending(&mut self) {
         if !self.execute_gathered() {
             return;
         }
@@ -78,7 +78,7 @@ impl MainLoop {
                 && connection.client == client
             {
                 connection.more_to_read = false;
-                connection.read_on_in = self.turns;
+                connection.last_pending_read_turn = self.turns;
                 self.read(index);
             }
             if self.node.is_turn_spent() {
@@ -186,10 +186,10 @@ impl MainLoop {
     /// Executes the batched reads: at least one, and more while the turn has time left. Returns true if none remain.
     #[inline]
     pub(super) fn execute_gathered(&mut self) -> bool {
-        self.gathered.take_if(|batch| !batch.is_done()).is_none_or(|batch| self.execute_and_put_back(batch))
+        self.gathered.take_if(|batch| !batch.is_done()).is_none_or(|batch| self.execute_and_return_batch(batch))
     }
 
-    fn execute_and_put_back(&mut self, mut batch: Box<ReadBatch>) -> bool {
+    fn execute_and_return_batch(&mut self, mut batch: Box<ReadBatch>) -> bool {
         while let Some(read) = batch.take() {
             self.execute_read(&mut batch, &read);
             if self.node.seems_turn_spent() {

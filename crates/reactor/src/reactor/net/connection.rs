@@ -178,7 +178,7 @@ pub struct Connection {
     pub(crate) is_broken: bool,
     /// The last turn in which the connection was read from the `unread` list. An event in the same turn needs no second
     /// read.
-    pub(crate) read_on_in: u64,
+    pub(crate) last_pending_read_turn: u64,
     /// Does closing the socket send a reset, also when the process is killed?
     pub(crate) resets_on_close: bool,
     /// Did the last request have an argument that exceeds one read?
@@ -200,7 +200,7 @@ impl Connection {
             more_to_read: false,
             ended: false,
             is_broken: false,
-            read_on_in: 0,
+            last_pending_read_turn: 0,
             resets_on_close: false,
             sent_long_argument: false,
             has_backlog: false,

@@ -119,7 +119,7 @@ impl MainLoop {
 
     /// Closes connections whose handshake takes too long, if they could prevent other clients from connecting.
     /// Otherwise a slow handshake is harmless, and its cause may be a long command on this server.
-    pub(super) fn end_late_handshakes(&mut self, now: u64) {
+    pub(super) fn close_timed_out_handshakes(&mut self, now: u64) {
         while let Some(&(deadline, index, id)) = self.handshakes.deadlines.front() {
             let is_unfinished = self.connection(index, id).is_some_and(|connection| connection.socket.is_handshaking())
                 || self.io.is_handshaking(index, id);

@@ -28,7 +28,7 @@ pub(in crate::reactor) struct Line {
     /// Input that the ping responder has read ahead, to be processed by the event loop.
     ahead: VecDeque<u8>,
     /// The number of bytes that the ping responder has sent since the event loop last wrote.
-    sent_beside: usize,
+    sent_by_responder: usize,
     /// The framing state of another node's message stream. None on all other links.
     messages: Option<Messages>,
     /// The pong to send while the loop is busy.
@@ -50,7 +50,7 @@ impl SharedLine {
             sent: 0,
             queued: 0,
             ahead: VecDeque::new(),
-            sent_beside: 0,
+            sent_by_responder: 0,
             messages: is_heard.then(Messages::default),
             answer: None,
         })))
@@ -82,14 +82,14 @@ impl Line {
     }
 
     /// Whether any output has not been written to the socket yet.
-    pub(super) fn owes(&self) -> bool {
+    pub(super) fn has_unsent(&self) -> bool {
         !self.out.is_empty() || self.auth.wants_write() || self.socket.wants_write()
     }
 
     /// Writes as much as the socket accepts. Returns the number of bytes sent since the event loop's last call,
     /// including those that the ping responder sent, and any write error.
     pub(super) fn write(&mut self) -> (usize, io::Result<()>) {
-        let mut written = std::mem::take(&mut self.sent_beside);
+        let mut written = std::mem::take(&mut self.sent_by_responder);
         let mut result = self.auth.flush(&mut self.socket);
         while result.is_ok() && !self.out.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES];
@@ -163,7 +163,7 @@ impl Line {
         // Queue no more pongs for a peer that is not reading.
         if pings > 0 && self.queued <= AHEAD_MAX {
             (0..pings).for_each(|_| self.push(answer.to_vec()));
-            self.sent_beside = self.write().0;
+            self.sent_by_responder = self.write().0;
         }
     }
 }

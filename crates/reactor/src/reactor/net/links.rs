@@ -56,7 +56,7 @@ struct Resolved {
 
 /// All links.
 pub(super) struct Links {
-    places: Vec<Option<Link>>,
+    slots: Vec<Option<Link>>,
     by_id: BTreeMap<LinkId, usize>,
     resolved: Receiver<Resolved>,
     resolver: Sender<Resolved>,
@@ -69,14 +69,14 @@ impl Default for Links {
     fn default() -> Links {
         let (resolver, resolved) = channel();
         let by_id = BTreeMap::new();
-        Links { places: Vec::new(), by_id, resolved, resolver, resolving: BTreeMap::new(), connecting: 0 }
+        Links { slots: Vec::new(), by_id, resolved, resolver, resolving: BTreeMap::new(), connecting: 0 }
     }
 }
 
 impl Links {
     /// The links of the cluster bus: index, line, and whether the connection is established.
     pub(super) fn bus_lines(&self) -> impl Iterator<Item = (usize, &SharedLine, bool)> {
-        self.places.iter().enumerate().filter_map(|(index, link)| {
+        self.slots.iter().enumerate().filter_map(|(index, link)| {
             let link = link.as_ref().filter(|link| link.id.owner == LinkOwner::Bus)?;
             Some((index, &link.line, link.deadline.is_none()))
         })
@@ -88,22 +88,22 @@ impl Links {
     }
 
     fn add(&mut self, link: Link) -> usize {
-        let place = self.places.iter().position(Option::is_none).unwrap_or_else(|| {
-            self.places.push(None);
-            self.places.len() - 1
+        let place = self.slots.iter().position(Option::is_none).unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
         });
         self.by_id.insert(link.id, place);
         self.connecting += usize::from(link.deadline.is_some());
-        self.places[place] = Some(link);
+        self.slots[place] = Some(link);
         place
     }
 
     fn at(&mut self, place: usize) -> Option<&mut Link> {
-        self.places.get_mut(place)?.as_mut()
+        self.slots.get_mut(place)?.as_mut()
     }
 
     fn remove(&mut self, place: usize) -> Option<Link> {
-        let link = self.places.get_mut(place)?.take()?;
+        let link = self.slots.get_mut(place)?.take()?;
         self.by_id.remove(&link.id);
         self.connecting -= usize::from(link.deadline.is_some());
         Some(link)
@@ -269,7 +269,7 @@ impl MainLoop {
             (None, Err(error)) if error.kind() == io::ErrorKind::NotConnected && !has_failed => return,
             (Some(error), _) | (None, Err(error)) => {
                 drop(line);
-                return self.end_link(place, end_of(&error));
+                return self.close_broken_link(place, end_of(&error));
             }
         };
         let laddr = stream.local_addr().unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
@@ -281,7 +281,7 @@ impl MainLoop {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return self.watch_link(place),
             Err(error) => {
                 log::warning(&format!("Connecting to {peer} by TLS: {error}"));
-                return self.end_link(place, LinkEnd::Lost);
+                return self.close_broken_link(place, LinkEnd::Lost);
             }
         }
         link.deadline = None;
@@ -293,13 +293,13 @@ impl MainLoop {
     }
 
     /// Aborts connection attempts that have timed out.
-    pub(super) fn end_late_links(&mut self, now: u64) {
+    pub(super) fn abort_timed_out_connects(&mut self, now: u64) {
         if self.links.connecting == 0 {
             return;
         }
-        for place in 0..self.links.places.len() {
+        for place in 0..self.links.slots.len() {
             if self.links.at(place).is_some_and(|link| link.deadline.is_some_and(|deadline| now >= deadline)) {
-                self.end_link(place, LinkEnd::Lost);
+                self.close_broken_link(place, LinkEnd::Lost);
             }
         }
     }
@@ -316,7 +316,7 @@ impl MainLoop {
         }
         for (id, answer) in answers {
             if let Some(place) = self.links.by_id.get(&id)
-                && let Some(Some(link)) = self.links.places.get(*place)
+                && let Some(Some(link)) = self.links.slots.get(*place)
             {
                 link.line.lock().set_answer(answer);
             }
@@ -325,7 +325,7 @@ impl MainLoop {
             return;
         }
         self.ping_responder.take_over();
-        for place in 0..self.links.places.len() {
+        for place in 0..self.links.slots.len() {
             if let Some(link) = self.links.at(place).filter(|link| link.id.owner == LinkOwner::Bus) {
                 link.may_hold_more = true;
                 if link.deadline.is_none() {
@@ -338,12 +338,12 @@ impl MainLoop {
     /// Whether any link has input that the node would accept now.
     pub(super) fn has_links_to_read(&self) -> bool {
         let is_ready = |link: &Link| link.may_hold_more && self.node.takes_from(link.id);
-        self.links.places.iter().flatten().any(is_ready)
+        self.links.slots.iter().flatten().any(is_ready)
     }
 
     /// Reads the links that may have more input, each for a share of the turn.
     pub(super) fn read_links(&mut self) {
-        for place in 0..self.links.places.len() {
+        for place in 0..self.links.slots.len() {
             for _ in 0..READS_PER_TURN * time_share::stretch(&self.node.server) as usize {
                 if !self.read_link(place) {
                     break;
@@ -373,7 +373,7 @@ impl MainLoop {
             if error.kind() == io::ErrorKind::WouldBlock {
                 self.watch_link(place);
             } else {
-                self.end_link(place, LinkEnd::Lost);
+                self.close_broken_link(place, LinkEnd::Lost);
             }
             return false;
         }
@@ -383,7 +383,7 @@ impl MainLoop {
         match result {
             Ok(0) => {
                 let end = if link.line.lock().socket.is_clean_eof() { LinkEnd::Eof } else { LinkEnd::Lost };
-                self.end_link(place, end);
+                self.close_broken_link(place, end);
                 false
             }
             Ok(count) => {
@@ -400,7 +400,7 @@ impl MainLoop {
                 false
             }
             Err(_) => {
-                self.end_link(place, LinkEnd::Lost);
+                self.close_broken_link(place, LinkEnd::Lost);
                 false
             }
         }
@@ -420,7 +420,7 @@ impl MainLoop {
         drop(line);
         if limit > 0 && queued > limit {
             log::warning(&format!("Closing a link whose output buffer exceeds its limit of {limit} bytes"));
-            return self.end_link(place, LinkEnd::Full);
+            return self.close_broken_link(place, LinkEnd::Full);
         }
         if link.deadline.is_none() {
             self.write_link(place);
@@ -438,23 +438,23 @@ impl MainLoop {
             line.forget_output();
             link.may_hold_more = true;
         }
-        let owes = line.owes();
+        let has_unsent = line.has_unsent();
         drop(line);
         if written > 0 {
             self.node.link_sent(id, written);
         }
         match result {
             Err(_) if closing => self.drop_link(place),
-            Ok(()) if closing && !owes => self.drop_link(place),
+            Ok(()) if closing && !has_unsent => self.drop_link(place),
             _ => self.watch_link(place),
         }
     }
 
     /// Registers interest in writability while the link has pending output.
     fn watch_link(&mut self, place: usize) {
-        let Some(link) = self.links.places.get_mut(place).and_then(Option::as_mut) else { return };
+        let Some(link) = self.links.slots.get_mut(place).and_then(Option::as_mut) else { return };
         let mut line = link.line.lock();
-        let wants = link.deadline.is_some() || line.owes();
+        let wants = link.deadline.is_some() || line.has_unsent();
         if link.wants_write == wants {
             return;
         }
@@ -463,7 +463,7 @@ impl MainLoop {
         let watched = self.poll.registry().reregister(line.socket.source(), Token(FIRST_LINK + place), interest);
         drop(line);
         if watched.is_err() {
-            self.end_link(place, LinkEnd::Lost);
+            self.close_broken_link(place, LinkEnd::Lost);
         }
     }
 
@@ -471,7 +471,7 @@ impl MainLoop {
     pub(super) fn close_link(&mut self, id: LinkId, flush: bool) {
         self.links.resolving.remove(&id);
         let Some(&place) = self.links.by_id.get(&id) else { return };
-        if let Some(link) = self.links.at(place).filter(|link| flush && link.line.lock().owes()) {
+        if let Some(link) = self.links.at(place).filter(|link| flush && link.line.lock().has_unsent()) {
             link.closing = true;
             return;
         }
@@ -490,7 +490,7 @@ impl MainLoop {
     }
 
     /// Closes a broken link, and notifies the node.
-    pub(super) fn end_link(&mut self, place: usize, end: LinkEnd) {
+    pub(super) fn close_broken_link(&mut self, place: usize, end: LinkEnd) {
         let Some((id, closing)) = self.links.at(place).map(|link| (link.id, link.closing)) else { return };
         self.drop_link(place);
         if !closing {

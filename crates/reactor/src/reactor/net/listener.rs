@@ -93,15 +93,15 @@ impl Listener {
 /// Listens on the port of this kind at every address of `bind`, or on the Unix socket.
 pub fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
     match kind {
-        Kind::Tcp => listen_everywhere(config, &kind.ports(config), Listener::Tcp),
-        Kind::Tls => listen_everywhere(config, &kind.ports(config), Listener::Tls),
+        Kind::Tcp => listen_on_ports(config, &kind.ports(config), Listener::Tcp),
+        Kind::Tls => listen_on_ports(config, &kind.ports(config), Listener::Tls),
         Kind::Bus if !config.cluster_enabled => Ok(Vec::new()),
-        Kind::Bus => listen_everywhere(config, &[config.bus_port()], Listener::Bus),
+        Kind::Bus => listen_on_ports(config, &[config.bus_port()], Listener::Bus),
         Kind::Unix => Ok(listen_unix(config)?.into_iter().collect()),
     }
 }
 
-fn listen_everywhere(config: &Config, ports: &[u16], wrap: fn(TcpListener) -> Listener) -> io::Result<Vec<Listener>> {
+fn listen_on_ports(config: &Config, ports: &[u16], wrap: fn(TcpListener) -> Listener) -> io::Result<Vec<Listener>> {
     let mut listeners = Vec::new();
     for &port in ports {
         listeners.extend(listen_at(&config.bind.0, config, port, wrap)?);

@@ -58,10 +58,10 @@ const SLICES: usize = 64;
 const WRITTEN_PER_TURN: usize = 256 * 1024;
 /// The maximum number of writes of `WRITTEN_PER_TURN` bytes to a client at shutdown. In practice, sockets fill up
 /// before this limit.
-const WRITES_AT_END: u32 = 64;
+const SHUTDOWN_WRITES_MAX: u32 = 64;
 /// The delay before accepting is retried after a failure, in microseconds. Cron wakes the event loop by then at the
 /// latest.
-const ACCEPT_AGAIN_US: u64 = 50_000;
+const ACCEPT_RETRY_US: u64 = 50_000;
 /// Turns that take longer than this many microseconds are recorded with their cause.
 const STALL_US: u64 = 1000;
 /// The interval, in microseconds, at which the allocator's decay is advanced, which returns unused pages to the kernel.
@@ -165,7 +165,7 @@ impl MainLoop {
             exit_code: None,
         };
         this.poll.registry().register(&mut this.signals, SIGNALS, Interest::READABLE)?;
-        this.take_over_changes();
+        this.apply_config_changes();
         Ok(this)
     }
 
@@ -233,9 +233,9 @@ impl MainLoop {
         let worked = self.node.server.persistence.running.as_ref().and_then(|_| sys::thread_cpu_us());
         let mut phases = Phases { clock: self.clock.clone(), last: start.mono.0, worst: ("", 0), worked };
         let mut accepts = std::mem::take(&mut self.unaccepted);
-        accepts |= self.accept_failed.is_some_and(|at| start.mono.0 >= at + ACCEPT_AGAIN_US);
+        accepts |= self.accept_failed.is_some_and(|at| start.mono.0 >= at + ACCEPT_RETRY_US);
         // Connections that have been waiting since the last turn are read first.
-        self.read_on();
+        self.read_pending();
         for event in events {
             match event.token() {
                 SIGNALS => self.handle_signals(),
@@ -291,13 +291,13 @@ impl MainLoop {
         if !garbage.is_empty() {
             self.freeing.send(garbage);
         }
-        self.take_over_changes();
+        self.apply_config_changes();
         if self.changes.borrow().http.is_some() {
             self.serve_http();
             phases.end("http");
         }
-        self.end_late_handshakes(start.mono.0);
-        self.end_late_links(start.mono.0);
+        self.close_timed_out_handshakes(start.mono.0);
+        self.abort_timed_out_connects(start.mono.0);
         self.expire_watermarks(start.mono.0);
         self.reload_tls(start.mono.0);
         if self.node.server.cluster.is_some() {
@@ -362,7 +362,7 @@ impl MainLoop {
     }
 
     /// Installs the listeners and the TLS configuration that CONFIG SET has created.
-    fn take_over_changes(&mut self) {
+    fn apply_config_changes(&mut self) {
         let mut changes = self.changes.borrow_mut();
         if let Some(made) = changes.tls.take() {
             self.tls = Some(made.server);
@@ -444,7 +444,7 @@ impl MainLoop {
         // Send the buffered replies, as far as the sockets accept them.
         for id in self.node.server.clients.ids() {
             let Some(index) = self.node.server.clients.index_of(id) else { continue };
-            let mut left = WRITES_AT_END;
+            let mut left = SHUTDOWN_WRITES_MAX;
             while left > 0 && self.write(index) {
                 left -= 1;
             }

@@ -92,7 +92,7 @@ impl TlsStream {
     pub fn handshake(&mut self) -> io::Result<()> {
         self.flush()?;
         while self.session.is_handshaking() {
-            if self.take_in()?.0 == 0 {
+            if self.read_encrypted()?.0 == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
         }
@@ -126,7 +126,7 @@ impl TlsStream {
             if taken >= TAKEN_MAX {
                 return if filled > 0 { Ok(filled) } else { Err(ErrorKind::Interrupted.into()) };
             }
-            match self.take_in() {
+            match self.read_encrypted() {
                 Ok((0, _)) => break,
                 Ok((count, offered)) => (taken, was_short) = (taken + count, count < offered),
                 Err(error) if filled == 0 => return Err(error),
@@ -139,8 +139,8 @@ impl TlsStream {
 
     /// Reads encrypted bytes from the socket into the session, and sends the session's answers to them. Returns the number
     /// of bytes, and the size of the buffer that was offered for them.
-    fn take_in(&mut self) -> io::Result<(usize, usize)> {
-        let mut reader = Offering { stream: &mut self.stream, offered: 0 };
+    fn read_encrypted(&mut self) -> io::Result<(usize, usize)> {
+        let mut reader = MeasuringReader { stream: &mut self.stream, offered: 0 };
         let counts = match self.session.read_tls(&mut reader) {
             Ok(count) => (count, reader.offered),
             Err(error) => {
@@ -203,12 +203,12 @@ impl TlsStream {
 }
 
 /// A reader that records in `offered` the size of the buffer that the TLS session reads into.
-struct Offering<'a> {
+struct MeasuringReader<'a> {
     stream: &'a mut TcpStream,
     offered: usize,
 }
 
-impl Read for Offering<'_> {
+impl Read for MeasuringReader<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.offered = buf.len();
         self.stream.read(buf)

@@ -25,7 +25,7 @@ use super::certificate;
 use super::{FILE_BYTES_MAX, certificates};
 
 /// The most bytes read from all files of `tls-ca-cert-dir` together.
-const FOLDER_BYTES_MAX: u64 = 8 << 20;
+const DIRECTORY_BYTES_MAX: u64 = 8 << 20;
 
 /// The certificates that the configuration trusts.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl Trusted {
                     continue;
                 }
                 bytes += facts.len();
-                if bytes > FOLDER_BYTES_MAX {
+                if bytes > DIRECTORY_BYTES_MAX {
                     return Err(failed(format!("{path}: the certificate directory is too large")));
                 }
                 // Such directories also contain keys and certificate revocation lists, which are skipped.

@@ -37,33 +37,33 @@ pub(super) struct Inbound {
     /// Connection events, which are handled after the reads.
     pub(super) reports: Vec<(Address, Report)>,
     pub(super) progress: Progress,
-    /// The connections of `batch` that the I/O thread must not read until it receives `Order::Resume`. The main thread
-    /// fills this in.
+    /// The connections of `batch` that the I/O thread must not read until it receives `Instruction::Resume`. The main
+    /// thread fills this in.
     pub(super) paused: Vec<Address>,
 }
 
 /// An event on a connection. After reporting it, the I/O thread does not read the connection until it receives
-/// `Order::Resume`.
+/// `Instruction::Resume`.
 pub(super) enum Report {
     /// The TLS handshake has completed, or has failed for the reason in `Err`.
     Handshake(Result<Peer, String>),
-    /// The long argument that `Order::Resume` passed to the thread, with more bytes read into it.
+    /// The long argument that `Instruction::Resume` passed to the thread, with more bytes read into it.
     Argument(Box<Incoming>),
     Eof,
     /// A write has failed. Unlike after other reports, reading continues until `Failed` is reported.
     Broken,
     Failed,
-    /// The response to `Order::Return`.
+    /// The response to `Instruction::Return`.
     Returned(Box<Connection>),
 }
 
-/// Orders for an I/O thread.
+/// Instructions for an I/O thread.
 #[derive(Default)]
 pub(super) struct Outbound {
-    pub(super) orders: Vec<(Address, Order)>,
+    pub(super) instructions: Vec<(Address, Instruction)>,
     pub(super) output: Detached,
     /// The memory charges for long arguments of closed clients. The I/O thread holds those arguments until it has
-    /// executed `Order::Close`.
+    /// executed `Instruction::Close`.
     pub(super) charges: Vec<Charge>,
     /// Is the main thread waiting for this batch to be returned before it can send the next batch?
     pub(super) is_awaited: bool,
@@ -75,7 +75,7 @@ pub(super) struct Outbound {
     pub(super) progress: Progress,
 }
 
-pub(super) enum Order {
+pub(super) enum Instruction {
     Adopt(Box<Connection>),
     /// Write these chunks of `Outbound::output`.
     Write(Range<u32>),

@@ -29,7 +29,7 @@ use crate::reactor::threads;
 use crate::resp::output::{Chunk, Detached};
 use crate::storage::alloc;
 pub(super) use messages::Address;
-use messages::{INBOUND_BATCHES, Inbound, Message, OUTBOUND_BATCHES, Order, Outbound};
+use messages::{INBOUND_BATCHES, Inbound, Instruction, Message, OUTBOUND_BATCHES, Outbound};
 use readable::Backlog;
 use remote::Remote;
 use worker::Worker;
@@ -38,7 +38,7 @@ use worker::Worker;
 const QUEUE_MAX: usize = INBOUND_BATCHES + OUTBOUND_BATCHES;
 /// The capacity that an outbound batch keeps for its next use.
 const COPIED_BYTES_KEPT: usize = 256 * 1024;
-const ORDERS_KEPT: usize = 512;
+const INSTRUCTIONS_KEPT: usize = 512;
 /// How long the exit waits for the threads to write the last replies.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -57,8 +57,8 @@ struct Thread {
     from_thread: Receiver<Message>,
     waker: Waker,
     backlog: Arc<Backlog>,
-    /// The batch that collects new orders. While `spare` is empty it cannot be sent and keeps growing, by at most one
-    /// output window (`WINDOW_BYTES`) per client.
+    /// The batch that collects new instructions. While `spare` is empty it cannot be sent and keeps growing, by at most
+    /// one output window (`WINDOW_BYTES`) per client.
     next: Box<Outbound>,
     spare: VecDeque<Box<Outbound>>,
     /// Has a message been sent since the last wake-up?
@@ -82,8 +82,8 @@ impl IoThreads {
         Some(MonoTime(clock.mono_us().saturating_sub(since.elapsed().as_micros() as u64)))
     }
 
-    fn order(&mut self, thread: usize, address: Address, order: Order) {
-        self.threads[thread].next.orders.push((address, order));
+    fn instruct(&mut self, thread: usize, address: Address, instruction: Instruction) {
+        self.threads[thread].next.instructions.push((address, instruction));
     }
 }
 
@@ -115,10 +115,10 @@ impl Thread {
         self.needs_wake = true;
     }
 
-    /// Sends the collected orders if a batch is free.
+    /// Sends the collected instructions if a batch is free.
     fn submit(&mut self, pooled_bytes: &mut usize) {
         self.next.count_as_pooled(pooled_bytes);
-        if (!self.next.orders.is_empty() || self.next.is_last)
+        if (!self.next.instructions.is_empty() || self.next.is_last)
             && let Some(spare) = self.spare.pop_back()
         {
             let mut outbound = std::mem::replace(&mut self.next, spare);
@@ -134,8 +134,8 @@ impl Thread {
 impl Outbound {
     /// Counts the buffers of a batch as working memory, like the pool of reply buffers.
     fn count_as_pooled(&mut self, pooled_bytes: &mut usize) {
-        let lists =
-            self.output.chunks.capacity() * size_of::<Chunk>() + self.orders.capacity() * size_of::<(Address, Order)>();
+        let lists = self.output.chunks.capacity() * size_of::<Chunk>()
+            + self.instructions.capacity() * size_of::<(Address, Instruction)>();
         let bytes = alloc::good_size(self.output.copied.capacity()) + lists;
         *pooled_bytes = *pooled_bytes + bytes - std::mem::replace(&mut self.pooled_bytes, bytes);
     }
@@ -193,23 +193,23 @@ impl MainLoop {
                 output.chunks.drain(..).filter_map(Chunk::into_buffer).for_each(|buffer| self.keep_buffer(buffer));
                 output.copied.clear();
                 output.copied.shrink_to(COPIED_BYTES_KEPT);
-                output.chunks.shrink_to(ORDERS_KEPT);
-                outbound.orders.shrink_to(ORDERS_KEPT);
+                output.chunks.shrink_to(INSTRUCTIONS_KEPT);
+                outbound.instructions.shrink_to(INSTRUCTIONS_KEPT);
                 outbound.count_as_pooled(&mut self.node.server.pooled_bytes);
                 self.io.threads[thread].spare.push_back(outbound);
             }
         }
     }
 
-    /// Sends the orders of this turn.
+    /// Sends the instructions of this turn.
     #[inline]
     pub(super) fn submit_to_io_threads(&mut self) {
         if self.io.is_active() {
-            self.submit_orders();
+            self.submit_instructions();
         }
     }
 
-    fn submit_orders(&mut self) {
+    fn submit_instructions(&mut self) {
         self.resume_reading();
         self.io.threads.iter_mut().for_each(|thread| thread.submit(&mut self.node.server.pooled_bytes));
     }

@@ -1,11 +1,11 @@
 //! The main thread's side of a connection that an I/O thread serves.
 
 use super::IoThreads;
-use super::messages::{Address, Inbound, Order, Progress, Report};
+use super::messages::{Address, Inbound, Instruction, Progress, Report};
 use crate::base::account::Account;
 use crate::reactor::net::clients::NOT_DRAINED;
 use crate::reactor::net::connection::{Connection, Peer};
-use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
+use crate::reactor::net::{MainLoop, SHUTDOWN_WRITES_MAX, WRITTEN_PER_TURN};
 use crate::resp::output::SLICE_BYTES;
 use crate::server::client::UNREPORTED_BYTES_MAX;
 use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
@@ -27,7 +27,7 @@ pub(super) struct Remote {
     is_closing: bool,
     /// Has a write failed?
     is_broken: bool,
-    /// Has `Order::Flush` been sent since the last progress report?
+    /// Has `Instruction::Flush` been sent since the last progress report?
     awaits_progress: bool,
 }
 
@@ -37,7 +37,7 @@ enum Phase {
     Open,
     /// The client has sent its last byte.
     Eof,
-    /// `Order::Return` has been sent.
+    /// `Instruction::Return` has been sent.
     Returning,
 }
 
@@ -72,7 +72,7 @@ impl MainLoop {
             is_broken: false,
             awaits_progress: false,
         });
-        self.io.order(thread, Address { index, client }, Order::Adopt(Box::new(connection)));
+        self.io.instruct(thread, Address { index, client }, Instruction::Adopt(Box::new(connection)));
     }
 
     /// Executes at least one read of an inbound batch, and more while the turn has time left. Returns true if the batch
@@ -154,7 +154,7 @@ impl MainLoop {
             self.node.server.schedule_write(address.index);
         } else if !remote.is_closing && !self.node.pause_reading(address.index) {
             let argument = if remote.phase == Phase::Open { self.node.lend_argument(address.index) } else { None };
-            self.io.order(remote.thread.into(), address, Order::Resume(argument.map(Box::new)));
+            self.io.instruct(remote.thread.into(), address, Instruction::Resume(argument.map(Box::new)));
         }
     }
 
@@ -198,9 +198,9 @@ impl MainLoop {
             // The connection must move to the main thread: a replica must receive each write before any client gets the
             // reply, which only the main thread can ensure.
             if client.bytes_in_flight > 0 {
-                remote.await_progress(address, &mut outbound.orders);
+                remote.await_progress(address, &mut outbound.instructions);
             } else if std::mem::replace(&mut remote.phase, Phase::Returning) != Phase::Returning {
-                outbound.orders.push((address, Order::Return));
+                outbound.instructions.push((address, Instruction::Return));
             }
             return false;
         }
@@ -212,7 +212,7 @@ impl MainLoop {
             let bytes =
                 client.out.detach(client.sendable(), step.min(window - client.bytes_in_flight), &mut outbound.output);
             if bytes > 0 {
-                outbound.orders.push((address, Order::Write(first..outbound.output.chunks.len() as u32)));
+                outbound.instructions.push((address, Instruction::Write(first..outbound.output.chunks.len() as u32)));
                 client.bytes_in_flight += bytes;
                 client.last_interaction = server.now.mono;
                 client.net_output_bytes += bytes as u64;
@@ -230,7 +230,7 @@ impl MainLoop {
             || client.bytes_in_flight >= window
             || is_batch_full && client.sendable() > 0 && client.bytes_in_flight > 0
         {
-            remote.await_progress(address, &mut outbound.orders);
+            remote.await_progress(address, &mut outbound.instructions);
         } else if client.out.awaits_writing() || client.sendable() > 0 {
             server.schedule_write(address.index);
             return true;
@@ -250,7 +250,7 @@ impl MainLoop {
         let address = Address { index, client };
         if let Some(thread) = self.forget_remote(address) {
             let must_reset = russet_server::internal::must_reset(&self.node.server.memory, client);
-            self.io.order(thread, address, if must_reset { Order::Reset } else { Order::Close });
+            self.io.instruct(thread, address, if must_reset { Instruction::Reset } else { Instruction::Close });
             if self.node.awaits_argument(index) {
                 let server = &self.node.server;
                 let bytes = server.clients.get_at(index).map_or(0, |client| client.usage.input);
@@ -271,9 +271,9 @@ impl MainLoop {
 }
 
 impl Remote {
-    fn await_progress(&mut self, address: Address, orders: &mut Vec<(Address, Order)>) {
+    fn await_progress(&mut self, address: Address, instructions: &mut Vec<(Address, Instruction)>) {
         if !std::mem::replace(&mut self.awaits_progress, true) {
-            orders.push((address, Order::Flush));
+            instructions.push((address, Instruction::Flush));
         }
     }
 }
@@ -284,7 +284,7 @@ impl Remote {
 fn window_bytes(server: &Server) -> usize {
     let holds_many = || server.keyspace.ledger().bytes(Account::ClientOutput) > server.working_allowance() / 8;
     match time_share::stretch(server) as usize {
-        _ if server.is_over => WINDOW_BYTES * WRITES_AT_END as usize,
+        _ if server.is_over => WINDOW_BYTES * SHUTDOWN_WRITES_MAX as usize,
         stretch if stretch > 1 && !holds_many() => WINDOW_BYTES * stretch,
         _ => WINDOW_BYTES,
     }

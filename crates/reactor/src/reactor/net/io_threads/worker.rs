@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::activity::Activity;
-use super::messages::{Address, INBOUND_BATCHES, Inbound, Message, Order, Outbound, Progress, Report};
+use super::messages::{Address, INBOUND_BATCHES, Inbound, Instruction, Message, Outbound, Progress, Report};
 use super::readable::{Backlog, Readable};
 use super::unsent::{Unsent, Written};
 use crate::base::hash::KeyHasher;
 use crate::node::{READ_BYTES_MAX, ReadBatch};
-use crate::reactor::net::WRITES_AT_END;
+use crate::reactor::net::SHUTDOWN_WRITES_MAX;
 use crate::reactor::net::connection::{Connection, ReadEnd};
 use crate::reactor::net::handshakes::ReadyHandshakes;
 use crate::resp::output::Detached;
@@ -194,22 +194,24 @@ impl Worker {
     }
 
     fn execute(&mut self, mut outbound: Box<Outbound>) {
-        let Outbound { orders, output, .. } = &mut *outbound;
-        for (address, order) in orders.drain(..) {
-            match order {
-                Order::Write(chunks) => self.write(address, output, chunks),
-                Order::Flush => {
+        let Outbound { instructions, output, .. } = &mut *outbound;
+        for (address, instruction) in instructions.drain(..) {
+            match instruction {
+                Instruction::Write(chunks) => self.write(address, output, chunks),
+                Instruction::Flush => {
                     find(&mut self.sockets, address).into_iter().for_each(|owned| owned.unsent.request_report());
                     self.note_written(address);
                 }
-                Order::Resume(argument) => self.resume(address, argument),
-                Order::Adopt(connection) => self.adopt(address, *connection),
-                Order::Return => {
+                Instruction::Resume(argument) => self.resume(address, argument),
+                Instruction::Adopt(connection) => self.adopt(address, *connection),
+                Instruction::Return => {
                     let returned = self.remove(address).map(|connection| Report::Returned(Box::new(connection)));
                     self.reports.extend(returned.map(|report| (address, report)));
                 }
-                Order::Reset => self.remove(address).iter_mut().for_each(|removed| removed.set_reset_on_close(true)),
-                Order::Close => self.remove(address).iter_mut().for_each(Connection::send_close_notify),
+                Instruction::Reset => {
+                    self.remove(address).iter_mut().for_each(|removed| removed.set_reset_on_close(true))
+                }
+                Instruction::Close => self.remove(address).iter_mut().for_each(Connection::send_close_notify),
             }
         }
         if outbound.is_last {
@@ -226,7 +228,7 @@ impl Worker {
     /// Writes as much as the sockets still accept. The sockets stay open until the process exits, like those of the
     /// main thread.
     fn finish(&mut self, outbound: Box<Outbound>) -> ! {
-        (0..WRITES_AT_END).for_each(|_| self.write_unsent());
+        (0..SHUTDOWN_WRITES_MAX).for_each(|_| self.write_unsent());
         self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.send_close_notify());
         self.send(Message::Outbound(outbound));
         loop {
