@@ -97,7 +97,7 @@ pub(super) fn delays_write(server: &mut Server, index: ClientIndex, id: CommandI
 fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
     let is_script = info.flags.has(Flags::SCRIPT_RUNNER);
     let writes = match is_script {
-        true => gates::leaves_something(server, info, argv),
+        true => gates::may_replicate(server, info, argv),
         false => info.flags.has(Flags::WRITE),
     };
     if !writes {

@@ -127,8 +127,8 @@ pub(super) fn call(
         let before =
             CallBefore { id, argv: Vec::new(), db, start_us, out_bytes: out_before, position, offset: offset_before };
         match run_script(server, index, argv, mode, before, &mut result) {
-            script::Ran::Parked => return Called::Parked,
-            script::Ran::Done { failed: has_failed } => failed = has_failed,
+            script::RunOutcome::Parked => return Called::Parked,
+            script::RunOutcome::Done { failed: has_failed } => failed = has_failed,
         }
         // The writes of the script's commands are already collected for propagation. The script itself is not
         // propagated.
@@ -213,7 +213,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         return if matches!(called, Called::Block(_)) { Reveals::Reads } else { Reveals::Nothing };
     }
     if flags.has(ClientFlags::TRACKING) {
-        deliver::tell_trackers(server, Some(client_id));
+        deliver::send_pending_invalidations(server, Some(client_id));
         tracking::note_command(server, index, id, request);
     }
     statistics::count(&mut StatsContext::of(server), index, id, argv, us, failed || refused, out_before);
@@ -292,9 +292,9 @@ fn run_script(
     mode: Mode,
     before: CallBefore,
     result: &mut Result<Outcome, CommandError>,
-) -> script::Ran {
+) -> script::RunOutcome {
     let Ok(Outcome::RunScript(request)) = std::mem::replace(result, Ok(Outcome::Done)) else {
-        return script::Ran::Done { failed: false };
+        return script::RunOutcome::Done { failed: false };
     };
     // Monitors see the request before the commands of its script.
     if !server.monitors.is_empty() {
@@ -305,7 +305,7 @@ fn run_script(
     let may_park = mode != Mode::Unblocked;
     match script::run(server, index, request, may_park.then_some((before, argv))) {
         Ok(ran) => {
-            if matches!(ran, script::Ran::Done { .. })
+            if matches!(ran, script::RunOutcome::Done { .. })
                 && let Some(client) = server.clients.at(index)
             {
                 client.last_command = Some(id);
@@ -314,7 +314,7 @@ fn run_script(
         }
         Err(error) => {
             *result = Err(error);
-            script::Ran::Done { failed: true }
+            script::RunOutcome::Done { failed: true }
         }
     }
 }

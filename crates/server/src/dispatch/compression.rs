@@ -65,7 +65,7 @@ pub fn run(server: &mut Server) {
 /// more memory here than at its source. Called after each command. Compresses inline until the queue holds at most
 /// `BACKLOG_BYTES`, or `queued_before` (its size before the command) if that is more.
 #[inline]
-pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: usize) {
+pub(crate) fn throttle_to_compression(keyspace: &mut Keyspace, host: &dyn Host, queued_before: usize) {
     while keyspace.compression.queued_bytes() > queued_before.max(BACKLOG_BYTES) {
         let start_us = host.mono_us();
         keyspace.compress_inline();

@@ -31,7 +31,7 @@ pub fn after_command(server: &mut Server) {
         server.keyspace.index_changed_keys();
         propagate_vanished(&mut server.keyspace, &mut server.propagation);
         if server.tracking.is_active() {
-            tell_trackers(server, None);
+            send_pending_invalidations(server, None);
         }
         server.keyspace.events.touched_told = 0;
         server.keyspace.events.flushed_at.clear();
@@ -61,7 +61,7 @@ pub fn after_command(server: &mut Server) {
 
 /// Sends pending invalidations. `acting` is the tracking client that caused them, if any. They are sent after each
 /// command of a transaction, so that a change does not invalidate keys that a later command reads.
-pub(super) fn tell_trackers(server: &mut Server, acting: Option<ClientId>) {
+pub(super) fn send_pending_invalidations(server: &mut Server, acting: Option<ClientId>) {
     let first = server.keyspace.events.touched_told;
     let touched = std::mem::take(&mut server.keyspace.events.touched);
     let mut flushed_at = std::mem::take(&mut server.keyspace.events.flushed_at).into_iter().peekable();

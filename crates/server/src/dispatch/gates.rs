@@ -49,7 +49,7 @@ pub(super) fn check(
     info: &CommandInfo,
     argv: &[&[u8]],
 ) -> Verdict {
-    if !is_usual(server, index, info) {
+    if !passes_fast_check(server, index, info) {
         return check_each(server, index, id, argv);
     }
     debug_assert!(!server.must_limit_writes(), "the fast path skips no gate that applies");
@@ -63,7 +63,7 @@ pub(super) fn check(
 /// Does this node serve the slots of the request's keys?
 #[inline(always)]
 fn check_slots(cx: &mut RedirectContext<'_>, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
-    if redirect::is_served_at_sight(cx, index, id, argv) {
+    if redirect::is_trivially_local(cx, index, id, argv) {
         return Verdict::Pass;
     }
     redirect::check(cx, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect)
@@ -72,8 +72,8 @@ fn check_slots(cx: &mut RedirectContext<'_>, index: ClientIndex, id: CommandId, 
 /// A fast check for the usual case. True means that no gate can refuse the request, except for the cluster's slot check
 /// (`check_slots`), which this function does not cover.
 #[inline]
-fn is_usual(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
-    const LOOKED_AT: ClientFlags = ClientFlags::AUTHENTICATED
+fn passes_fast_check(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
+    const CHECKED_FLAGS: ClientFlags = ClientFlags::AUTHENTICATED
         .or(ClientFlags::RESTRICTED)
         .or(ClientFlags::MULTI)
         .or(ClientFlags::CLOSING)
@@ -84,7 +84,7 @@ fn is_usual(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
         .or(ClientFlags::PROXY)
         .or(ClientFlags::PROXY_GUARDED);
     let Some(client) = server.clients.get_at(index) else { return false };
-    client.flags.of(LOOKED_AT) == ClientFlags::AUTHENTICATED
+    client.flags.of(CHECKED_FLAGS) == ClientFlags::AUTHENTICATED
         && client.subscriptions.is_none()
         && !info.flags.has(Flags::ADMIN)
         && memory::admits_all(server)
@@ -536,14 +536,14 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
         return false;
     }
     if info.name != "exec" {
-        return leaves_something(server, info, argv);
+        return may_replicate(server, info, argv);
     }
-    any_queued(server, index, leaves_something)
+    any_queued(server, index, may_replicate)
 }
 
 /// Can a command have effects that must be propagated? PUBLISH can, and so can PFCOUNT, which caches its result, though
 /// neither counts as a write.
-pub(super) fn leaves_something(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+pub(super) fn may_replicate(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
     if info.flags.has(Flags::SCRIPT_RUNNER) {
         return !info.flags.has(Flags::READONLY) && !script::only_reads(server, info.name, argv);
     }

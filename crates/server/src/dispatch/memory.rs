@@ -23,10 +23,10 @@ fn slice_us(tenacity: i32) -> u64 {
     }
 }
 
-/// The interval between two checks of the fragmentation. `DEFRAG_REST_US` replaces it after a pass that moved almost
+/// The interval between two checks of the fragmentation. `DEFRAG_BACKOFF_US` replaces it after a pass that moved almost
 /// nothing.
-const DEFRAG_LOOK_US: u64 = 1_000_000;
-const DEFRAG_REST_US: u64 = 60_000_000;
+const DEFRAG_CHECK_US: u64 = 1_000_000;
+const DEFRAG_BACKOFF_US: u64 = 60_000_000;
 /// The lower bound of `defrag_ignored_bytes`. The allocator's partly used slabs waste about this much in any process.
 const DEFRAG_IGNORE_BYTES_MIN: u64 = 8 << 20;
 /// Defragmentation steps between two readings of the clock.
@@ -275,7 +275,7 @@ pub fn defragment(server: &mut Server) {
     let ignored_bytes = defrag_ignored_bytes(server);
     let defrag = &mut server.keyspace.defrag;
     if defrag.running_percent == 0 {
-        defrag.look_at_us = now + DEFRAG_LOOK_US;
+        defrag.look_at_us = now + DEFRAG_CHECK_US;
         // A heap this small cannot exceed the threshold, so skip the allocator's statistics, which take microseconds.
         if (server.stats.peak_memory as u64) < ignored_bytes {
             return;
@@ -291,7 +291,7 @@ pub fn defragment(server: &mut Server) {
     if now >= defrag.look_at_us {
         // Measure the fragmentation again and raise the time share if needed: it may have grown considerably since this
         // pass began.
-        defrag.look_at_us = now + DEFRAG_LOOK_US;
+        defrag.look_at_us = now + DEFRAG_CHECK_US;
         defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
     }
     let start = server.host.mono_us();
@@ -324,7 +324,7 @@ pub fn defragment(server: &mut Server) {
         defrag.total_us += now - defrag.since_us;
         // A pass that moved almost nothing postpones the next check. A pass over an empty keyspace does not, because it
         // does not show whether later keys can be moved.
-        defrag.look_at_us = now + if is_fruitless && keys > 0 { DEFRAG_REST_US } else { DEFRAG_LOOK_US };
+        defrag.look_at_us = now + if is_fruitless && keys > 0 { DEFRAG_BACKOFF_US } else { DEFRAG_CHECK_US };
     }
 }
 

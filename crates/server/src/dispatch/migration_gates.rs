@@ -23,7 +23,7 @@ pub(super) fn awaited_keys(server: &Server, index: ClientIndex, id: CommandId, a
     let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     let wants_all = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         if info.flags.has(Flags::SCRIPT_RUNNER) {
-            return gates::leaves_something(server, info, argv);
+            return gates::may_replicate(server, info, argv);
         }
         info.flags.has(Flags::WRITE) && info.find_keys(argv).unwrap_or_default().is_empty()
     };
@@ -48,7 +48,7 @@ pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv
     let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     let db = server.clients.get_at(index).map(|client| client.db).unwrap_or_default();
     let writes_there = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
-        if !gates::leaves_something(server, info, argv) || matches!(info.name, "publish" | "spublish") {
+        if !gates::may_replicate(server, info, argv) || matches!(info.name, "publish" | "spublish") {
             return false;
         }
         let keys = info.find_keys(argv).unwrap_or_default();

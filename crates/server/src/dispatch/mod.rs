@@ -75,7 +75,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
     let id = match plain.map_or_else(|| lookup_command(&server.commands, argv), Ok) {
         Ok(id) => id,
         Err(_) if is_other_protocol(argv[0]) => {
-            return Dispatched::Done(close_intruder(&mut server.clients, &mut server.actions, index));
+            return Dispatched::Done(close_http_client(&mut server.clients, &mut server.actions, index));
         }
         Err(error) => return refuse(server, index, None, argv, Verdict::Refuse(error)),
     };
@@ -203,7 +203,7 @@ fn is_other_protocol(name: &[u8]) -> bool {
 
 /// Closes the connection of a client that sends HTTP, before commands in the HTTP body are executed.
 #[cold]
-fn close_intruder(clients: &mut Clients, actions: &mut Vec<Action>, index: ClientIndex) -> Flow {
+fn close_http_client(clients: &mut Clients, actions: &mut Vec<Action>, index: ClientIndex) -> Flow {
     if let Some(client) = clients.get_at(index) {
         let id = client.id;
         log::warning(&format!(

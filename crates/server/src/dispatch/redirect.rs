@@ -100,7 +100,7 @@ struct KeyAccess<'a> {
     is_cross_slot: bool,
     writes: bool,
     /// Whether the request names shard channels rather than keys.
-    is_of_channels: bool,
+    names_channels: bool,
     /// Does the request itself move keys to another node?
     is_migrate: bool,
 }
@@ -123,7 +123,7 @@ impl<'a> KeyAccess<'a> {
             let Some(key) = argv.get(at) else { continue };
             if key_flags.has(KeyFlags::NOT_KEY) {
                 self.add_slot(Slot::of_key(key));
-                self.is_of_channels = true;
+                self.names_channels = true;
             } else {
                 self.add_slot(self.pinned_slot.unwrap_or_else(|| Slot::of_key(key)));
                 self.keys.push(key);
@@ -158,7 +158,7 @@ fn selects_other_slot(cx: &RedirectContext<'_>, index: ClientIndex, info: &Comma
 /// A fast check for the usual cases. True if the request has no keys, or a single key whose slot this node serves. If
 /// it is false, the caller must run the full `check`.
 #[inline(always)]
-pub(super) fn is_served_at_sight(
+pub(super) fn is_trivially_local(
     cx: &mut RedirectContext<'_>,
     index: ClientIndex,
     id: CommandId,
@@ -227,9 +227,9 @@ fn decide(
         let settings = cluster.settings();
         let serves_reads = settings.allow_reads_when_down;
         let is_served =
-            if access.is_of_channels { settings.allow_pubsubshard_when_down } else { serves_reads && !access.writes };
+            if access.names_channels { settings.allow_pubsubshard_when_down } else { serves_reads && !access.writes };
         if !is_served {
-            return Some(Refusal::Down { serves_reads: serves_reads && !access.is_of_channels });
+            return Some(Refusal::Down { serves_reads: serves_reads && !access.names_channels });
         }
     }
     // The slot of a pinned database can be importing or migrating only if that migration began before the database was
@@ -243,7 +243,7 @@ fn decide(
         return None;
     }
     let mut count_missing = || access.keys.iter().filter(|key| !cx.keyspace.db(db).exists(key)).count();
-    let reads_here = access.is_of_channels || flags.has(ClientFlags::READONLY) && !access.writes;
+    let reads_here = access.names_channels || flags.has(ClientFlags::READONLY) && !access.writes;
     let is_here = owner_key == MYSELF || reads_here && cluster.nodes().myself().master == Some(owner_key);
     if let Some(target) = leaves_to.filter(|_| is_here) {
         return match count_missing() {

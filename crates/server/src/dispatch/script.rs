@@ -28,7 +28,7 @@ use super::{deliver, gates, lookup_command, memory, proxy_link, redirect, transa
 const SLICE_US: u64 = 1000;
 
 /// The result of running a script.
-pub(super) enum Ran {
+pub(super) enum RunOutcome {
     /// The reply or the error is written. `failed`: the script ended with an error.
     Done { failed: bool },
     /// The script takes too long, and continues in later turns.
@@ -45,7 +45,7 @@ pub(super) fn run(
     index: ClientIndex,
     request: Box<ScriptRequest>,
     call: Option<(CallBefore, &[&[u8]])>,
-) -> Result<Ran, CommandError> {
+) -> Result<RunOutcome, CommandError> {
     let is_out_of_memory = memory::is_exhausted(server);
     may_begin(server, &request, is_out_of_memory)?;
     let kind = request.kind;
@@ -56,7 +56,7 @@ pub(super) fn run(
     let Some(mut engine) = server.scripting.engine(kind).take() else {
         return Err(CommandError::err("There is no Lua state to run the script"));
     };
-    let Some(client) = server.clients.at(index) else { return Ok(Ran::Done { failed: false }) };
+    let Some(client) = server.clients.at(index) else { return Ok(RunOutcome::Done { failed: false }) };
     let before =
         ClientBefore { db: client.db, proto: client.proto, flags: client.flags, out: std::mem::take(&mut client.out) };
     client.own_proto = Some(client.proto);
@@ -98,13 +98,13 @@ pub(super) fn run(
     };
     let started_us = running.started_us;
     if let Some(end) = drive(server, index, &mut running, may_park, started_us) {
-        return Ok(Ran::Done { failed: finish(server, index, running, end).0 });
+        return Ok(RunOutcome::Done { failed: finish(server, index, running, end).0 });
     }
     running.unit = server.propagation.suspend_unit();
     running.seen = server.keyspace.unsynced.take_seen();
     running.call = call.map(|(call, argv)| CallBefore { argv: owned(argv), ..call });
     server.scripting.parked = Some(Box::new(running));
-    Ok(Ran::Parked)
+    Ok(RunOutcome::Parked)
 }
 
 fn owned(argv: &[&[u8]]) -> Vec<Vec<u8>> {
@@ -175,7 +175,7 @@ fn drive(
                     running.engine.kill(why)
                 } else if std::mem::take(&mut is_resumed) {
                     running.engine.proceed()
-                } else if may_park && takes_too_long(&*server.host, &server.config, running, slice_start) {
+                } else if may_park && should_yield(&*server.host, &server.config, running, slice_start) {
                     running.step = Step::Tick;
                     break None;
                 } else {
@@ -189,7 +189,7 @@ fn drive(
     end
 }
 
-fn takes_too_long(host: &dyn Host, config: &Config, running: &mut Running, slice_start: u64) -> bool {
+fn should_yield(host: &dyn Host, config: &Config, running: &mut Running, slice_start: u64) -> bool {
     let now = host.mono_us();
     if running.is_slow {
         return now.saturating_sub(slice_start) >= SLICE_US;
@@ -307,7 +307,7 @@ pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
 }
 
 /// Stores the remaining commands of an EXEC until the parked script that interrupted it has finished.
-pub(super) fn leave_remaining(scripting: &mut Scripting, remaining: Remaining) {
+pub(super) fn store_remaining(scripting: &mut Scripting, remaining: Remaining) {
     if let Some(running) = &mut scripting.parked {
         running.remaining = Some(remaining);
     }
@@ -424,7 +424,7 @@ fn may_execute(
         let why = line.strip_prefix("NOPERM ").unwrap_or(&line);
         return Err((Some(id), CommandError::err(format!("ACL failure in script: {why}"))));
     }
-    if running.is_read_only && gates::leaves_something(server, info, argv) {
+    if running.is_read_only && gates::may_replicate(server, info, argv) {
         return refuse("Write commands are not allowed from read-only scripts.");
     }
     // A script that has already written is not aborted halfway because a replica or the disk fails while it is parked.

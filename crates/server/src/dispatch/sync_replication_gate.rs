@@ -88,7 +88,7 @@ pub(super) fn touches_frozen_slot(server: &Server, index: ClientIndex, info: &Co
     let keys = info.find_keys(argv).unwrap_or_default();
     let db = server.clients.get_at(index).map(|client| client.db).unwrap_or_default();
     frozen.any(|slots| match keys.is_empty() {
-        true => gates::leaves_something(server, info, argv),
+        true => gates::may_replicate(server, info, argv),
         false => keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| slots.has(server.keyspace.slot_in(db, key))),
     })
 }

@@ -35,21 +35,21 @@ pub(super) fn run_queued(server: &mut Server, index: ClientIndex, argv: &[&[u8]]
     let mut queue = std::collections::VecDeque::from(queue);
     if !run_commands(server, index, &mut queue) {
         let argv = argv.iter().map(|arg| arg.to_vec()).collect();
-        script::leave_remaining(&mut server.scripting, Remaining { queue, argv, exec, position, begun_us });
+        script::store_remaining(&mut server.scripting, Remaining { queue, argv, exec, position, begun_us });
         return false;
     }
-    end(server, index, exec, argv, (position, begun_us));
+    finish(server, index, exec, argv, (position, begun_us));
     true
 }
 
 /// Continues a transaction after its parked script has ended. False if another script is parked.
 pub(super) fn resume(server: &mut Server, index: ClientIndex, mut remaining: Remaining) -> bool {
     if !run_commands(server, index, &mut remaining.queue) {
-        script::leave_remaining(&mut server.scripting, remaining);
+        script::store_remaining(&mut server.scripting, remaining);
         return false;
     }
     let argv: Vec<&[u8]> = remaining.argv.iter().map(Vec::as_slice).collect();
-    end(server, index, remaining.exec, &argv, (remaining.position, remaining.begun_us));
+    finish(server, index, remaining.exec, &argv, (remaining.position, remaining.begun_us));
     true
 }
 
@@ -106,7 +106,7 @@ fn final_read_count(server: &Server, queue: &std::collections::VecDeque<QueuedCo
 
 /// Finishes the transaction. `position` is the output offset of its reply, and `begun_us` is when its first command
 /// started.
-fn end(
+fn finish(
     server: &mut Server,
     index: ClientIndex,
     exec: Option<CommandId>,

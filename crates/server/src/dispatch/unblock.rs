@@ -102,17 +102,17 @@ fn offer_key(server: &mut Server, db: DbIndex, key: &[u8], id: ClientId) -> Supp
         if server.keyspace.db(db).is_leased(key, server.now.mono) {
             return Supply::Exhausted;
         }
-        return if redirect::redirect_lease_waiter(server, id) { Supply::Remains } else { run_again(server, id) };
+        return if redirect::redirect_lease_waiter(server, id) { Supply::Remains } else { retry_command(server, id) };
     }
     // An expired key counts as absent. As in Redis, it is left for a command or the expire cycle to delete.
     let entry = server.keyspace.inspect(db, key).filter(|entry| !is_due(entry.expire_at(), server.keyspace.now.0));
     let may_serve =
         blocked.block.unblock_on_nokey || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.type_()));
-    if may_serve { run_again(server, id) } else { Supply::Exhausted }
+    if may_serve { retry_command(server, id) } else { Supply::Exhausted }
 }
 
 /// Runs a waiting client's command again. A client that is not served keeps its position in the queue.
-fn run_again(server: &mut Server, id: ClientId) -> Supply {
+fn retry_command(server: &mut Server, id: ClientId) -> Supply {
     let Some(index) = server.clients.index_of(id) else { return Supply::Remains };
     let Some(client) = server.clients.at(index) else { return Supply::Remains };
     let Some(blocked) = client.blocked.take() else { return Supply::Remains };
@@ -127,7 +127,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     {
         // Another key of the command is being migrated, so keep the client blocked and retry shortly.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));
-        wait_on(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
+        keep_blocked(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
         return Supply::Remains;
     }
     server.propagation.begin_unit();
@@ -146,7 +146,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     let now = server.now.mono;
     if let Called::Block(block) = called {
         let retry_at = block.retry_ms.map(|ms| now.plus_us(ms.saturating_mul(1000)));
-        wait_on(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
+        keep_blocked(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
         return if block.group.is_some() { Supply::Exhausted } else { Supply::Remains };
     }
     server.blocking.remove(id, &blocked);
@@ -155,7 +155,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
 }
 
 /// Keeps a client blocked, at the same position in the queue.
-fn wait_on(
+fn keep_blocked(
     clients: &mut Clients,
     blocking: &mut Blocking,
     id: ClientId,
@@ -176,7 +176,7 @@ pub fn handle_deadlines(server: &mut Server, now: MonoTime) {
     {
         let blocked = server.clients.get(id).and_then(|client| client.blocked.as_ref());
         if blocked.is_some_and(|blocked| blocked.deadline.is_none_or(|deadline| deadline > now)) {
-            run_again(server, id);
+            retry_command(server, id);
             after_command(server);
         } else if !unblock_client(server, id, None) {
             forget_blocked(server, id);

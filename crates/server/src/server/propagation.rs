@@ -45,10 +45,10 @@ pub struct Propagation {
     pub enabled: bool,
     /// The listeners of the commands that follow.
     pub listeners: Listeners,
-    /// The encoded commands to propagate instead of the request. `instead_ends` holds the database and the end offset
-    /// of each.
+    /// The encoded commands to propagate instead of the request. `replacement_ends` holds the database and the end
+    /// offset of each.
     instead: Vec<u8>,
-    instead_ends: Vec<(DbIndex, usize)>,
+    replacement_ends: Vec<(DbIndex, usize)>,
     /// All commands to propagate since the end of the last turn, in order.
     bytes: Vec<u8>,
     /// Offsets in `bytes`, each with the listeners that receive the commands from that offset on. Commands before the
@@ -179,13 +179,13 @@ impl Propagation {
     pub fn instead(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled {
             write_command(&mut self.instead, argv);
-            self.instead_ends.push((db, self.instead.len()));
+            self.replacement_ends.push((db, self.instead.len()));
         }
     }
 
     /// Has the running command called `instead`?
     pub fn is_rewritten(&self) -> bool {
-        !self.instead_ends.is_empty()
+        !self.replacement_ends.is_empty()
     }
 
     /// Buffers the result of the running command: the commands given to `instead`, or the request itself if it changed
@@ -197,25 +197,25 @@ impl Propagation {
             self.offset += u64::from(changed);
         } else if self.listeners == Listeners::Nobody {
             self.instead.clear();
-            self.instead_ends.clear();
-        } else if let [(db, BYTES_KEPT..)] = self.instead_ends[..]
+            self.replacement_ends.clear();
+        } else if let [(db, BYTES_KEPT..)] = self.replacement_ends[..]
             && self.bytes.len() < BYTES_KEPT
         {
-            self.instead_ends.clear();
+            self.replacement_ends.clear();
             self.begin_command(db);
             // Prepend the earlier commands to the large command and swap the buffers, which avoids copying the large
             // command to a second buffer.
             self.instead.splice(..0, self.bytes.drain(..));
             std::mem::swap(&mut self.bytes, &mut self.instead);
-        } else if !self.instead_ends.is_empty() {
+        } else if !self.replacement_ends.is_empty() {
             let mut start = 0;
-            let (instead, mut ends) = (std::mem::take(&mut self.instead), std::mem::take(&mut self.instead_ends));
+            let (instead, mut ends) = (std::mem::take(&mut self.instead), std::mem::take(&mut self.replacement_ends));
             for (db, end) in ends.drain(..) {
                 self.begin_command(db);
                 self.bytes.extend_from_slice(&instead[start..end]);
                 start = end;
             }
-            (self.instead, self.instead_ends) = (instead, ends);
+            (self.instead, self.replacement_ends) = (instead, ends);
             self.instead.clear();
         } else if changed {
             self.command(db, argv);
@@ -374,7 +374,7 @@ impl Propagation {
         }
         if self.instead.capacity() > BYTES_KEPT {
             self.instead.shrink_to_fit();
-            self.instead_ends.shrink_to_fit();
+            self.replacement_ends.shrink_to_fit();
         }
         self.bytes.clear();
         self.marks.clear();

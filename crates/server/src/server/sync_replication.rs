@@ -191,7 +191,7 @@ pub struct Timers {
     /// Before this time, a master outside the in-sync set does not copy a member's data.
     pub(crate) copy_at: MonoTime,
     /// Until when this master asks the sentinels to replace it, because it is shutting down.
-    pub(crate) leaving_until: MonoTime,
+    pub(crate) shutdown_failover_until: MonoTime,
 }
 
 #[derive(Default)]

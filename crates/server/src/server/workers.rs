@@ -29,7 +29,7 @@ impl fmt::Debug for LongWork {
     }
 }
 
-struct Order {
+struct Request {
     client: ClientId,
     number: u64,
     proto: Proto,
@@ -48,7 +48,7 @@ pub struct Found {
 }
 
 struct Worker {
-    orders: Sender<Order>,
+    requests: Sender<Request>,
     /// The number of unfinished tasks sent to this worker.
     pending: usize,
 }
@@ -81,7 +81,7 @@ impl LongWorks {
         }
         let Some(worker) = self.workers.iter_mut().min_by_key(|worker| worker.pending) else { return Err(work) };
         let number = self.begun + 1;
-        worker.orders.send(Order { client, number, proto, work }).map_err(|unsent| unsent.0.work)?;
+        worker.requests.send(Request { client, number, proto, work }).map_err(|unsent| unsent.0.work)?;
         worker.pending += 1;
         self.begun = number;
         Ok(number)
@@ -96,11 +96,11 @@ impl LongWorks {
     }
 
     fn add_worker(&mut self, host: &mut dyn Host) -> io::Result<()> {
-        let (orders, receiver) = channel();
+        let (requests, receiver) = channel();
         let (found, _) = self.found.get_or_insert_with(channel);
-        let job = Working { orders: receiver, found: found.clone(), worker: self.workers.len(), wake: host.wake() };
+        let job = WorkerJob { requests: receiver, found: found.clone(), worker: self.workers.len(), wake: host.wake() };
         host.spawn("long-work", Box::new(job))?;
-        self.workers.push(Worker { orders, pending: 0 });
+        self.workers.push(Worker { requests, pending: 0 });
         Ok(())
     }
 
@@ -121,18 +121,18 @@ impl LongWorks {
     }
 }
 
-struct Working {
-    orders: Receiver<Order>,
+struct WorkerJob {
+    requests: Receiver<Request>,
     found: Sender<Found>,
     worker: usize,
     wake: Wake,
 }
 
-impl Job for Working {
+impl Job for WorkerJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
-            match receive(&self.orders, wait) {
-                Received::Item(Order { client, number, proto, work }) => {
+            match receive(&self.requests, wait) {
+                Received::Item(Request { client, number, proto, work }) => {
                     let mut out = Output::default();
                     (work.0)(&mut Reply::new(&mut out, proto));
                     alloc::publish_thread();

@@ -110,7 +110,7 @@ pub(super) fn release(server: &mut Server) {
 fn release_replies(server: &mut Server) {
     let event = sync_replication::master::commit(server);
     route(server, event);
-    if sync_replication::proof::claims_too_much(server) {
+    if sync_replication::proof::has_stale_fsync_claim(server) {
         return;
     }
     let aof = &server.persistence.aof;

@@ -210,7 +210,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
             let state = server.persistence.loading.as_mut()?;
             let (aside, access) = (state.aside.take(), state.access);
             let end = match aside {
-                Some(aside) => take_place(server, aside, end),
+                Some(aside) => install_loaded_dataset(server, aside, end),
                 None => end,
             };
             server.keyspace.renew_access_since(access);
@@ -228,7 +228,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
 }
 
 /// Replaces the dataset with the one that was loaded separately, or discards the loaded one if loading failed.
-fn take_place(
+fn install_loaded_dataset(
     server: &mut Server,
     aside: LoadedAside,
     end: Result<LoadReport, LoadError>,
@@ -330,7 +330,7 @@ pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
     if !read_manifest(&mut PersistenceContext::of(server)) {
         return Err(LoadError::Aof("the manifest is invalid".to_owned()));
     }
-    rewrite::begin_anew(&mut PersistenceContext::of(server));
+    rewrite::restart_if_independent(&mut PersistenceContext::of(server));
     server.keyspace.flush(None, false);
     server.keyspace.clear_catalog();
     script_libraries::flush_libraries(&mut server.scripting, &mut server.keyspace, Freeing::Sync);

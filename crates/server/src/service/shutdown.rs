@@ -34,7 +34,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
         Some(wait) => wait.request = request,
         None => log::warning("User requested shutdown..."),
     }
-    let is_leaving = !request.now && server.shutdown_wait.is_none() && hands_over(server, request);
+    let is_leaving = !request.now && server.shutdown_wait.is_none() && try_start_failover(server, request);
     if !request.now
         && (server.shutdown_wait.is_some()
             || is_leaving
@@ -70,7 +70,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
 
 /// Starts a failover, if one is wanted and possible, and returns whether it did. In a cluster, only a Russet replica
 /// can be asked to take over.
-fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
+fn try_start_failover(server: &mut Server, request: ShutdownRequest) -> bool {
     let now = server.now;
     let has_successor = match server.has_in_sync_set() {
         true => sync_replication::master::has_successor(
@@ -110,7 +110,7 @@ fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
 fn hold_writes(server: &mut Server) {
     log::notice("Waiting for replicas before shutting down.");
     server.pause(PauseCause::Shutdown, MonoTime(u64::MAX), true);
-    master::ask_for_all(server);
+    master::request_final_acks(server);
 }
 
 /// The replicas that receive the stream. The others have no data that could be brought up to date.
@@ -140,12 +140,12 @@ pub fn resume(server: &mut Server) {
     let now = server.now.mono;
     let is_over = match hand_over {
         HandOver::AwaitingSync => {
-            if hands_over(server, request) || !awaits_sync(server, request) {
+            if try_start_failover(server, request) || !awaits_sync(server, request) {
                 server.shutdown_wait = Some(ShutdownWait { request, until, hand_over: HandOver::Asked });
             }
             false
         }
-        HandOver::Asked => !is_leaving(server),
+        HandOver::Asked => !poll_failover(server),
         HandOver::Done(until) => has_lingered(server, until),
         HandOver::None => !has_lagging(server),
     };
@@ -162,7 +162,7 @@ pub fn resume(server: &mut Server) {
 
 /// Checks whether a replica has taken over. Returns true if the shutdown must keep waiting: for the failover to
 /// complete, for clients to be redirected to the new master, or, if the failover has failed, for lagging replicas.
-fn is_leaving(server: &mut Server) -> bool {
+fn poll_failover(server: &mut Server) -> bool {
     if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
         || sync_replication::voting::awaits_failover(&SyncContext::of(server))
     {
@@ -213,18 +213,18 @@ pub fn abort(server: &mut Server) -> bool {
         return false;
     }
     log::notice("Shutdown manually aborted.");
-    stay(server);
+    cancel_shutdown(server);
     true
 }
 
 /// Cancels the shutdown: the clients that requested it get an error, and writes resume.
-fn stay(server: &mut Server) {
+fn cancel_shutdown(server: &mut Server) {
     server.shutdown_wait = None;
     server.host.set_ending(false);
     server.host.accept_clients(&server.config);
     let now = server.now;
     server.cluster.iter_mut().for_each(|cluster| cluster.keep_slots(now));
-    server.sync_replication.iter_mut().for_each(|sync| sync.timers.leaving_until = MonoTime(0));
+    server.sync_replication.iter_mut().for_each(|sync| sync.timers.shutdown_failover_until = MonoTime(0));
     server.end_pause_of(PauseCause::Shutdown);
     let waiting: Vec<ClientId> =
         server.clients.iter().filter(|client| client.awaits_exit()).map(|client| client.id).collect();
@@ -235,17 +235,17 @@ fn stay(server: &mut Server) {
 
 /// Shuts down now, unless that would lose data that must be persisted. Returns false if the server keeps running.
 fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
-    tell_of_replicas(server);
+    report_replica_lag(server);
     if prepare(server, request) {
         server.shutdown = Some(request);
         return true;
     }
     log::warning("Errors trying to shut down the server. Check the logs for more information.");
-    stay(server);
+    cancel_shutdown(server);
     false
 }
 
-fn tell_of_replicas(server: &Server) {
+fn report_replica_lag(server: &Server) {
     if server.is_replica() {
         return;
     }
@@ -298,7 +298,7 @@ pub fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
         return false;
     }
     server.host.set_ending(true);
-    let is_ready = server.persistence.loading.is_some() || save_for_the_last_time(server, request);
+    let is_ready = server.persistence.loading.is_some() || save_before_exit(server, request);
     if is_ready {
         server.stop_serving();
         full_sync::remove_file(&mut server.replication, &mut *server.host);
@@ -309,12 +309,12 @@ pub fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     is_ready
 }
 
-fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool {
+fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     if let Some(running) = &server.scripting.parked {
         // The script will never finish, so its changes are discarded.
         server.propagation.discard_unit(running.unit);
     }
-    if snapshot::cancel_for_good(&mut server.persistence, &mut server.keyspace, &*server.host) {
+    if snapshot::cancel_and_remove_file(&mut server.persistence, &mut server.keyspace, &*server.host) {
         log::warning("Aborting the background save in progress.");
     }
     // Force the shutdown while a script is parked, because a rewrite makes no progress then and waiting for it would
@@ -365,7 +365,7 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
         log::warning("Error writing the initial AOF, can't exit. SHUTDOWN FORCE exits without it.");
         return false;
     }
-    aof::order_end(&mut PersistenceContext::of(server));
+    aof::request_end_offset(&mut PersistenceContext::of(server));
     aof::wait_for_background(server);
     super::last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);

@@ -267,7 +267,7 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
 #[must_use]
 pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     while cx.persistence.running.as_ref().is_some_and(|running| running.purpose != Purpose::Rdb) {
-        if let Some(event) = take_all(cx).or_else(|| end_if_written(cx)) {
+        if let Some(event) = take_all(cx).or_else(|| finish_if_written(cx)) {
             return Some(event);
         }
         cx.host.wait_for_jobs();
@@ -415,7 +415,7 @@ pub(super) fn abort_for_memory(cx: &mut PersistenceContext<'_>) -> Option<Event>
 
 /// Completes the running snapshot if its writer has finished.
 #[must_use]
-pub(super) fn end_if_written(cx: &mut PersistenceContext<'_>) -> Option<Event> {
+pub(super) fn finish_if_written(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     let end = cx.persistence.running.as_ref()?.snapshot.end()?;
     finish(cx, end)
 }
@@ -463,7 +463,7 @@ pub fn cancel(persistence: &mut Persistence, keyspace: &mut Keyspace) -> bool {
 }
 
 /// Like `cancel`, for when the existing RDB file must no longer change, or the dataset is about to be replaced.
-pub(super) fn cancel_for_good(persistence: &mut Persistence, keyspace: &mut Keyspace, host: &dyn Host) -> bool {
+pub(super) fn cancel_and_remove_file(persistence: &mut Persistence, keyspace: &mut Keyspace, host: &dyn Host) -> bool {
     let was_there = cancel(persistence, keyspace);
     remove_cancelled_file(persistence, host);
     was_there

@@ -15,7 +15,7 @@ use super::snapshot::{self, SaveRefusal, Waiting};
 pub fn settle(server: &mut Server) {
     master::share(server);
     if server.persistence.running.is_some() {
-        let event = snapshot::end_if_written(&mut PersistenceContext::of(server));
+        let event = snapshot::finish_if_written(&mut PersistenceContext::of(server));
         commit::route(server, event);
     }
     master::begin_snapshot(server);

@@ -88,7 +88,7 @@ impl Tracking {
         self.keys.len() * KEY_BYTES + self.key_bytes + (self.items - self.keys.len()) * 12
     }
 
-    fn place_of(&self, key: &[u8]) -> (u64, Vec<u8>) {
+    fn sort_key(&self, key: &[u8]) -> (u64, Vec<u8>) {
         (self.seed.hash(key), key.to_vec())
     }
 
@@ -99,7 +99,7 @@ impl Tracking {
 
     /// Like `note_read`, but removes disconnected clients from the key's list of readers before that list has to grow.
     pub fn note_read_and_prune(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
-        let place = self.place_of(key);
+        let place = self.sort_key(key);
         let readers = self.keys.entry(place).or_default();
         if readers.is_empty() {
             self.key_bytes += good_size(key.len());
@@ -121,7 +121,7 @@ impl Tracking {
         if self.keys.is_empty() {
             return Vec::new();
         }
-        let place = self.place_of(key);
+        let place = self.sort_key(key);
         let Some(readers) = self.keys.remove(&place) else { return Vec::new() };
         self.key_bytes -= good_size(key.len());
         self.items -= readers.len();

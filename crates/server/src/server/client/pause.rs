@@ -40,7 +40,7 @@ impl Pause {
     /// Lifts the pause with this cause. Clients resume at the end of the turn, unless a pause with another cause is
     /// active.
     pub(crate) fn end(&mut self, now: MonoTime, cause: PauseCause) {
-        if self.causes[place_of(cause)].take().is_some() {
+        if self.causes[index_of(cause)].take().is_some() {
             self.until = Some(now);
         }
     }
@@ -53,7 +53,7 @@ impl Pause {
 
     /// Whether a CLIENT PAUSE is active.
     pub fn is_by_client(&self) -> bool {
-        self.causes[place_of(PauseCause::Client)].is_some()
+        self.causes[index_of(PauseCause::Client)].is_some()
     }
 
     fn follow(&mut self, now: MonoTime) {
@@ -67,7 +67,7 @@ impl Pause {
     }
 }
 
-fn place_of(cause: PauseCause) -> usize {
+fn index_of(cause: PauseCause) -> usize {
     CAUSES.iter().position(|(known, _)| *known == cause).unwrap_or(0)
 }
 
@@ -75,7 +75,7 @@ impl Server {
     /// Pauses requests. An active pause with the same cause can only become longer or stricter.
     pub fn pause(&mut self, cause: PauseCause, until: MonoTime, writes_only: bool) {
         let now = self.now.mono;
-        let place = &mut self.pause.causes[place_of(cause)];
+        let place = &mut self.pause.causes[index_of(cause)];
         *place = Some(match place.filter(|(before, _)| *before > now) {
             Some((before, before_writes_only)) => (before.max(until), writes_only && before_writes_only),
             None => (until, writes_only),

@@ -129,7 +129,7 @@ pub fn forget_beyond_limit(server: &mut Server) {
     };
     for _ in 0..FORGET_MAX {
         let Some((key, readers)) = server.tracking.take_any_beyond(max, &mut server.rng) else { return };
-        readers.iter().for_each(|&reader| tell(server, ClientId(reader), Some(&[&key])));
+        readers.iter().for_each(|&reader| send_invalidation(server, ClientId(reader), Some(&[&key])));
     }
 }
 
@@ -146,7 +146,7 @@ pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
         // The client may have turned tracking off or switched to broadcasts since it read the key.
         let Some(options) = client.tracking.as_ref().filter(|options| !options.broadcast) else { continue };
         if !(options.no_loop && by == Some(id)) {
-            tell(server, id, Some(&[key]));
+            send_invalidation(server, id, Some(&[key]));
         }
     }
 }
@@ -164,7 +164,7 @@ pub fn invalidate_all(server: &mut Server) {
     forget_keys(&mut server.keyspace, &mut server.tracking);
     for id in server.clients.ids() {
         if server.clients.get_mut(id).is_some_and(|client| client.tracking.is_some()) {
-            tell(server, id, None);
+            send_invalidation(server, id, None);
         }
     }
 }
@@ -180,21 +180,21 @@ pub fn broadcast(server: &mut Server) {
             let keys: Vec<&[u8]> =
                 broadcast.changed.iter().filter(|(_, by)| is_wanted(by)).map(|(key, _)| key.as_slice()).collect();
             if !keys.is_empty() {
-                tell(server, id, Some(&keys));
+                send_invalidation(server, id, Some(&keys));
             }
         }
     }
 }
 
 /// Sends an invalidation of `keys` to a client, or to the client that it redirects to. None means all keys.
-fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
+fn send_invalidation(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
     let Some(client) = server.clients.get_mut(id) else { return };
     let Some(options) = &client.tracking else { return };
     let redirect = options.redirect;
     let target = redirect.unwrap_or(id);
     // A closing client counts as gone: with I/O threads, it may have read the reply to its QUIT before it is removed.
     let Some(receiver) = server.clients.get_mut(target).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else {
-        return tell_of_broken_redirect(server, id, target);
+        return report_broken_redirect(server, id, target);
     };
     let is_resp3 = receiver.message_proto() == crate::resp::Proto::Resp3;
     // In RESP2 a message may only be sent to a client that is subscribed: other clients would parse it as a reply.
@@ -222,7 +222,7 @@ fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
     });
 }
 
-fn tell_of_broken_redirect(server: &mut Server, id: ClientId, target: ClientId) {
+fn report_broken_redirect(server: &mut Server, id: ClientId, target: ClientId) {
     let Some(client) = server.clients.get_mut(id) else { return };
     client.flags = client.flags.or(ClientFlags::TRACKING_BROKEN);
     if client.message_proto() == crate::resp::Proto::Resp3 {

@@ -63,14 +63,14 @@ impl Sketch {
             return;
         }
         if self.keys.len() >= KEYS_MAX {
-            self.forget_half();
+            self.drop_colder_half();
         }
         self.keys.insert(hash, HotKey { key: key[..key.len().min(KEY_BYTES_MAX)].into(), db, weights });
     }
 
     /// Drops the keys whose combined share of the two metrics is at most the median.
     #[cold]
-    fn forget_half(&mut self) {
+    fn drop_colder_half(&mut self) {
         let scale = self.totals.map(|total| 1.0 / total.max(1) as f64);
         let score = |key: &HotKey| key.weights[0] as f64 * scale[0] + key.weights[1] as f64 * scale[1];
         let mut scores: Vec<f64> = self.keys.values().map(score).collect();
@@ -218,7 +218,7 @@ impl HotKeys {
         self.left = 1;
     }
 
-    fn turn_periods(&mut self, now: MonoTime) {
+    fn rotate_periods(&mut self, now: MonoTime) {
         let age = now.since(self.period_began);
         if age < PERIOD_US {
             return;
@@ -266,7 +266,7 @@ pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us:
         }
     }
     if is_tracking {
-        hotkeys.turn_periods(now);
+        hotkeys.rotate_periods(now);
         let count = positions.len().max(1) as u64;
         for (hash, db, key) in keys {
             hotkeys.periods[0].add(hash, db, key, [weight, weight * bytes / count]);
@@ -290,7 +290,7 @@ pub(crate) fn note_sliced(
         session.note(keyspace.pinned_databases(), &[(hash, db, key)], cost);
     }
     if config.hotkeys_tracking && bytes > 0 {
-        hotkeys.turn_periods(now);
+        hotkeys.rotate_periods(now);
         hotkeys.periods[0].add(hash, db, key, [0, bytes]);
     }
 }
@@ -322,7 +322,7 @@ pub fn cpu_ms(host: &mut dyn Host) -> [u64; 2] {
 pub(crate) fn write(metrics: &mut Metrics, config: &Config, now: MonoTime, out: &mut String) {
     let is_tracking = config.hotkeys_tracking;
     let hotkeys = &mut metrics.hotkeys;
-    hotkeys.turn_periods(now);
+    hotkeys.rotate_periods(now);
     let mut all = Sketch::default();
     if is_tracking {
         hotkeys.periods.iter().for_each(|period| all.merge(period));

@@ -9,7 +9,7 @@ use crate::time_share::Overrun;
 /// An episode begins when the delay has stayed above the target for this long.
 const INTERVAL_US: u64 = 100_000;
 /// Overload ends when the delay has stayed below the target for this long.
-const CALM_US: u64 = 500_000;
+const RECOVERY_US: u64 = 500_000;
 /// The longest delay is remembered for this long.
 const PEAK_US: u64 = 1_000_000;
 
@@ -56,7 +56,7 @@ impl Detector {
             return;
         }
         let since = *self.contradicted_since.get_or_insert(now);
-        if now.since(since) < if self.is_overloaded() { CALM_US } else { INTERVAL_US } {
+        if now.since(since) < if self.is_overloaded() { RECOVERY_US } else { INTERVAL_US } {
             return;
         }
         self.contradicted_since = None;

@@ -43,7 +43,7 @@ pub(super) struct Lanes {
     newest_first_until: MonoTime,
     reads_served: u32,
     /// The oldest read at the start of the current `OLDEST_PERIOD`.
-    patient: Option<Arrival>,
+    awaited_oldest: Option<Arrival>,
     /// The execution time of ordered requests minus the weighted time of reads. Its sign selects the next lane.
     balance_us: i64,
 }
@@ -78,7 +78,7 @@ impl Lanes {
         } else if self.balance_us <= 0 && !self.ordered.is_empty() {
             self.ordered.first_key_value()
         } else if self.reads_served.is_multiple_of(OLDEST_PERIOD)
-            && self.patient.is_none_or(|patient| self.reads.contains_key(&patient))
+            && self.awaited_oldest.is_none_or(|awaited_oldest| self.reads.contains_key(&awaited_oldest))
         {
             self.reads.first_key_value()
         } else {
@@ -90,7 +90,7 @@ impl Lanes {
     pub(super) fn note_served(&mut self, lane: Lane, us: u64) {
         self.abandoned_score = self.abandoned_score.saturating_sub(1);
         if lane == Lane::Reads && self.reads_served.is_multiple_of(OLDEST_PERIOD) {
-            self.patient = self.reads.keys().next().copied();
+            self.awaited_oldest = self.reads.keys().next().copied();
         }
         self.reads_served = self.reads_served.wrapping_add(u32::from(lane == Lane::Reads));
         let weight = if lane == Lane::Reads { -ORDERED_WEIGHT } else { 1 };
@@ -100,7 +100,7 @@ impl Lanes {
     pub(super) fn note_abandoned(&mut self, now: MonoTime) {
         self.abandoned_score = (self.abandoned_score + ABANDONED_WEIGHT).min(TIMEOUT_SCORE);
         if self.abandoned_score == TIMEOUT_SCORE {
-            self.patient.take_if(|_| now >= self.newest_first_until);
+            self.awaited_oldest.take_if(|_| now >= self.newest_first_until);
             self.newest_first_until = now.plus_us(NEWEST_FIRST_US);
         }
     }

@@ -106,7 +106,7 @@ pub(crate) fn begin_pending(server: &mut Server) {
 }
 
 /// Handles a completed rewrite: its base becomes the first file of the backup.
-pub(crate) fn base_is_there(persistence: &mut Persistence, host: &dyn Host) {
+pub(crate) fn handle_base_written(persistence: &mut Persistence, host: &dyn Host) {
     if persistence.backup.state != BackupState::Snapshotting {
         return;
     }

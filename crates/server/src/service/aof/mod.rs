@@ -282,11 +282,11 @@ fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
     if spared {
         aof.released = cx.propagation.ended_epoch();
     } else {
-        order_sync(cx);
+        request_sync(cx);
     }
 }
 
-fn order_sync(cx: &mut PersistenceContext<'_>) {
+fn request_sync(cx: &mut PersistenceContext<'_>) {
     let now = cx.now.mono;
     let aof = &mut cx.persistence.aof;
     let Some(writer) = &aof.writer else { return };
@@ -311,7 +311,7 @@ pub fn settle(server: &mut Server) {
         if server.persistence.aof.turning_off.is_some() {
             unsynced::drop_unacknowledged(server);
         }
-        lose(server, why);
+        mark_untrusted(server, why);
     }
     if let Some(result) = commit {
         rewrite::committed(server, result);
@@ -361,14 +361,14 @@ fn replace_background(server: &mut Server) {
         log::warning(&format!("Cannot restart the AOF background thread: {}", reason(&error)));
     }
     rewrite::committed(server, Err(why.clone()));
-    lose(server, why.clone());
+    mark_untrusted(server, why.clone());
     follow(server);
     refuse_aof_waiters(server, &format!("ERR {why}"));
 }
 
 /// Handles writes that may never reach the disk: the AOF files are no longer trusted, and a rewrite must create a new
 /// base.
-fn lose(server: &mut Server, why: String) {
+fn mark_untrusted(server: &mut Server, why: String) {
     let aof = &mut server.persistence.aof;
     if aof.state == AofState::Off || matches!(aof.trust, Trust::Lost(_)) {
         return;
@@ -430,7 +430,7 @@ pub(super) fn write_and_sync(server: &mut Server) {
     flush(server, Postpone::Never);
     let aof = &server.persistence.aof;
     if aof.state == AofState::On && aof.trust == Trust::Good && aof.writer.is_some() {
-        order_sync(&mut PersistenceContext::of(server));
+        request_sync(&mut PersistenceContext::of(server));
     }
 }
 
@@ -485,7 +485,7 @@ pub(super) fn follow_directive(server: &mut Server) {
 
 /// Requests that the AOF's end offset be written to the manifest. Skipped while a rewrite is being committed: the
 /// current manifest names files that are about to be replaced.
-pub(super) fn order_end(cx: &mut PersistenceContext<'_>) {
+pub(super) fn request_end_offset(cx: &mut PersistenceContext<'_>) {
     let (disk, offset) = (cx.host.disk(), cx.propagation.offset());
     let aof = &mut cx.persistence.aof;
     let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
@@ -500,7 +500,7 @@ pub(super) fn order_end(cx: &mut PersistenceContext<'_>) {
 pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     write_and_sync(server);
     rewrite::cancel(&mut PersistenceContext::of(server));
-    order_end(&mut PersistenceContext::of(server));
+    request_end_offset(&mut PersistenceContext::of(server));
     let aof = &mut server.persistence.aof;
     if aof.writer.take().is_some() {
         log::notice("The append only file is closed");

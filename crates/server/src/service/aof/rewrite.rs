@@ -297,7 +297,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     log::notice("Background AOF rewrite finished successfully");
     aof::follow(server);
-    backup::base_is_there(&mut server.persistence, &*server.host);
+    backup::handle_base_written(&mut server.persistence, &*server.host);
 }
 
 fn note_failure(persistence: &mut Persistence, now: Now) {
@@ -352,7 +352,7 @@ pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
 /// Called before the dataset that a rewrite is writing is replaced. If the rewrite's files are independent of the
 /// current files, the rewrite is aborted and rescheduled. Otherwise it continues, because the data to be loaded is the
 /// same as in its files.
-pub(crate) fn begin_anew(cx: &mut PersistenceContext<'_>) {
+pub(crate) fn restart_if_independent(cx: &mut PersistenceContext<'_>) {
     if cx.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.incremental_is_temp) {
         abandon(cx);
         cx.persistence.aof.rewrite_scheduled = true;

@@ -49,14 +49,14 @@ pub fn begin(server: &mut Server, target: Target, transfer: Transfer) {
         number
     } else {
         let number = server.migrations.next_number();
-        server.migrations.ways.insert(number, new_way(server, target, transfer));
+        server.migrations.ways.insert(number, new_connection(server, target, transfer));
         connect(&server.migrations, &mut server.actions, &server.config, number);
         number
     };
     resume(server, number);
 }
 
-fn new_way(server: &Server, target: Target, transfer: Transfer) -> Way {
+fn new_connection(server: &Server, target: Target, transfer: Transfer) -> Way {
     Way {
         target,
         is_open: false,
@@ -237,11 +237,11 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         rest = &rest[end + 2..];
         let is_known = matches!(line.first(), Some(b'+' | b'-'));
         let sent = server.migrations.ways.get_mut(&number).and_then(|way| way.sent.pop_front_if(|_| is_known));
-        let Some(sent) = sent else { return give_up(server, number, NOT_READ) };
-        take_reply(server, number, sent, line);
+        let Some(sent) = sent else { return fail_transfers(server, number, NOT_READ) };
+        handle_reply(server, number, sent, line);
     }
     if rest.len() > REPLY_BYTES_MAX {
-        return give_up(server, number, NOT_READ);
+        return fail_transfers(server, number, NOT_READ);
     }
     let rest = rest.to_vec();
     if let Some(way) = server.migrations.ways.get_mut(&number) {
@@ -255,7 +255,7 @@ fn is_foreign(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR DUMP payload version") || reply.starts_with(b"-ERR Bad data format")
 }
 
-fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
+fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
     let (is_replica, epoch) = (server.is_replica(), server.propagation.epoch());
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
@@ -277,7 +277,7 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
             transfer.epoch = if has_moved { epoch } else { transfer.epoch };
             server.migrations.in_flight.unlock(db, &key, number);
             if line.starts_with(b"-BUSYKEY") {
-                doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), &key);
+                mark_in_doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), &key);
             }
             if has_moved && server.keyspace.db(db).delete(&key) {
                 server.migrations.moved_keys += 1;
@@ -314,7 +314,7 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         let Some(way) = server.migrations.ways.remove(&number) else { return };
         for (db, key, transfer) in &freed {
             server.migrations.in_flight.unlock(*db, key, *transfer);
-            doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), key);
+            mark_in_doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), key);
         }
         let number = server.migrations.next_number();
         server.migrations.ways.insert(number, way);
@@ -326,11 +326,11 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         LinkEnd::Refused => NOT_WRITTEN,
         LinkEnd::Full | LinkEnd::Eof | LinkEnd::Lost => NO_CONNECTION,
     };
-    give_up(server, number, error);
+    fail_transfers(server, number, error);
 }
 
 /// Fails all transfers of a connection with this error. Keys that the target has not confirmed stay on this server.
-fn give_up(server: &mut Server, number: u64, error: &str) {
+fn fail_transfers(server: &mut Server, number: u64, error: &str) {
     let Some(way) = server.migrations.ways.remove(&number) else { return };
     server.actions.push(Action::CloseLink { link: link(number), flush: false });
     // It is not a failure if the target closes an idle connection.
@@ -341,7 +341,7 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
         for sent in &way.sent {
             if let Sent::Restore { key, .. } = sent {
                 server.migrations.in_flight.unlock(transfer.db, key, transfer.number);
-                doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), key);
+                mark_in_doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), key);
             }
         }
     }
@@ -354,7 +354,7 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
 
 /// Marks the key's slot as in doubt, because the key may now exist on both servers. Under synchronous replication, the
 /// target's copy must not undo a later deletion.
-fn doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
+fn mark_in_doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
     if sync.is_some_and(SyncReplication::has_in_sync_set) {
         cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));
     }
@@ -378,7 +378,7 @@ pub fn cron(server: &mut Server) {
             server.migrations.ways.remove(&number);
             server.actions.push(Action::CloseLink { link: link(number), flush: false });
         } else {
-            give_up(server, number, if is_open { NOT_READ } else { NO_CONNECTION });
+            fail_transfers(server, number, if is_open { NOT_READ } else { NO_CONNECTION });
         }
     }
 }

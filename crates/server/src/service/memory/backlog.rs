@@ -15,7 +15,7 @@ use crate::service::{PersistenceContext, commit, snapshot};
 /// Writers resume once a backlog is this far below its limit, or a quarter of the limit if that is less.
 const DRAIN_BYTES: usize = 2 << 20;
 /// A consumer that takes longer than this to drain `DRAIN_BYTES` counts as slow.
-const PATIENCE_US: u64 = 200_000;
+const SLOW_DRAIN_US: u64 = 200_000;
 /// When a slow consumer gets an overdraft (`Backlog::overdraft`), that exceeds the current need by at least this many
 /// bytes. Each further overdraft is at least four times the previous one.
 const OVERDRAFT_MIN: usize = 8 << 20;
@@ -77,7 +77,7 @@ fn advance(server: &Server, budget: &Budget, account: Account, mut backlog: Back
         let delayed_since = (bytes >= limit(&backlog)).then_some(now);
         return (Backlog { delayed_since, progress: progress(server, account), ..backlog }, false);
     };
-    if now.since(since) >= PATIENCE_US && limit(&backlog) < free_limit {
+    if now.since(since) >= SLOW_DRAIN_US && limit(&backlog) < free_limit {
         if backlog.overdraft == 0 && account != Account::Aof {
             log::notice(&format!(
                 "The {} account drains slowly; using free memory beyond working-memory instead of delaying writes",

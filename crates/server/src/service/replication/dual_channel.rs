@@ -105,7 +105,7 @@ pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], of
 
 /// Handles the loss of one of a replica's two connections. If the snapshot is incomplete, the other connection is
 /// closed too. After a complete snapshot, the log is retained for a replica that has not requested the stream yet.
-pub(crate) fn end(cx: &mut ReplicationContext<'_>, client: u64, gone: &Replica) {
+pub(crate) fn handle_disconnect(cx: &mut ReplicationContext<'_>, client: u64, gone: &Replica) {
     let takes_snapshot = |stage: &Stage| matches!(stage, Stage::Waiting | Stage::Snapshot(_));
     let partner = match gone.channel {
         Channel::Both => return,

@@ -19,13 +19,13 @@ const ANSWER_US_MIN: u64 = 5_000_000;
 /// Starts a failover to `target`, or to the first replica that is in sync.
 pub fn begin(server: &mut Server, target: Option<Target>, timeout_ms: u64, is_forced: bool) {
     let timeout_us = timeout_ms.saturating_mul(1000);
-    let until = end_of(server, timeout_us);
+    let until = deadline_after(server, timeout_us);
     server.replication.failover = Failover::WaitingForSync { target, until, timeout_us, is_forced };
     log::notice(&format!("FAILOVER requested to {}.", server.replication.failover.target_name()));
     server.pause(PauseCause::Failover, MonoTime(u64::MAX), true);
 }
 
-fn end_of(server: &Server, timeout_us: u64) -> Option<MonoTime> {
+fn deadline_after(server: &Server, timeout_us: u64) -> Option<MonoTime> {
     (timeout_us > 0).then(|| server.now.mono.plus_us(timeout_us))
 }
 
@@ -66,7 +66,7 @@ pub fn resume(server: &mut Server) {
     };
     let is_late = until.is_some_and(|until| now >= until);
     // The log must include this turn's writes, which preceded the pause.
-    master::ask_for_all(server);
+    master::request_final_acks(server);
     let is_ready = |(replica, acknowledged): &(Target, ReplOffset)| {
         server.replication.is_all(*acknowledged)
             && server.is_all_committed()
@@ -76,11 +76,11 @@ pub fn resume(server: &mut Server) {
     match (ready, target) {
         (Some((replica, _)), _) => {
             log::notice(&format!("Failover target {replica} is synced, failing over."));
-            hand_over(server, replica, timeout_us);
+            start_promotion(server, replica, timeout_us);
         }
         (None, Some(target)) if is_late && is_forced => {
             log::notice(&format!("FAILOVER to {target} time out exceeded, failing over."));
-            hand_over(server, target, timeout_us);
+            start_promotion(server, target, timeout_us);
         }
         _ if is_late => abort(server, "Replica never caught up before timeout"),
         _ => {}
@@ -96,11 +96,11 @@ fn warn_of_silent_target(failover: &Failover) {
     ));
 }
 
-fn hand_over(server: &mut Server, target: Target, timeout_us: u64) {
+fn start_promotion(server: &mut Server, target: Target, timeout_us: u64) {
     replica::follow(server, &target.host, target.port);
     server.config.replicaof = ReplicaOf { host: target.host.as_str().into(), port: target.port };
     // Allow at least `ANSWER_US_MIN`, because a busy target may still reply. Redis waits for it indefinitely.
-    let until = end_of(server, if timeout_us > 0 { timeout_us.max(ANSWER_US_MIN) } else { 0 });
+    let until = deadline_after(server, if timeout_us > 0 { timeout_us.max(ANSWER_US_MIN) } else { 0 });
     server.replication.failover = Failover::InProgress { target, until, was_asked: false };
     replica::connect_if_due(server);
 }
@@ -111,12 +111,12 @@ pub(crate) fn note_answer(replication: &mut Replication, pause: &mut Pause, now:
     let Some(master) = &replication.master else { return };
     *was_asked |= master.phase == Phase::Psync;
     if matches!(master.phase, Phase::SnapshotHeader { .. } | Phase::Connected) || master.incoming.is_some() {
-        end(replication, pause, now);
+        complete(replication, pause, now);
     }
 }
 
 /// Completes the failover after the target has taken over.
-pub(crate) fn end(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
+pub(crate) fn complete(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
     replication.failover = Failover::None;
     pause.end(now, PauseCause::Failover);
 }

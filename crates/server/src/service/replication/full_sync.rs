@@ -41,7 +41,7 @@ pub(crate) const BEGAN_EMPTY: &str = "began-empty";
 const TEMP_PREFIX: &str = "temp-";
 const TEMP_SUFFIX: &str = ".master.rdb";
 /// Microseconds before the next sync attempt after a master's snapshot was refused.
-const ASK_AGAIN_US: u64 = 10_000_000;
+const REFUSED_RETRY_US: u64 = 10_000_000;
 
 /// A master's snapshot, which may still be in transfer.
 struct SnapshotSource {
@@ -169,7 +169,7 @@ pub(crate) fn begin(server: &mut Server, replid: String, offset: ReplOffset, siz
         Err(error) => {
             let why = reason(&error);
             log::warning(&format!("Opening the temp file needed for MASTER <-> REPLICA synchronization: {why}"));
-            replica::give_up(server);
+            replica::disconnect(server);
         }
     }
 }
@@ -181,7 +181,7 @@ fn set_incoming(replication: &mut Replication, incoming: Incoming) {
 }
 
 /// Passes bytes of the snapshot to the file or the loading thread. None marks the end of the snapshot.
-pub(crate) fn take_in(cx: &mut ReplicationContext<'_>, bytes: Option<Vec<u8>>) -> Result<(), TransferFailed> {
+pub(crate) fn feed_snapshot(cx: &mut ReplicationContext<'_>, bytes: Option<Vec<u8>>) -> Result<(), TransferFailed> {
     let is_kept = keeps_snapshot(cx.config);
     let queue = master::disk_queue(cx.replication, cx.host);
     let incoming = cx.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
@@ -229,7 +229,7 @@ pub(crate) fn load_if_written(server: &mut Server) {
                 "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {}",
                 reason(error)
             ));
-            replica::give_up(server);
+            replica::disconnect(server);
         }
     }
 }
@@ -294,7 +294,7 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
     import::forget_replicated(&mut MigrationContext::of(server));
     if !keeps_old {
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
-        leave_old_data(server);
+        close_aof_and_replicas(server);
         empty(server);
         (server.replication.has_history, server.replication.is_incomplete) = (false, true);
     }
@@ -304,7 +304,7 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
 fn fail(server: &mut Server, error: &LoadError) {
     let LoadError::Unwanted(why) = error else {
         log::warning(&format!("Failed trying to load the MASTER synchronization DB: {error}"));
-        replica::give_up(server);
+        replica::disconnect(server);
         if let Some(master) = server.replication.master.as_mut().filter(|_| error.is_unsupported()) {
             let seconds = master.back_off(server.now.mono);
             log::warning(&format!("The MASTER has data that this server cannot load; retrying in {seconds} seconds"));
@@ -312,15 +312,15 @@ fn fail(server: &mut Server, error: &LoadError) {
         return;
     };
     log::warning(why);
-    replica::give_up(server);
+    replica::disconnect(server);
     if let Some(master) = &mut server.replication.master {
-        master.retry_at = server.now.mono.plus_us(ASK_AGAIN_US);
+        master.retry_at = server.now.mono.plus_us(REFUSED_RETRY_US);
     }
 }
 
 /// Closes the AOF and disconnects this server's replicas, because neither can continue with data from a different
 /// replication history.
-fn leave_old_data(server: &mut Server) {
+fn close_aof_and_replicas(server: &mut Server) {
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     server.replication.forget_applied();
     aof::backup::fail(server, "the dataset was replaced by a full sync");
@@ -351,8 +351,8 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
         }
     };
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.take());
-    let Some(incoming) = incoming else { return replica::give_up(server) };
-    leave_old_data(server);
+    let Some(incoming) = incoming else { return replica::disconnect(server) };
+    close_aof_and_replicas(server);
     server.persistence.last_load = (report.keys_loaded, report.keys_expired);
     server.replication.replid.clone_from(&incoming.replid);
     server.replication.forget_second();
@@ -408,7 +408,7 @@ fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) ->
         return false;
     }
     // Cancel any running save, which would overwrite the file with the old data.
-    snapshot::cancel_for_good(cx.persistence, cx.keyspace, cx.host);
+    snapshot::cancel_and_remove_file(cx.persistence, cx.keyspace, cx.host);
     let replaced = disk.open(&rdb_path);
     if let Err(error) = disk.rename(&file.path, &rdb_path) {
         log::warning(&format!(

@@ -140,7 +140,7 @@ pub fn begin_stream(
                 log::notice(&why);
                 replication.syncs[2] += 1;
             }
-            replica_needs_all(&mut ReplicationContext::of(server), client, &name)
+            begin_full_sync(&mut ReplicationContext::of(server), client, &name)
         }
     };
     let replication = &mut server.replication;
@@ -156,7 +156,7 @@ pub fn begin_stream(
 }
 
 /// Starts a full sync for a replica that cannot resume from the log. Returns the reply to send now.
-fn replica_needs_all(cx: &mut ReplicationContext<'_>, client: u64, name: &str) -> Option<String> {
+fn begin_full_sync(cx: &mut ReplicationContext<'_>, client: u64, name: &str) -> Option<String> {
     let offered = dual_channel::offer(cx, client);
     if offered.is_none() {
         log::notice(&format!("Full resync requested by replica {name}"));
@@ -215,8 +215,8 @@ pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event
     if let Some(ack_link) = replica.ack_link {
         cx.clients.close(cx.actions, ClientId(ack_link), false);
     }
-    dual_channel::end(cx, client.0, &replica);
-    retention::keep_place(cx, name.clone(), &replica);
+    dual_channel::handle_disconnect(cx, client.0, &replica);
+    retention::retain_log_for(cx, name.clone(), &replica);
     log::notice(&format!("Connection with replica {name} lost."));
     if cx.replication.replicas.attached().next().is_none() {
         cx.replication.alone_since = Some(cx.now.mono);
@@ -224,12 +224,12 @@ pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event
     // Free the part of the log that only this replica needed.
     let backlog = cx.config.repl_backlog_size as u64;
     cx.replication.trim(backlog);
-    drop_unwanted(cx);
+    abort_unused_snapshot(cx);
     Some(Event::Replicated)
 }
 
 /// Aborts the snapshot if no replica is receiving it any more.
-fn drop_unwanted(cx: &mut ReplicationContext<'_>) {
+fn abort_unused_snapshot(cx: &mut ReplicationContext<'_>) {
     let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
     if cx.sharing.is_some() && !cx.replication.replicas.iter().any(|(_, replica)| takes(replica)) {
         *cx.sharing = None;
@@ -265,7 +265,7 @@ pub fn disconnect_all(cx: &mut ReplicationContext<'_>) {
 ///
 /// A Redis replica replies with the offset before the GETACK, and reports the end of the log up to a second later.
 /// GETACK is therefore sent twice in one message: the reply to the second covers the first.
-pub(crate) fn ask_for_all(server: &mut Server) {
+pub(crate) fn request_final_acks(server: &mut Server) {
     if server.scripting.parked.is_some() {
         // Defer the request, because the parked script's changes so far must not be propagated without its remaining
         // ones.
@@ -437,7 +437,7 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
                 } else if by_length {
                     feed(cx, index);
                 }
-                drop_unwanted(cx);
+                abort_unused_snapshot(cx);
             }
         }
         _ => {}
@@ -563,7 +563,7 @@ pub fn cron(server: &mut Server) {
         // refused until a save succeeds.
         snapshot::retry_failed(server);
     }
-    keep_limits(&mut ReplicationContext::of(server), now);
+    enforce_output_limits(&mut ReplicationContext::of(server), now);
     let backlog = server.config.repl_backlog_size as u64;
     server.replication.trim(backlog);
     if server.replication.replicas.is_empty() {
@@ -576,12 +576,12 @@ pub fn cron(server: &mut Server) {
             server.propagation.tell_replicas(&[b"ping"]);
         }
     }
-    sign_life(&mut ReplicationContext::of(server), now);
-    end_silent(&mut ReplicationContext::of(server), now);
+    send_keepalives(&mut ReplicationContext::of(server), now);
+    disconnect_timed_out(&mut ReplicationContext::of(server), now);
 }
 
 /// Sends a newline once a second as a keepalive to replicas that are waiting for a snapshot.
-fn sign_life(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+fn send_keepalives(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     if now.since(cx.replication.last_sign) < SECOND_US {
         return;
     }
@@ -605,7 +605,7 @@ fn sign_life(cx: &mut ReplicationContext<'_>, now: MonoTime) {
 
 /// Disconnects replicas that have been silent for `repl-timeout`, or have read none of their snapshot for that long,
 /// since other replicas wait for that transfer to finish.
-fn end_silent(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+fn disconnect_timed_out(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     let timeout = cx.config.repl_timeout.max(1) as u64;
     let mut stuck = Vec::new();
     for (id, replica) in cx.replication.replicas.iter_mut() {
@@ -641,7 +641,7 @@ fn end_silent(cx: &mut ReplicationContext<'_>, now: MonoTime) {
 }
 
 /// Disconnects replicas whose pending data exceed `client-output-buffer-limit replica`.
-fn keep_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     let limit = retention::limit(cx.config);
     let backlog = cx.config.repl_backlog_size as u64;
     let end = cx.replication.log.end();

@@ -34,7 +34,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     if is_complete {
         log::notice(&format!("Copied the data of member {address}"));
     } else if source.phase == Phase::Connect
-        || source.is_silent(now, sync_replication::master::patience_us(&server.config))
+        || source.is_silent(now, sync_replication::master::request_timeout_us(&server.config))
     {
         log::warning(&format!(
             "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"

@@ -24,7 +24,7 @@ pub(crate) fn limit(config: &Config) -> OutputBufferLimit {
 }
 
 /// Retains the log from the offset at which a disconnected replica would resume.
-pub(crate) fn keep_place(cx: &mut ReplicationContext<'_>, name: String, replica: &Replica) {
+pub(crate) fn retain_log_for(cx: &mut ReplicationContext<'_>, name: String, replica: &Replica) {
     let config = cx.config;
     let (ttl, backlog) = (config.repl_lost_replica_ttl.max(0) as u64, config.repl_backlog_size as u64);
     // A client that announced no port, or used SYNC, is a tool that will not resume.

@@ -49,7 +49,7 @@ const SECOND_US: u64 = 1_000_000;
 pub(crate) const LOST_TARGET: &str =
     "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information.";
 pub(crate) const SILENT: &str = "Timed out after too long with no interaction";
-const TAKEN_BACK: &str = "Unpaused before migration completed (migration may have succeeded with lost writes)";
+const UNPAUSED_EARLY: &str = "Unpaused before migration completed (migration may have succeeded with lost writes)";
 pub(crate) const FLUSHED: &str = "Data was flushed";
 
 pub(crate) fn link(number: u64) -> LinkId {
@@ -227,10 +227,10 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         // This is expected: the target closes the link when it claims the slots. The cluster bus reports the claim.
         (MoveState::Granted, _) => {}
         (MoveState::Connecting, LinkEnd::Refused) => {
-            give_up(server, number, "Unable to connect to target node: Connection refused");
+            abort(server, number, "Unable to connect to target node: Connection refused");
         }
-        (MoveState::Connecting, _) => give_up(server, number, "Unable to connect to target node: no connection"),
-        _ => give_up(server, number, LOST_TARGET),
+        (MoveState::Connecting, _) => abort(server, number, "Unable to connect to target node: no connection"),
+        _ => abort(server, number, LOST_TARGET),
     }
 }
 
@@ -264,7 +264,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
             }
             false => format!("Received error during handshake to target: {text}"),
         };
-        return give_up(server, number, &message);
+        return abort(server, number, &message);
     }
     if export.replies_due > 0 {
         return;
@@ -292,7 +292,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         Some(export) if is_understood => export.requests = requests,
         // The target may already own the slots, so the migration is not aborted.
         Some(export) if export.about.state == MoveState::Granted => {}
-        Some(_) => give_up(server, number, "The target sent a request that does not fit the state of the migration"),
+        Some(_) => abort(server, number, "The target sent a request that does not fit the state of the migration"),
         None => {}
     }
 }
@@ -379,7 +379,7 @@ pub(crate) fn feed(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, command
             }
             [_, ..] => {
                 if let Some(slot) = slot_of_write(commands, keyspace, slot_moves.selected, &argv) {
-                    pass_on(slot_moves, slot, bytes);
+                    forward_write(slot_moves, slot, bytes);
                 }
             }
             [] => {}
@@ -401,7 +401,7 @@ pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: Db
     }
 }
 
-fn pass_on(slot_moves: &mut SlotMigrations, slot: Slot, command: &[u8]) {
+fn forward_write(slot_moves: &mut SlotMigrations, slot: Slot, command: &[u8]) {
     let db = slot_moves.selected;
     for export in slot_moves.exports.values_mut().filter(|export| export.about.slots.has(slot)) {
         // During the ownership transfer only the server itself deletes keys, and the target deletes those on its own.
@@ -435,7 +435,7 @@ pub fn work(server: &mut Server) {
         let cx = &mut MigrationContext::of(server);
         let walked = if is_due { walk(cx, number, slice_us) } else { Ok(()) };
         if let Err(why) = walked.and_then(|()| collect(cx, number)) {
-            give_up(server, number, &why);
+            abort(server, number, &why);
         }
         pause_if_ready(server, number);
         flush(&mut MigrationContext::of(server), number);
@@ -597,7 +597,7 @@ pub(crate) fn is_failing_over(server: &Server) -> bool {
 }
 
 /// Finishes an export. This node keeps the slots unless another master has already claimed them.
-fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
+fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
     let Some(mut export) = server.slot_moves.exports.remove(&number) else { return };
     if export.walking.is_some() {
         server.keyspace.end_slot_walk();
@@ -621,8 +621,8 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
 }
 
 /// Aborts an export and records it as failed.
-pub(crate) fn give_up(server: &mut Server, number: u64, message: &str) {
-    end(server, number, MoveState::Failed, message);
+pub(crate) fn abort(server: &mut Server, number: u64, message: &str) {
+    finish(server, number, MoveState::Failed, message);
 }
 
 /// CLUSTER CANCELSLOTMIGRATIONS: cancels all exports, or the one named, except those whose target may already own the
@@ -632,7 +632,7 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     let meant = server.slot_moves.exports.iter().filter(|(_, export)| is_meant(export));
     let meant: Vec<(u64, MoveState)> = meant.map(|(number, export)| (*number, export.about.state)).collect();
     for (number, _) in meant.iter().filter(|(_, state)| *state != MoveState::Granted) {
-        end(server, *number, MoveState::Cancelled, "");
+        finish(server, *number, MoveState::Cancelled, "");
     }
     meant.len()
 }
@@ -642,7 +642,7 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
 pub fn abort_for_memory(server: &mut Server) {
     let growing = server.slot_moves.exports.iter().filter(|(_, export)| export.paused_at.is_none());
     for number in growing.map(|(number, _)| *number).collect::<Vec<_>>() {
-        give_up(server, number, "OOM: the source has no memory for the writes that the target has not read");
+        abort(server, number, "OOM: the source has no memory for the writes that the target has not read");
     }
 }
 
@@ -653,7 +653,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     let touched = server.slot_moves.exports.iter().filter(|(_, export)| is_touched(export));
     for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
         if let Some((state, message)) = outcome_without_slots(server, number) {
-            end(server, number, state, message);
+            finish(server, number, state, message);
         }
     }
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
@@ -671,7 +671,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
 pub(crate) fn demoted(server: &mut Server) {
     for number in server.slot_moves.exports.keys().copied().collect::<Vec<_>>() {
         if let Some((state, message)) = outcome_without_slots(server, number) {
-            end(server, number, state, message);
+            finish(server, number, state, message);
         }
     }
 }
@@ -768,7 +768,7 @@ pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
     if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
         let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
-        numbers.into_iter().for_each(|number| give_up(server, number, FLUSHED));
+        numbers.into_iter().for_each(|number| abort(server, number, FLUSHED));
         import::abort_all(&mut MigrationContext::of(server), FLUSHED);
     }
 }
@@ -784,7 +784,7 @@ pub fn cron(server: &mut Server) {
     for number in numbers {
         let Some(export) = server.slot_moves.exports.get(&number) else { continue };
         if is_killed(server, export.client) {
-            give_up(server, number, LOST_TARGET);
+            abort(server, number, LOST_TARGET);
             continue;
         }
         let is_due = |at: MonoTime| now.since(at) >= SECOND_US;
@@ -812,12 +812,12 @@ pub fn cron(server: &mut Server) {
                 export.others_asked_at = is_up_to_date.then_some(asked_at.unwrap_or(now));
             }
             if is_taken_back {
-                give_up(server, number, TAKEN_BACK);
+                abort(server, number, UNPAUSED_EARLY);
             }
         } else if export.paused_at.is_some_and(|at| now.since(at) >= pause_max) {
-            give_up(server, number, TAKEN_BACK);
+            abort(server, number, UNPAUSED_EARLY);
         } else if !is_pulled && export.paused_at.is_none() && now.since(export.heard_at) >= silence_max {
-            give_up(server, number, SILENT);
+            abort(server, number, SILENT);
         } else if is_open && !export.is_within_command && is_due(export.told_at) {
             send(&mut MigrationContext::of(server), number, &[b"ACK"]);
         }

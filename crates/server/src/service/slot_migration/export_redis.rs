@@ -145,7 +145,7 @@ pub fn acknowledged(slot_moves: &mut SlotMigrations, now: Now, client: ClientId)
 /// `CLUSTER SYNCSLOTS FAIL text`: the target has aborted the migration.
 pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
     if let Some(number) = number_of(&server.slot_moves, client) {
-        export::give_up(server, number, &String::from_utf8_lossy(text));
+        export::abort(server, number, &String::from_utf8_lossy(text));
     }
 }
 

@@ -43,7 +43,7 @@ const UNDONE_KEYS: usize = 64;
 pub(crate) const FAILED_OVER: &str = "A failover occurred during slot import";
 const TOO_SLOW: &str = "The replicas or the disk of the target are too slow";
 const NO_REPLICA: &str = "The replicas of the target are disconnected; a failover would lose the slots";
-const ALONE: &str = "The target has lost touch with the majority of masters";
+const NO_MAJORITY: &str = "The target has lost touch with the majority of masters";
 const LOST_SOURCE: &str =
     "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information.";
 
@@ -182,7 +182,7 @@ pub fn establish(
     }
     export::follow_flushes(server);
     begin(&mut MigrationContext::of(server), proposal, Some(client));
-    propagate_word(&mut server.propagation, argv);
+    propagate_syncslots(&mut server.propagation, argv);
     if let Some(client) = server.clients.get_mut(client) {
         client.flags = client.flags.or(ClientFlags::SLOT_SOURCE);
     }
@@ -225,7 +225,7 @@ pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Pro
 }
 
 /// Propagates a CLUSTER SYNCSLOTS message to the AOF and the replicas.
-fn propagate_word(propagation: &mut Propagation, argv: &[&[u8]]) {
+fn propagate_syncslots(propagation: &mut Propagation, argv: &[&[u8]]) {
     if propagation.enabled {
         let db = propagation.selected().unwrap_or_default();
         propagation.command(db, argv);
@@ -261,26 +261,28 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     let name = server.commands.entry(id).full_name.as_str();
     if matches!(name, "_ft._restoreifnx" | "ft._restoreifnx") {
         if is_from_redis || permission::check(server, index, id, argv).is_ok() {
-            return take_definitions(server, index, id, argv, "search indexes");
+            return apply_definitions(server, index, id, argv, "search indexes");
         }
-        return give_up(&mut MigrationContext::of(server), number, "The source may not create search indexes");
+        return abort(&mut MigrationContext::of(server), number, "The source may not create search indexes");
     }
     match name {
-        "cluster|syncslots" => take_word(&mut MigrationContext::of(server), number, &argv[2].to_ascii_uppercase()),
+        "cluster|syncslots" => {
+            handle_syncslots(&mut MigrationContext::of(server), number, &argv[2].to_ascii_uppercase())
+        }
         "multi" | "exec" | "ping" => {}
         "select" => drop(call::replay(server, index, id, argv)),
-        "function|restore" if is_from_redis => take_definitions(server, index, id, argv, "functions"),
-        _ => take_write(server, index, number, id, argv),
+        "function|restore" if is_from_redis => apply_definitions(server, index, id, argv, "functions"),
+        _ => apply_write(server, index, number, id, argv),
     }
 }
 
-fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
+fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
     let (epoch, offset) = (cx.propagation.epoch(), cx.propagation.offset());
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = unix_ms;
     if import.fetch.is_some() {
-        return import_redis::take_word(cx, number, word);
+        return import_redis::handle_syncslots(cx, number, word);
     }
     match (word, import.about.state) {
         (b"ACK", _) => {}
@@ -296,7 +298,7 @@ fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
             import.about.state = MoveState::Granted;
             claim(cx, number);
         }
-        _ => give_up(cx, number, "The source sent a word that does not fit the state of the migration"),
+        _ => abort(cx, number, "The source sent a word that does not fit the state of the migration"),
     }
 }
 
@@ -331,7 +333,7 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
         if !replicas.iter().any(|(_, replica)| replica.is_online()) && has_electable_replica(server) {
             // Wait for a full sync in progress; the source still serves writes.
             if replicas.attached().next().is_none() {
-                give_up(&mut MigrationContext::of(server), number, NO_REPLICA);
+                abort(&mut MigrationContext::of(server), number, NO_REPLICA);
             }
             continue;
         }
@@ -355,7 +357,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
             && !server.is_fenced();
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
         if export::is_failing_over(server) {
-            give_up(&mut MigrationContext::of(server), number, FAILED_OVER);
+            abort(&mut MigrationContext::of(server), number, FAILED_OVER);
         } else if is_safe && is_synced && is_backed && !server.slot_moves.is_handing_over() {
             // This branch waits while an export has paused writes (`is_handing_over`), because two masters that
             // transfer slots to each other simultaneously would claim them with the same epoch.
@@ -373,13 +375,13 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
                 None => send(&mut MigrationContext::of(server), number, b"REQUEST-FAILOVER"),
             }
         } else if now.since(since) >= 2 * LAG_US_MAX {
-            give_up(&mut MigrationContext::of(server), number, if is_backed { TOO_SLOW } else { ALONE });
+            abort(&mut MigrationContext::of(server), number, if is_backed { TOO_SLOW } else { NO_MAJORITY });
         }
     }
 }
 
 /// Applies the functions or index definitions that a Redis source sends with its keys.
-fn take_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: &str) {
+fn apply_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: &str) {
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
     server.keyspace.policy.on_due = OnDue::Ignore;
@@ -395,7 +397,7 @@ fn take_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv
     server.propagation.end_unit();
 }
 
-fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandId, argv: &[&[u8]]) {
+fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
     let keys = info.find_keys(argv).unwrap_or_default();
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
@@ -404,7 +406,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
         argv.get(*at).is_some_and(|key| import.about.slots.has(server.keyspace.slot_in(db, key)))
     };
     if keys.is_empty() || !keys.iter().all(is_of_slots) || info.flags.has(Flags::SCRIPT_RUNNER) {
-        return give_up(
+        return abort(
             &mut MigrationContext::of(server),
             number,
             "The source sent a command that does not belong to the slots",
@@ -412,7 +414,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     }
     let is_from_redis = import.fetch.is_some();
     if info.flags.has(Flags::DENYOOM) && memory::make_room(server) == memory::Room::None && !may_overshoot(server) {
-        return give_up(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
+        return abort(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
     }
     let dirty = server.keyspace.dirty;
     server.keyspace.now = server.now.unix();
@@ -432,7 +434,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     deliver::after_command(server);
     if let Err(error) = result {
         let name = String::from_utf8_lossy(argv[0]).into_owned();
-        give_up(&mut MigrationContext::of(server), number, &format!("The target has refused '{name}': {error}"));
+        abort(&mut MigrationContext::of(server), number, &format!("The target has refused '{name}': {error}"));
     }
 }
 
@@ -461,7 +463,7 @@ fn execute(
     let result = call::replay(server, index, id, argv);
     server.keyspace.events.notify_flags = notify_flags;
     server.keyspace.exchange_arrival(number);
-    compression::keep_up(&mut server.keyspace, &*server.host, queued);
+    compression::throttle_to_compression(&mut server.keyspace, &*server.host, queued);
     server.keyspace.events.vanished.truncate(vanished);
     result
 }
@@ -489,7 +491,7 @@ pub(crate) fn replay(
     }
     let queued = server.keyspace.compression.queued_bytes();
     let result = call::replay(server, index, id, argv);
-    compression::keep_up(&mut server.keyspace, &*server.host, queued);
+    compression::throttle_to_compression(&mut server.keyspace, &*server.host, queued);
     result
 }
 
@@ -507,7 +509,7 @@ pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), 
             let (state, name, message) = parse_finish(argv)?;
             let is_it = |(_, import): &(&u64, &Import)| import.about.name == name;
             if let Some(number) = cx.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
-                end(cx, number, state, &message);
+                finish_locally(cx, number, state, &message);
             }
         }
         b"CONF" => import_redis::replay_task(cx, argv),
@@ -518,7 +520,7 @@ pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), 
 
 pub(crate) fn begin_replicated(cx: &mut MigrationContext<'_>, proposal: Proposal) {
     let taken: Vec<u64> = proposal.slots.iter().filter_map(|slot| cx.keyspace.arrival_of(slot)).collect();
-    taken.into_iter().for_each(|number| end(cx, number, MoveState::Failed, "Another one has begun"));
+    taken.into_iter().for_each(|number| finish_locally(cx, number, MoveState::Failed, "Another one has begun"));
     begin(cx, proposal, None);
 }
 
@@ -546,13 +548,13 @@ fn claim(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(import) = cx.slot_moves.imports.get(&number) else { return };
     let pause_ms = cx.config.cluster_slot_migration_write_pause_timeout.clamp(1, PAUSE_MS) as u64;
     if import.asked_at.is_none_or(|at| cx.host.mono_us().saturating_sub(at.0) > pause_ms * 500) {
-        return give_up(cx, number, "The source was held up for too long");
+        return abort(cx, number, "The source was held up for too long");
     }
     debug_assert!(import.complete.is_some(), "all keys arrive before their slots are claimed");
     let slots = import.about.slots.clone();
     let Some(cluster) = &mut cx.cluster else { return };
     if !cluster.is_up_to_date(now) {
-        return give_up(cx, number, ALONE);
+        return abort(cx, number, NO_MAJORITY);
     }
     cluster.claim_slots(now, &slots);
     finish(cx, number, MoveState::Success, "");
@@ -572,12 +574,12 @@ pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveStat
             undo_at_replicas_of_redis(cx, number);
         }
         let head: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", word.as_bytes()];
-        propagate_word(
+        propagate_syncslots(
             cx.propagation,
             &[&head[..], &[b"NAME", name.as_bytes(), b"MESSAGE", message.as_bytes()]].concat(),
         );
     }
-    end(cx, number, state, message);
+    finish_locally(cx, number, state, message);
     if let Some(client) = client.filter(|_| !is_fetched) {
         cx.clients.close(cx.actions, client, false);
     }
@@ -604,7 +606,7 @@ fn undo_at_replicas_of_redis(cx: &mut MigrationContext<'_>, number: u64) {
 }
 
 /// Finishes an import locally: its keys become visible on success, and are dropped otherwise.
-pub(crate) fn end(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
+pub(crate) fn finish_locally(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
     let Some(import) = cx.slot_moves.imports.remove(&number) else { return };
     if state == MoveState::Success {
         cx.keyspace.take_arrival(number);
@@ -612,12 +614,18 @@ pub(crate) fn end(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, 
         cx.keyspace.drop_arrival(number);
     }
     if let Some((fetch, client)) = import.fetch.as_ref().zip(import.client) {
-        import_redis::end(cx.clients, cx.actions, fetch, client, Some(message).filter(|_| state != MoveState::Success));
+        import_redis::close_links(
+            cx.clients,
+            cx.actions,
+            fetch,
+            client,
+            Some(message).filter(|_| state != MoveState::Success),
+        );
     }
     export::note_end(cx, import.about, state, message);
 }
 
-pub(crate) fn give_up(cx: &mut MigrationContext<'_>, number: u64, message: &str) {
+pub(crate) fn abort(cx: &mut MigrationContext<'_>, number: u64, message: &str) {
     finish(cx, number, MoveState::Failed, message);
 }
 
@@ -625,20 +633,20 @@ pub(crate) fn give_up(cx: &mut MigrationContext<'_>, number: u64, message: &str)
 pub(crate) fn abort_all(cx: &mut MigrationContext<'_>, message: &str) {
     let own = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
     let numbers: Vec<u64> = own.map(|(number, _)| *number).collect();
-    numbers.into_iter().for_each(|number| give_up(cx, number, message));
+    numbers.into_iter().for_each(|number| abort(cx, number, message));
 }
 
 /// Handles the disconnection of a client, which may be a source or a pulling target.
 pub fn client_gone(server: &mut Server, client: ClientId) {
     if let Some(number) = export_redis::client_gone(&mut server.slot_moves, client) {
-        export::give_up(server, number, export::LOST_TARGET);
+        export::abort(server, number, export::LOST_TARGET);
     }
     let is_it = |(_, import): &(&u64, &Import)| import.client == Some(client);
     if let Some(number) = server.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
         if let Some(import) = server.slot_moves.imports.get_mut(&number) {
             import.client = None;
         }
-        give_up(&mut MigrationContext::of(server), number, LOST_SOURCE);
+        abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
     }
 }
 
@@ -654,14 +662,14 @@ pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
     let pinned = server.keyspace.pinned_databases();
     let mut bytes = if pinned.is_empty() { Vec::new() } else { crate::persistence::pinned::annotation(pinned) };
     for about in server.slot_moves.imports.values().map(|import| &import.about) {
-        let words = beginning(about);
+        let words = establish_command(about);
         write_request(&mut bytes, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
     bytes
 }
 
 /// The ESTABLISH command that starts a migration.
-fn beginning(about: &SlotMigration) -> Vec<Vec<u8>> {
+fn establish_command(about: &SlotMigration) -> Vec<Vec<u8>> {
     let (source, name) = (about.source.to_string(), about.name.clone());
     let mut words: Vec<Vec<u8>> = [b"CLUSTER".as_slice(), b"SYNCSLOTS", b"ESTABLISH", b"SOURCE"].map(Vec::from).into();
     words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
@@ -670,9 +678,9 @@ fn beginning(about: &SlotMigration) -> Vec<Vec<u8>> {
 }
 
 /// Propagates ESTABLISH to the AOF and the replicas for an import that started without that command.
-pub(crate) fn propagate_beginning(slot_moves: &SlotMigrations, propagation: &mut Propagation, number: u64) {
-    let Some(words) = slot_moves.imports.get(&number).map(|import| beginning(&import.about)) else { return };
-    propagate_word(propagation, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+pub(crate) fn propagate_establish(slot_moves: &SlotMigrations, propagation: &mut Propagation, number: u64) {
+    let Some(words) = slot_moves.imports.get(&number).map(|import| establish_command(&import.about)) else { return };
+    propagate_syncslots(propagation, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
 /// Restores an import that was in progress on the server that wrote the snapshot being loaded.
@@ -686,7 +694,7 @@ pub(crate) fn begin_loaded(cx: &mut MigrationContext<'_>, name: &[u8], ranges: &
 pub(crate) fn forget_replicated(cx: &mut MigrationContext<'_>) {
     let all = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
     for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
-        end(cx, number, MoveState::Failed, "Another snapshot of the master has come");
+        finish_locally(cx, number, MoveState::Failed, "Another snapshot of the master has come");
     }
 }
 
@@ -703,7 +711,7 @@ pub fn settle_imports(cx: &mut MigrationContext<'_>) {
         };
         match export::owns_all(cx.cluster.as_deref(), &slots) {
             true => finish(cx, number, MoveState::Success, ""),
-            false => give_up(cx, number, FAILED_OVER),
+            false => abort(cx, number, FAILED_OVER),
         }
     }
 }
@@ -721,7 +729,7 @@ pub(crate) fn follow_owners(cx: &mut MigrationContext<'_>) {
     };
     let void = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some() && is_void(import));
     for number in void.map(|(number, _)| *number).collect::<Vec<_>>() {
-        give_up(cx, number, "Slots are no longer owned by source node");
+        abort(cx, number, "Slots are no longer owned by source node");
     }
 }
 
@@ -736,9 +744,9 @@ pub(crate) fn cron(server: &mut Server) {
             continue;
         }
         if import.fetch.is_some() && export::is_killed(server, import.client) {
-            give_up(&mut MigrationContext::of(server), number, LOST_SOURCE);
+            abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
         } else if now.since(import.heard_at) >= silence_max {
-            give_up(&mut MigrationContext::of(server), number, export::SILENT);
+            abort(&mut MigrationContext::of(server), number, export::SILENT);
         } else if now.since(import.told_at) >= SECOND_US {
             send(&mut MigrationContext::of(server), number, b"ACK");
         }

@@ -14,7 +14,7 @@ use crate::service::slot_migration::MigrationContext;
 use crate::time_share;
 
 use super::export::{close, connect, link};
-use super::import::{self, Proposal, give_up};
+use super::import::{self, Proposal, abort};
 
 /// Time budget per turn for executing received commands, in microseconds.
 const SLICE_US: u64 = 500;
@@ -26,7 +26,7 @@ const WAITING_MAX: usize = 4 << 20;
 /// counts as in sync.
 const LAG_MAX: usize = 64 << 10;
 /// Microseconds between two ACKs.
-const TELL_US: u64 = 1_000_000;
+const ACK_INTERVAL_US: u64 = 1_000_000;
 /// Commands for search features that Russet lacks. They change no key, so the import continues without them.
 const SKIPPED_COMMANDS: [&str; 6] =
     ["_FT.DICTADD", "_FT.DICTDEL", "_FT.SYNUPDATE", "FT.DICTADD", "FT.DICTDEL", "FT.SYNUPDATE"];
@@ -57,7 +57,7 @@ pub(crate) fn begin(cx: &mut MigrationContext<'_>, from: NodeKey, name: &str, sl
             told_at: None,
         });
     }
-    import::propagate_beginning(cx.slot_moves, cx.propagation, number);
+    import::propagate_establish(cx.slot_moves, cx.propagation, number);
     true
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     }
     if was_due {
         if let Err(text) = peer::take_statuses(&mut link.line, &mut link.replies_due, |_, _| false) {
-            return give_up(cx, number, &format!("The source has refused: {}", text.trim_end()));
+            return abort(cx, number, &format!("The source has refused: {}", text.trim_end()));
         }
         if link.replies_due > 0 {
             if link.replies_due == link.requests.len() {
@@ -145,7 +145,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     if !on_keys {
         fetch.received += if was_due { fetch.writes.stream.len() as u64 } else { bytes.len() as u64 };
         if most > 0 && fetch.writes.stream.len() as u64 > most {
-            return give_up(cx, number, "Too much was written to the slots before their keys were here");
+            return abort(cx, number, "Too much was written to the slots before their keys were here");
         }
     }
     if !was_due {
@@ -164,7 +164,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
                 fetch.keys = Some(FetchLink::new(second));
             }
         }
-        None => give_up(cx, number, "The address of the source is not known"),
+        None => abort(cx, number, "The address of the source is not known"),
     }
 }
 
@@ -176,7 +176,7 @@ pub(crate) fn link_closed(cx: &mut MigrationContext<'_>, closed: u64, end: LinkE
     if let Some(keys) = keys.filter(|keys| keys.stream.has_more()) {
         keys.is_closed = true;
     } else {
-        give_up(cx, number, if end == LinkEnd::Refused { "Connection refused" } else { LOST_SOURCE });
+        abort(cx, number, if end == LinkEnd::Refused { "Connection refused" } else { LOST_SOURCE });
     }
 }
 
@@ -207,7 +207,7 @@ pub(crate) fn work(server: &mut Server) {
     for number in fetches.map(|(number, _)| *number).collect::<Vec<_>>() {
         apply(server, number);
         if link_of(&mut server.slot_moves, number).is_some_and(|link| link.is_closed && !link.stream.has_more()) {
-            give_up(&mut MigrationContext::of(server), number, LOST_SOURCE);
+            abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
         }
         acknowledge(&mut MigrationContext::of(server), number);
     }
@@ -227,7 +227,7 @@ fn apply(server: &mut Server, number: u64) {
     let Some(link) = link_of(&mut server.slot_moves, number) else { return };
     let (from, mut stream) = (link.number, std::mem::take(&mut link.stream));
     if stream.parse().is_err() {
-        return give_up(&mut MigrationContext::of(server), number, "The source sent something that is no command");
+        return abort(&mut MigrationContext::of(server), number, "The source sent something that is no command");
     }
     let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
     let (mut done, mut count) = (stream.position(), 0);
@@ -243,7 +243,7 @@ fn apply(server: &mut Server, number: u64) {
                     "Cannot import a search dictionary or synonym group of the source node: {error}"
                 ));
             }
-            Err(error) => give_up(
+            Err(error) => abort(
                 &mut MigrationContext::of(server),
                 number,
                 &format!("The source sent an unknown command: {error}"),
@@ -272,7 +272,7 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let is_due = match import.about.state {
         MoveState::ReceivingSnapshot => fetch.has_all_keys,
         MoveState::AwaitingPause => {
-            import.complete.is_none() && fetch.told_at.is_none_or(|at| now.since(at) >= TELL_US)
+            import.complete.is_none() && fetch.told_at.is_none_or(|at| now.since(at) >= ACK_INTERVAL_US)
         }
         _ => false,
     };
@@ -290,7 +290,7 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
 }
 
 /// Handles a CLUSTER SYNCSLOTS message in the command stream.
-pub(crate) fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
+pub(crate) fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     let now = cx.now.mono;
     let (epoch, offset) = (cx.propagation.epoch(), cx.propagation.offset());
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
@@ -308,12 +308,12 @@ pub(crate) fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8])
             import.complete = Some((now, epoch, offset));
             cx.replication.wants_ack = true;
         }
-        _ => give_up(cx, number, "The source sent a word that does not fit the state of the migration"),
+        _ => abort(cx, number, "The source sent a word that does not fit the state of the migration"),
     }
 }
 
 /// Closes the links to the source. After a failure the source keeps its slots, and is sent the reason.
-pub(crate) fn end(
+pub(crate) fn close_links(
     clients: &mut Clients,
     actions: &mut Vec<Action>,
     fetch: &Fetch,
@@ -345,8 +345,10 @@ pub(crate) fn replay_task(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) {
     let running = cx.slot_moves.imports.iter().find(|(_, import)| import.about.name == name);
     let running = running.map(|(number, _)| *number);
     match (state, running) {
-        ("completed", Some(number)) => import::end(cx, number, MoveState::Success, ""),
-        ("failed" | "canceled", Some(number)) => import::end(cx, number, MoveState::Failed, "The master gave it up"),
+        ("completed", Some(number)) => import::finish_locally(cx, number, MoveState::Success, ""),
+        ("failed" | "canceled", Some(number)) => {
+            import::finish_locally(cx, number, MoveState::Failed, "The master gave it up")
+        }
         ("connecting", None) => {
             let slots = ranges.split(' ').filter_map(|range| {
                 let (first, last) = range.split_once('-')?;

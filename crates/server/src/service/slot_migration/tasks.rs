@@ -17,7 +17,7 @@ use super::{export, import, import_redis};
 const SECOND_US: u64 = 1_000_000;
 /// Maximum number of retries of a task. The delay is one second after the first failure, and doubles after each retry.
 const RETRIES_MAX: u32 = 6;
-const CALLED_OFF: &str = "The task was cancelled at its source";
+const CANCELLED_AT_SOURCE: &str = "The task was cancelled at its source";
 
 /// Asks the owner of these slots to migrate them to this node (CLUSTER MIGRATION IMPORT). Returns the task name.
 pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
@@ -140,7 +140,7 @@ pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), Command
     let name = task.to_string();
     let is_called_off = |about: &SlotMigration| about.state == MoveState::Cancelled || about.message == export::FLUSHED;
     match server.slot_moves.ended.iter().any(|about| about.is_named(&name) && is_called_off(about)) {
-        true => Err(CommandError::err(CALLED_OFF)),
+        true => Err(CommandError::err(CANCELLED_AT_SOURCE)),
         false => Ok(()),
     }
 }
@@ -175,7 +175,7 @@ fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Op
     // `ended` is sorted newest first, so the entries before `at` ended later than the failed task.
     let mut later = running.chain(moves.ended.range(..at).filter(|about| about.retries.is_some()));
     let is_replaced = later.any(|other| failed.slots.without(&other.slots) != failed.slots);
-    let is_called_off = failed.message == export::FLUSHED || failed.message.contains(CALLED_OFF);
+    let is_called_off = failed.message == export::FLUSHED || failed.message.contains(CANCELLED_AT_SOURCE);
     let is_wanted = may_begin && !is_replaced && !is_called_off && failed.retries < Some(RETRIES_MAX);
     let has_all = |source: &NodeKey| failed.slots.iter().all(|slot| nodes.owner(slot) == Some(*source));
     let Some(source) = nodes.find(&failed.source).filter(|source| is_wanted && has_all(source)) else {

@@ -26,7 +26,7 @@ use crate::service::slot_migration::export;
 use crate::service::{aof, history};
 
 /// Requests wait this much longer than `sync-replication-timeout` before they are refused.
-const PATIENCE_US: u64 = 2_000_000;
+const GRACE_US: u64 = 2_000_000;
 /// A master without an in-sync record waits this long for the voters, which may know of a record, before it starts
 /// serving with asynchronous replication.
 const DISCOVERY_US: u64 = 3_000_000;
@@ -39,7 +39,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     }
     let electors = voting::electors(server, now);
     let before = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed().cloned());
-    pursue_record(&mut SyncContext::of(server), now, &electors);
+    advance_proposer(&mut SyncContext::of(server), now, &electors);
     follow_record(server, now, before.as_ref());
     if server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading) {
         let transfers = may_propagate(server).then(|| transfer::review(server));
@@ -58,7 +58,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     status::update_master(server, now, &electors);
 }
 
-fn pursue_record(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) {
+fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) {
     let is_member = super::is_member(cx.sync_replication.as_deref(), cx.debug);
     let is_endorsed = voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
         && proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config);
@@ -82,8 +82,9 @@ fn pursue_record(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) 
 /// Whether the operator has disabled synchronous replication while no member is available to take over and retire the
 /// in-sync set.
 fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
-    let is_quiet =
-        |sync: &SyncReplication| now.since(sync.began_at.max(sync.timers.member_seen_at)) >= patience_us(cx.config);
+    let is_quiet = |sync: &SyncReplication| {
+        now.since(sync.began_at.max(sync.timers.member_seen_at)) >= request_timeout_us(cx.config)
+    };
     !cx.config.sync_replication && cx.sync_replication.as_deref().is_some_and(is_quiet)
 }
 
@@ -105,7 +106,7 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     }
     list_members(&mut SyncContext::of(server), now);
     if let Some(before) = before {
-        transfer::announce_ends(&mut SyncContext::of(server), before, &record);
+        transfer::announce_ended_offers(&mut SyncContext::of(server), before, &record);
     }
     let Some(before) = before.filter(|before| before.members != record.members) else { return };
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
@@ -204,8 +205,8 @@ fn timeout_us(config: &Config) -> u64 {
 }
 
 /// How long requests wait before they are refused.
-pub(crate) fn patience_us(config: &Config) -> u64 {
-    timeout_us(config) + PATIENCE_US
+pub(crate) fn request_timeout_us(config: &Config) -> u64 {
+    timeout_us(config) + GRACE_US
 }
 
 /// The address under which the record lists this node: the one that its cluster or its sentinels know it by.
@@ -267,7 +268,7 @@ fn write_heartbeats(
             written.push(link.id);
         }
     }
-    let request_at = sync.timers.link_request_at.max(sync.timers.leaving_until);
+    let request_at = sync.timers.link_request_at.max(sync.timers.shutdown_failover_until);
     if lacks_link
         && now >= request_at
         && let Some(propagation) = propagation

@@ -37,7 +37,7 @@ pub fn is_due(server: &Server) -> bool {
     server
         .sync_replication
         .as_deref()
-        .is_some_and(|sync| server.now.mono >= sync.timers.step_at || sync.saving.has_news())
+        .is_some_and(|sync| server.now.mono >= sync.timers.step_at || sync.saving.has_new_write_result())
 }
 
 /// When the next step is due.
@@ -54,7 +54,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         sync.members.excuse(now);
     }
     sync.stats.begin_period_if_due(now);
-    state_file::settle(&mut SyncContext::of(server));
+    state_file::collect_write_results(&mut SyncContext::of(server));
     voting::send_saved(server, now);
     if server.sentinel.is_none() {
         proof::update(&mut SyncContext::of(server), now);
@@ -64,7 +64,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
             master::step(server, now)
         }
         voting::ask_if_due(&mut SyncContext::of(server), now);
-        voting::tell_cluster(&mut SyncContext::of(server), now);
+        voting::report_to_cluster(&mut SyncContext::of(server), now);
     }
     voting::forget_orphans(&mut SyncContext::of(server), now);
     state_file::save_if_needed(server.sync_replication.as_deref_mut());

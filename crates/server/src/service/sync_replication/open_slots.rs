@@ -48,7 +48,7 @@ pub fn begin(
     if owner == MYSELF {
         handle_request(cx, &peer, slot);
     }
-    let patience_ms = master::patience_us(cx.config) / 1000;
+    let patience_ms = master::request_timeout_us(cx.config) / 1000;
     let sync = cx.sync_replication.as_deref_mut()?;
     // Remove any earlier wait of this client, which must have timed out.
     sync.transfers.waits.retain(|wait| wait.client != client);
@@ -85,7 +85,7 @@ pub(super) fn new_offers(
     requested.retain(|slot, peer| {
         *peer != own
             && !record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot))
-            && may_leave(slot_moves, keyspace, cluster, *slot, peer)
+            && may_transfer(slot_moves, keyspace, cluster, *slot, peer)
     });
     let offer = |(slot, peer): (&Slot, &String)| Transfer {
         name: format!("{NAME_PREFIX}{slot}-{own}-{}-{}", record.version.term.number, record.version.serial),
@@ -102,7 +102,7 @@ pub(super) fn new_offers(
 
 /// Whether the slot may be transferred to the shard `peer`: this master owns it, it is empty, it is not migrating to
 /// any other shard, and no atomic export is running.
-fn may_leave(
+fn may_transfer(
     slot_moves: &SlotMigrations,
     keyspace: &Keyspace,
     cluster: Option<&Cluster>,

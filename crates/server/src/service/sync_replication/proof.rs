@@ -43,7 +43,7 @@ pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config:
 }
 
 /// Has `appendfsync always` been turned off, while the state file may still claim it?
-pub(crate) fn claims_too_much(server: &Server) -> bool {
+pub(crate) fn has_stale_fsync_claim(server: &Server) -> bool {
     let claims_fsync =
         |sync: &SyncReplication| sync.saving.claims.iter().any(|(_, claim)| matches!(claim, DataClaim::Fsynced(_)));
     server.sync_replication.as_deref().is_some_and(claims_fsync) && !fsyncs(&server.persistence.aof, &server.config)

@@ -23,7 +23,7 @@ const CAUGHT_UP_US: u64 = 10_000_000;
 
 pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {
     let must_ask =
-        !hears_master(cx, now) && cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set);
+        !has_master_contact(cx, now) && cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     sync.may_be_restored &= must_ask || now.since(sync.began_at) < CAUGHT_UP_US;
     if must_ask {
@@ -34,7 +34,7 @@ pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {
     status::update_replica(cx, now);
 }
 
-fn hears_master(cx: &SyncContext<'_>, now: MonoTime) -> bool {
+fn has_master_contact(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let link = cx.replication.master.as_ref().filter(|master| master.is_up()).and_then(|master| master.ack_link.link);
     let heard_at = cx.sync_replication.as_ref().and_then(|sync| sync.follower.heard_on(link));
     heard_at.is_some_and(|at| now.since(at) < HEARTBEAT_TRUST_US)
@@ -48,7 +48,7 @@ pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
     let sync = cx.sync_replication.as_deref().filter(|_| cx.persistence.has_started)?;
     let record = sync.record()?;
     let is_recent = sync.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
-    (hears_master(cx, now) || is_recent && sync.proposer.has_surveyed(record))
+    (has_master_contact(cx, now) || is_recent && sync.proposer.has_surveyed(record))
         .then(|| super::is_member(cx.sync_replication.as_deref(), cx.debug))
 }
 

@@ -18,7 +18,7 @@ use super::proof;
 
 impl Saving {
     /// Has a version of the state file been written since the last step?
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_new_write_result(&self) -> bool {
         self.claims.get(1).is_some_and(|(number, _)| self.file.written() >= *number)
     }
 
@@ -137,10 +137,10 @@ fn claim_of(stored: &Stored) -> DataClaim {
 }
 
 /// Records which versions of the state file have been written, and retries a failed write.
-pub(super) fn settle(cx: &mut SyncContext<'_>) {
+pub(super) fn collect_write_results(cx: &mut SyncContext<'_>) {
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let saving = &mut sync.saving;
-    while saving.has_news() {
+    while saving.has_new_write_result() {
         saving.claims.pop_front();
     }
     saving.is_needed |= saving.file.take_retry(cx.now.mono);

@@ -16,12 +16,12 @@ use crate::dispatch::unsynced;
 const UNANSWERED_US: u64 = 1_000_000;
 
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let (patience_us, is_transferring) =
-        (master::patience_us(&server.config), slot_transfer::is_pending(server.sync_replication.as_deref()));
+    let (request_timeout_us, is_transferring) =
+        (master::request_timeout_us(&server.config), slot_transfer::is_pending(server.sync_replication.as_deref()));
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let since = &mut sync.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
-    let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= patience_us);
+    let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= request_timeout_us);
     // Each attempt to copy a member's data resets `blocked_since`, so after a failed copy the master counts as down
     // without waiting.
     let is_down = is_overdue(sync.blocked_since) || sync.failed_source.is_some() && sync.blocked_since.is_some();
@@ -40,15 +40,17 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     let blocked = if is_down { State::Down } else { State::Waiting };
     let (state, reason) = match (sync.record(), unsupported) {
         _ if !sync.admission.is_limited => (State::Off, String::new()),
-        (Some(record), _) if sync.blocked_since.is_some() => (blocked, why_blocked(server, sync, record, now)),
+        (Some(record), _) if sync.blocked_since.is_some() => (blocked, blocked_reason(server, sync, record, now)),
         (None, _) if !sync.admission.is_open => (blocked, "asking the voters for the in-sync set".to_owned()),
-        (None, unsupported) => (State::Inactive, unsupported.unwrap_or_else(|| why_inactive(server, sync, electors))),
+        (None, unsupported) => {
+            (State::Inactive, unsupported.unwrap_or_else(|| inactive_reason(server, sync, electors)))
+        }
         (Some(_), _) if !server.config.sync_replication => (State::Unguaranteed, "being turned off".to_owned()),
         (Some(_), Some(unsupported)) => (State::Unguaranteed, unsupported),
         (Some(_), None) if is_transfer_stuck => {
             (State::Active, "a slot migration waits for the other shard".to_owned())
         }
-        (Some(record), None) if !hears_voters(server, sync, record, now) => (State::Active, no_quorum(server)),
+        (Some(record), None) if !has_voter_contact(server, sync, record, now) => (State::Active, no_quorum(server)),
         (Some(_), None) if sync.admission.lacks_replicas => {
             (State::Active, "writes are refused because fewer than min-sync-replicas are in sync".to_owned())
         }
@@ -67,7 +69,7 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     set(server.sync_replication.as_deref_mut(), Status { state, reason });
 }
 
-fn hears_voters(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
+fn has_voter_contact(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
     // Sentinels are polled every second. Cluster nodes are asked only when the record changes.
     let since = match server.cluster {
         Some(_) => sync.proposer.asking_since().filter(|since| now.since(*since) >= UNANSWERED_US),
@@ -87,7 +89,7 @@ fn no_quorum(server: &Server) -> String {
     )
 }
 
-fn why_blocked(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> String {
+fn blocked_reason(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> String {
     let (members, command) = (record.shown_members(), takeover_command(server));
     if sync.saving.file.is_written(sync.saving.file.ordered()) == Some(false) {
         "the state file cannot be written".to_owned()
@@ -111,7 +113,7 @@ fn why_blocked(server: &Server, sync: &SyncReplication, record: &Record, now: Mo
     }
 }
 
-fn why_inactive(server: &Server, sync: &SyncReplication, electors: &[Elector]) -> String {
+fn inactive_reason(server: &Server, sync: &SyncReplication, electors: &[Elector]) -> String {
     match electors.iter().find(|elector| !sync.proposer.answers().contains_key(&elector.name)) {
         _ if sync.saving.file.written() == 0 => "the state file cannot be written".to_owned(),
         Some(elector) => format!("voter {} does not answer", elector.name),

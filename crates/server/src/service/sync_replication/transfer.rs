@@ -50,7 +50,7 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
         if progress == Progress::Refused {
             let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == transfer.name);
             if let Some(number) = found.map(|(number, _)| *number) {
-                export::give_up(server, number, REFUSED);
+                export::abort(server, number, REFUSED);
             }
         }
         progress == Progress::Unfinished
@@ -76,7 +76,7 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
 fn forget_dissolved(cx: &mut SyncContext<'_>) {
     let announced = cx.sync_replication.iter().flat_map(|sync| sync.transfers.announced.keys());
     let dissolved: Vec<String> = announced
-        .filter(|shard| !takes_part(cx.sync_replication.as_deref(), cx.cluster.as_deref(), shard))
+        .filter(|shard| !is_participant(cx.sync_replication.as_deref(), cx.cluster.as_deref(), shard))
         .cloned()
         .collect();
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
@@ -86,7 +86,7 @@ fn forget_dissolved(cx: &mut SyncContext<'_>) {
 
 /// Whether a shard still takes part in slot transfers. False if it has been forgotten, replicates asynchronously, or
 /// has joined another shard after losing its last slot.
-fn takes_part(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, shard: &str) -> bool {
+fn is_participant(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, shard: &str) -> bool {
     let Some((sync, cluster)) = sync.zip(cluster) else { return false };
     let nodes = cluster.nodes();
     // Ignore a replica whose master has moved to another shard: the replica may be down and not have followed yet.
@@ -111,7 +111,7 @@ fn progress(server: &Server, transfer: &Transfer) -> Progress {
     let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else {
         return Progress::Unfinished;
     };
-    let exists = takes_part(server.sync_replication.as_deref(), server.cluster.as_deref(), &transfer.peer);
+    let exists = is_participant(server.sync_replication.as_deref(), server.cluster.as_deref(), &transfer.peer);
     let other = sync.transfers.announced.get(&transfer.peer);
     let other_step = other
         .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
@@ -233,7 +233,7 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
 
 /// Notifies the targets of offers that the newly committed record has removed. They would otherwise find out only by
 /// polling.
-pub(super) fn announce_ends(cx: &mut SyncContext<'_>, before: &Record, committed: &Record) {
+pub(super) fn announce_ended_offers(cx: &mut SyncContext<'_>, before: &Record, committed: &Record) {
     for transfer in ended_offers(before, committed) {
         let nodes = cx.cluster.iter().flat_map(|cluster| cluster.nodes().iter()).map(|(_, node)| node);
         let targets = nodes.filter(|node| node.is_master() && node.shard_id.as_str() == transfer.peer);
@@ -252,7 +252,7 @@ fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item
 
 /// Sends the target's slot claim to the voters before the register that removes the offer. A voter that stores the
 /// register then refuses to elect a replica that has missed the claim and would serve the slots again.
-pub(super) fn spread_claims(cx: &mut SyncContext<'_>, voters: &[NodeId], register: &Register) {
+pub(super) fn send_claims_to_voters(cx: &mut SyncContext<'_>, voters: &[NodeId], register: &Register) {
     let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref(), cx.cluster.as_deref_mut(), cx.now) else {
         return;
     };

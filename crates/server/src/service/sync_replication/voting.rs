@@ -30,7 +30,7 @@ use super::{master, open_slots, replica, state_file, transfer};
 /// How long a sentinel's reply is trusted as a description of its group.
 const SENTINEL_TRUST_US: u64 = 3_000_000;
 /// After `JOINT_STOP_US`, a master that shuts down waits this long for the sentinels to replace it.
-const LEAVING_US: u64 = 3_000_000;
+const SHUTDOWN_FAILOVER_US: u64 = 3_000_000;
 /// An unresponsive sentinel remains a voter unless at least this many other sentinels respond.
 const VOTERS_MIN: usize = 3;
 /// After this long without a reply from a running sentinel, the server suspects that the sentinel is unable to reply.
@@ -102,7 +102,7 @@ pub(super) fn ask_if_due(cx: &mut SyncContext<'_>, now: MonoTime) {
         return;
     }
     let has_transfers = sync.record().is_some_and(|record| !record.transfers.is_empty());
-    if sync.proposer.poll_ask(now, has_transfers || now < sync.timers.leaving_until) {
+    if sync.proposer.poll_ask(now, has_transfers || now < sync.timers.shutdown_failover_until) {
         request(cx, Recipient::Voters);
     }
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
@@ -128,7 +128,7 @@ pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
         |sync: &&mut SyncReplication| sync.record().is_some_and(|record| sync.proposer.has_heard(record, since));
     let Some(sync) = cx.sync_replication.as_deref_mut().filter(is_heard) else { return false };
     log::notice("Asking the sentinels for a failover before shutting down.");
-    sync.timers.leaving_until = now.plus_us(JOINT_STOP_US + LEAVING_US);
+    sync.timers.shutdown_failover_until = now.plus_us(JOINT_STOP_US + SHUTDOWN_FAILOVER_US);
     sync.proposer.ask_now(now);
     sync.wake();
     true
@@ -136,14 +136,16 @@ pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
 
 /// Is this a master that waits for the failover that it has asked for?
 pub(crate) fn awaits_failover(cx: &SyncContext<'_>) -> bool {
-    let is_leaving = cx.sync_replication.as_ref().is_some_and(|sync| cx.now.mono < sync.timers.leaving_until);
+    let is_leaving = cx.sync_replication.as_ref().is_some_and(|sync| cx.now.mono < sync.timers.shutdown_failover_until);
     is_leaving
         && !cx.replication.is_replica()
         && (!may_stop_jointly(cx) || master::has_successor(cx.sync_replication.as_deref(), cx.replication, cx.now.mono))
 }
 
 fn may_stop_jointly(cx: &SyncContext<'_>) -> bool {
-    cx.sync_replication.as_ref().is_some_and(|sync| cx.now.mono.plus_us(LEAVING_US) < sync.timers.leaving_until)
+    cx.sync_replication
+        .as_ref()
+        .is_some_and(|sync| cx.now.mono.plus_us(SHUTDOWN_FAILOVER_US) < sync.timers.shutdown_failover_until)
 }
 
 /// Asks the source of a key-by-key migration to offer the slot.
@@ -193,7 +195,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
                 // Count this node's own answer, because it may be one of the voters.
                 count_answer(server.sync_replication.as_deref_mut(), &message, now);
                 let nodes = recipients(server, &message);
-                transfer::spread_claims(&mut SyncContext::of(server), &nodes, &message.register);
+                transfer::send_claims_to_voters(&mut SyncContext::of(server), &nodes, &message.register);
                 nodes
             }
         };
@@ -312,7 +314,7 @@ pub(crate) fn handle_server_request(cx: &mut SyncContext<'_>, instance: u64, gro
     let members = message.register.record.as_ref().map_or(0, |record| record.members.len());
     sentinel.note_request(group, instance, members, is_excluded);
     let sentinels = sentinel.sentinels_of(group).map(|(id, is_up)| (Voter::name_of(id).to_owned(), is_up)).collect();
-    tell_sentinel(cx);
+    report_to_sentinel(cx);
     send(cx, Recipient::Instance(instance), &shard, Kind::Reply(Some(SentinelView { is_master, sentinels })));
 }
 
@@ -407,7 +409,7 @@ pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Clust
 }
 
 /// Passes the facts that elections depend on to the cluster.
-pub(super) fn tell_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
+pub(super) fn report_to_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
     let Some(sync) = cx.sync_replication.as_ref().filter(|_| cx.cluster.is_some()) else { return };
     let active = sync.stored.registers.iter().filter(|(_, register)| register.active().is_some());
     let facts = InSyncFacts {
@@ -420,7 +422,7 @@ pub(super) fn tell_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
 }
 
 /// Reports to the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.
-fn tell_sentinel(cx: &mut SyncContext<'_>) {
+fn report_to_sentinel(cx: &mut SyncContext<'_>) {
     let (Some(sentinel), Some(sync)) = (cx.sentinel.as_deref_mut(), cx.sync_replication.as_deref_mut()) else { return };
     let stored = &mut sync.stored;
     let count = stored.shards.len();
@@ -433,7 +435,7 @@ fn tell_sentinel(cx: &mut SyncContext<'_>) {
 
 /// Drops the registers of shards that no longer exist, and the replies of nodes that no longer exist.
 pub(super) fn forget_orphans(cx: &mut SyncContext<'_>, now: MonoTime) {
-    tell_sentinel(cx);
+    report_to_sentinel(cx);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let mut shards: BTreeSet<&str> =
         sync.stored.shards.values().chain([&sync.stored.shard]).map(String::as_str).collect();

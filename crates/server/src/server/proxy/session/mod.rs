@@ -60,7 +60,7 @@ const DEPARTED_ATTEMPTS_MAX: u32 = 7;
 /// restarts `proxy-timeout`.
 const SERVED_US: u64 = 1_000_000;
 /// The errors with which a master unblocks a client that it can no longer serve.
-const WAIT_ENDINGS: [&[u8]; 5] = [b"-MOVED ", b"-ASK ", b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNBLOCKED force"];
+const UNBLOCK_ERRORS: [&[u8]; 5] = [b"-MOVED ", b"-ASK ", b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNBLOCKED force"];
 
 pub struct Session {
     /// What the client's postponed request waits for.
@@ -403,7 +403,8 @@ impl Session {
         let (State::Sent(link), lane) = (part.state, part.lane) else { return None };
         let (importer, fixed, slot) = (part.importer.take(), part.fixed(), part.slot);
         (part.state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
-        let ends_wait = |reply: &[u8]| lane == Lane::Blocking && WAIT_ENDINGS.iter().any(|end| reply.starts_with(end));
+        let ends_wait =
+            |reply: &[u8]| lane == Lane::Blocking && UNBLOCK_ERRORS.iter().any(|end| reply.starts_with(end));
         match (answer, fixed) {
             (Answer::Reply(reply), _) if !ends_wait(&reply) => {
                 if lane == Lane::Watch && !frame::is_error(&reply) {

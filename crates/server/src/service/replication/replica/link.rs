@@ -82,7 +82,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     {
         log::warning("Lost the main replication connection before the snapshot was received");
         master.early.link = None;
-        return give_up(server);
+        return disconnect(server);
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.has_eof |= end == LinkEnd::Eof;
@@ -112,7 +112,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
 }
 
 /// Closes the link to the master, if it is still open. The replica reconnects later.
-pub(crate) fn give_up(server: &mut Server) {
+pub(crate) fn disconnect(server: &mut Server) {
     close_links(&mut server.replication, &mut server.actions);
     let Some(master) = &mut server.replication.master else { return };
     master.handle_closed(server.now.mono);
@@ -195,36 +195,36 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
             let first = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
             server.actions.extend(first.map(|link| Action::Send { link, bytes }));
         }
-        Step::ConnectAgain => connect_again(&mut ReplicationContext::of(server)),
+        Step::ConnectAgain => open_second_connection(&mut ReplicationContext::of(server)),
         Step::Continue(replid) => resume(&mut ReplicationContext::of(server), replid),
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
         Step::Snapshot(bytes) => {
-            if full_sync::take_in(&mut ReplicationContext::of(server), Some(bytes)).is_err() {
-                give_up(server);
+            if full_sync::feed_snapshot(&mut ReplicationContext::of(server), Some(bytes)).is_err() {
+                disconnect(server);
             }
         }
         Step::SnapshotEnd => {
-            if full_sync::take_in(&mut ReplicationContext::of(server), None).is_err() {
-                give_up(server);
+            if full_sync::feed_snapshot(&mut ReplicationContext::of(server), None).is_err() {
+                disconnect(server);
             }
             let second = server.replication.master.as_mut().and_then(|master| master.end_second());
             server.actions.extend(second.map(|link| Action::CloseLink { link, flush: false }));
         }
-        Step::GiveUp => give_up(server),
+        Step::GiveUp => disconnect(server),
         Step::EmptyMaster { uptime_us, has_keys } => {
-            give_up(server);
+            disconnect(server);
             lost_data::handle_empty_master(&mut ReplicationContext::of(server), uptime_us, has_keys);
         }
         Step::Rejected => failover::abort(server, "Failover target rejected psync request"),
         Step::TakenOver => {
-            failover::end(&mut server.replication, &mut server.pause, server.now.mono);
-            give_up(server);
+            failover::complete(&mut server.replication, &mut server.pause, server.now.mono);
+            disconnect(server);
         }
     }
 }
 
 /// Opens the second connection of a full sync.
-fn connect_again(cx: &mut ReplicationContext<'_>) {
+fn open_second_connection(cx: &mut ReplicationContext<'_>) {
     let number = cx.replication.links_made;
     let Some(master) = &mut cx.replication.master else { return };
     let link = master.begin_second(number);
@@ -254,10 +254,10 @@ fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
         log::notice(&format!("Master replication ID changed to {}", cx.replication.replid));
         master::disconnect_all(cx);
     }
-    be_connected(cx);
+    mark_connected(cx);
 }
 
-fn be_connected(cx: &mut ReplicationContext<'_>) {
+fn mark_connected(cx: &mut ReplicationContext<'_>) {
     let now = cx.now.mono;
     cx.replication.has_history = true;
     cx.replication.is_active = true;
@@ -310,11 +310,11 @@ pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
             master.down_since = Some(now);
             cx.replication.is_active = true;
         }
-        _ => be_connected(cx),
+        _ => mark_connected(cx),
     }
 }
 
-/// Handles CLIENT KILL of the master's client. Returns true if the caller must close the link with `give_up`.
+/// Handles CLIENT KILL of the master's client. Returns true if the caller must close the link with `disconnect`.
 /// While a snapshot is loading, closes the link itself and returns false, so that the load continues.
 pub(super) fn handle_kill(cx: &mut ReplicationContext<'_>) -> bool {
     let Some(master) = &cx.replication.master else { return false };
@@ -355,7 +355,7 @@ pub(super) fn repair_if_needed(server: &mut Server) {
         && server.replication.master.as_ref().is_some_and(|master| master.is_up())
     {
         log::warning("Requesting a full sync, because a command from the MASTER has failed on this replica");
-        give_up(server);
+        disconnect(server);
         server.replication.master.iter_mut().for_each(|master| master.schedule_repair(server.now.mono));
     }
 }

@@ -20,7 +20,7 @@ use self::expire::expire_own_keys;
 use self::link::takes_stream;
 
 pub use ack::acknowledge_sync;
-pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, give_up};
+pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, disconnect};
 pub use link::{link_closed, link_opened, link_received, reconnect_now, takes_from};
 pub use role::{drop_copy, follow, follow_moved, promote};
 pub(crate) use role::{follow_configured, restore_history};
@@ -56,7 +56,7 @@ pub fn cron(server: &mut Server) {
             }
             _ => "Timeout connecting to the MASTER...",
         });
-        give_up(server);
+        disconnect(server);
     }
     let offset = server.replication.offset();
     let Some(master) = &mut server.replication.master else { return };

@@ -14,7 +14,7 @@ use crate::service::sync_replication::SyncContext;
 use crate::service::{aof, history, sync_replication};
 
 use super::handshake::needs_repair;
-use super::link::{close_links, forget_client, give_up};
+use super::link::{close_links, disconnect, forget_client};
 
 /// The error for clients that are blocked on keys when the server becomes a replica.
 const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
@@ -157,7 +157,7 @@ pub fn promote(server: &mut Server) {
 /// Deletes all keys of a replica that leaves its shard, including from the AOF. A partial resync from its offset is no
 /// longer allowed.
 pub fn drop_copy(server: &mut Server) {
-    give_up(server);
+    disconnect(server);
     import::forget_replicated(&mut MigrationContext::of(server));
     server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
     server.replication.has_history = false;

@@ -18,7 +18,7 @@ use crate::service::slot_migration::import;
 use crate::time_share;
 
 use super::ack::{acknowledge, acknowledge_at, connect_ack_link_if_due};
-use super::link::{give_up, handle_kill, link_closed, repair_if_needed};
+use super::link::{disconnect, handle_kill, link_closed, repair_if_needed};
 
 /// Microseconds spent applying the master's stream in one turn.
 const SLICE_US: u64 = 500;
@@ -43,7 +43,7 @@ pub fn apply(server: &mut Server) {
 fn apply_stream(server: &mut Server) {
     full_sync::load_if_written(server);
     if handle_kill(&mut ReplicationContext::of(server)) {
-        give_up(server);
+        disconnect(server);
     }
     let now = server.now.mono;
     if let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) {
@@ -63,7 +63,7 @@ fn apply_stream(server: &mut Server) {
     let mut stream = std::mem::take(&mut master.stream);
     if stream.parse().is_err() {
         log::warning("Protocol error in the replication stream from MASTER; reconnecting");
-        return give_up(server);
+        return disconnect(server);
     }
     let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
     // Positions in the stream's buffer, from which offsets are computed.
@@ -189,7 +189,7 @@ fn suspend_for_disk(server: &mut Server, error: &CommandError) {
     log::warning(&format!(
         "Disconnecting from MASTER until this replica can write to disk again (see replica-ignore-disk-write-errors): {error}"
     ));
-    give_up(server);
+    disconnect(server);
     if let Some(master) = &mut server.replication.master {
         master.awaits_disk = true;
     }
