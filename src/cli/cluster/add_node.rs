@@ -50,7 +50,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         let master = match &arguments.replica_of {
             Some(name) => session.find_master(&survey, name).await?,
             None if !node.member.is_master() => continue,
-            None if arguments.as_replica => neediest_master(&survey, node, &replicas, &[])?,
+            None if arguments.as_replica => master_with_fewest_replicas(&survey, node, &replicas, &[])?,
             None if master_of[index] == index || !is_empty(node) => {
                 masters.push(node);
                 continue;
@@ -109,7 +109,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 
 /// The master with the fewest working replicas, counting `planned` replicas and ignoring `leaving` nodes. In a tie, a
 /// master on a different host is preferred.
-pub(super) fn neediest_master<'a>(
+pub(super) fn master_with_fewest_replicas<'a>(
     survey: &'a Survey,
     replica: &Node,
     planned: &[(&Node, &Node)],

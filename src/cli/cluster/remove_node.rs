@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::add_node::neediest_master;
+use super::add_node::master_with_fewest_replicas;
 use super::migrate::{self, MigrationOptions, Scope};
 use super::{Seed, join, lost_shard};
 use crate::admin::address::Address;
@@ -62,7 +62,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     for node in
         survey.nodes.iter().filter(stays).filter(|node| survey.master_of(node).is_some_and(|master| !stays(&master)))
     {
-        orphans.push((node, neediest_master(&survey, node, &orphans, &leaving)?));
+        orphans.push((node, master_with_fewest_replicas(&survey, node, &orphans, &leaving)?));
     }
     let mut plan: Vec<String> = moves.iter().map(ToString::to_string).collect();
     plan.extend(describe(&survey, &leaving, &orphans, arguments));

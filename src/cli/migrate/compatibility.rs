@@ -85,7 +85,7 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
 }
 
 /// Describes what is required to migrate this shard back to its old servers later.
-pub(super) fn needs_of_return(migration: &Migration<'_>, shard: &Shard) -> Vec<String> {
+pub(super) fn rollback_requirements(migration: &Migration<'_>, shard: &Shard) -> Vec<String> {
     let (old, Some(new)) = (&shard.master, shard.successor()) else { return Vec::new() };
     let ((product, release), info, mut needs) = (old.product(), &old.info, Vec::new());
     if product != "Russet" {

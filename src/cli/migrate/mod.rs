@@ -162,7 +162,7 @@ impl Migration<'_> {
             plan.push("save the changes in the configuration and ACL files of the old and new servers".to_owned());
         }
         let needs: BTreeSet<_> =
-            layout.shards.iter().flat_map(|shard| compatibility::needs_of_return(self, shard)).collect();
+            layout.shards.iter().flat_map(|shard| compatibility::rollback_requirements(self, shard)).collect();
         plan.extend(needs.iter().map(|need| format!("going back will need {need}")));
         if !layout.has_elections()
             && !arguments.no_switch

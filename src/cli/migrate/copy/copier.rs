@@ -11,7 +11,7 @@ use super::feed::{Feed, Readers};
 use super::headroom::Headroom;
 use super::lane::{Lane, Task};
 use super::progress::Name;
-use super::side::{Holding, Masters, key_count};
+use super::side::{MasterState, Masters, key_count};
 use super::{Job, TICK, functions};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result, bail};
@@ -113,7 +113,7 @@ impl Copier<'_> {
         while !self.job.controls.should_verify() && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
         {
             tokio::time::sleep(TICK).await;
-            self.keep_up(0).await?;
+            self.copy_pending_changes(0).await?;
             let gap = self.readers.lock().changes.gap;
             if let Some(cause) = gap {
                 note(&format!("Scanning again, because {cause}..."));
@@ -176,7 +176,7 @@ impl Copier<'_> {
                     scanned.difference = difference?.map(|key| describe(from, &key)).or(scanned.difference);
                     round = next?;
                     bar.inc(count);
-                    self.keep_up(deferred_bytes_max).await?;
+                    self.copy_pending_changes(deferred_bytes_max).await?;
                 }
             }
         }
@@ -187,7 +187,7 @@ impl Copier<'_> {
 
     /// Copies changed keys during a scan. They get at most half of the time, so that a large key that keeps changing
     /// cannot starve the scan.
-    async fn keep_up(&mut self, deferred_bytes_max: usize) -> Result<()> {
+    async fn copy_pending_changes(&mut self, deferred_bytes_max: usize) -> Result<()> {
         if self.poll_at <= Instant::now() {
             self.poll().await?;
         }
@@ -269,7 +269,7 @@ impl Copier<'_> {
             self.readers.lock().changes.writes += 1;
         }
         self.pairs.extend(job.scope.pairs(&sources));
-        job.polled_sources.replace(Holding::of(&sources));
+        job.polled_sources.replace(MasterState::of(&sources));
         (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
         let targets = job.target.refresh(&self.masters.target).await?;
         for (old, new) in self.masters.target.iter().zip(&targets) {

@@ -106,12 +106,12 @@ impl Feed {
 
     pub(super) fn describe(&self) -> String {
         const FOLLOW: &str = "copy changed keys again, as";
-        const BLIND: &str = "warning: later writes are not copied until the verification finds them";
+        const UNFOLLOWED_WARNING: &str = "warning: later writes are not copied until the verification finds them";
         match (self.method, self.notifications) {
             (Method::Replication, _) => {
                 format!("{FOLLOW} the replication stream names them; the source may take a snapshot for it")
             }
-            (Method::None, _) => BLIND.to_owned(),
+            (Method::None, _) => UNFOLLOWED_WARNING.to_owned(),
             (_, Notifications::On) => format!("{FOLLOW} keyspace notifications name them"),
             (_, Notifications::Off) => format!(
                 "{FOLLOW} keyspace notifications name them; set {DIRECTIVE} {ALL_EVENTS} on the source until the end"
@@ -119,7 +119,7 @@ impl Feed {
             (_, Notifications::Observed) => {
                 format!("{FOLLOW} keyspace notifications name them; check that the source has {DIRECTIVE} {ALL_EVENTS}")
             }
-            _ => format!("{BLIND}, unless the source has {DIRECTIVE} {ALL_EVENTS}"),
+            _ => format!("{UNFOLLOWED_WARNING}, unless the source has {DIRECTIVE} {ALL_EVENTS}"),
         }
     }
 

@@ -35,7 +35,7 @@ use controls::{Controls, interruption};
 use feed::Feed;
 use progress::Progress;
 use scope::Scope;
-use side::{Holding, Masters, Side};
+use side::{MasterState, Masters, Side};
 
 /// How many times the copy may restart without completing a scan.
 const RESTARTS_MAX: u32 = 10;
@@ -87,7 +87,7 @@ struct Job<'a> {
     /// The temporary keys on the target in which large values are being built, each with its database.
     temporary_keys: RefCell<BTreeSet<(u16, Vec<u8>)>>,
     /// The source's masters at the last poll.
-    polled_sources: RefCell<Vec<Holding>>,
+    polled_sources: RefCell<Vec<MasterState>>,
     /// The number of keys written, including repeated writes of the same key.
     copied_keys: Cell<u64>,
     restarts: Cell<u32>,
@@ -110,7 +110,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         throttle: Throttle::new(copy.rate),
         controls: Controls::new(),
         temporary_keys: RefCell::default(),
-        polled_sources: Holding::of(&masters.source).into(),
+        polled_sources: MasterState::of(&masters.source).into(),
         copied_keys: Cell::new(0),
         restarts: Cell::new(0),
     };
@@ -157,7 +157,7 @@ impl Job<'_> {
             }
             tokio::time::sleep(TICK * (1 << self.restarts.replace(self.restarts.get() + 1))).await;
             *masters = masters.find_again(&self.source, &self.target).await?;
-            Holding::require_kept(&self.polled_sources.borrow(), &masters.source)?;
+            MasterState::require_kept(&self.polled_sources.borrow(), &masters.source)?;
         }
     }
 }

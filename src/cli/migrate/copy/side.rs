@@ -29,7 +29,7 @@ pub(super) struct Masters {
 }
 
 /// The state of one master of the source when it was last queried.
-pub(super) struct Holding {
+pub(super) struct MasterState {
     run_id: String,
     slots: Box<SlotSet>,
     key_count: u64,
@@ -167,9 +167,9 @@ impl<'a> Side<'a> {
     }
 }
 
-impl Holding {
-    pub(super) fn of(masters: &[Node]) -> Vec<Holding> {
-        let holding = |Node { info, member, .. }: &Node| Holding {
+impl MasterState {
+    pub(super) fn of(masters: &[Node]) -> Vec<MasterState> {
+        let holding = |Node { info, member, .. }: &Node| MasterState {
             run_id: info.text("run_id").to_owned(),
             slots: member.slots.clone(),
             key_count: info.key_count(),
@@ -179,7 +179,7 @@ impl Holding {
 
     /// Fails if a source master has lost most of its keys in a restart or a failover, because the target may have their
     /// only copy.
-    pub(super) fn require_kept(before: &[Holding], masters: &[Node]) -> Result<()> {
+    pub(super) fn require_kept(before: &[MasterState], masters: &[Node]) -> Result<()> {
         for Node { address, info, member, .. } in masters {
             let mut replaced =
                 before.iter().filter(|old| old.slots == member.slots && old.run_id != info.text("run_id"));
