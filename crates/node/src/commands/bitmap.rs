@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::base::number::parse_i64;
-use crate::commands::store_nothing;
+use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
 use crate::server::context;
@@ -376,7 +376,7 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     let result = bitmap::combine(operation, &strings);
     let destination = cx.argv[2];
     if result.is_empty() {
-        store_nothing(cx, destination);
+        store_empty_result(cx, destination);
     } else {
         cx.db.set_value(destination, Type::String, bitmap::new_bytes(&result), KeepTtl::Clear);
         if let Some(mut entry) = cx.db.lookup_write(destination) {
@@ -393,12 +393,12 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
 struct FieldStep {
     field: Field,
     offset: u64,
-    verb: Verb,
+    operation: FieldOperation,
     overflow: Overflow,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verb {
+enum FieldOperation {
     Get,
     Set(i64),
     Increment(i64),
@@ -411,7 +411,7 @@ fn bitfield(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn bitfield_ro(cx: &mut DataContext<'_>) -> CommandResult {
     let steps = parse_steps(cx)?;
-    if steps.iter().any(|step| step.verb != Verb::Get) {
+    if steps.iter().any(|step| step.operation != FieldOperation::Get) {
         return Err(CommandError::err("BITFIELD_RO only supports the GET subcommand"));
     }
     run_steps(cx, &steps)
@@ -444,19 +444,22 @@ fn parse_steps(cx: &mut DataContext<'_>) -> Result<Vec<FieldStep>, CommandError>
             )
         })?;
         let offset = bit_offset(cx, args.required()?, Some(field.bits))?;
-        let verb = match word.as_slice() {
-            b"GET" => Verb::Get,
-            b"SET" => Verb::Set(args.integer()?),
-            _ => Verb::Increment(args.integer()?),
+        let operation = match word.as_slice() {
+            b"GET" => FieldOperation::Get,
+            b"SET" => FieldOperation::Set(args.integer()?),
+            _ => FieldOperation::Increment(args.integer()?),
         };
-        steps.push(FieldStep { field, offset, verb, overflow });
+        steps.push(FieldStep { field, offset, operation, overflow });
     }
     Ok(steps)
 }
 
 fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
     let key = cx.argv[1];
-    let last = steps.iter().filter(|step| step.verb != Verb::Get).map(|step| step.offset + u64::from(step.field.bits));
+    let last = steps
+        .iter()
+        .filter(|step| step.operation != FieldOperation::Get)
+        .map(|step| step.offset + u64::from(step.field.bits));
     let Some(last) = last.max() else {
         let bytes = string_of(cx.db.lookup_read(key))?;
         cx.reply.array(steps.len());
@@ -470,13 +473,13 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
     change(cx, key, exists, len, |bytes| {
         for step in steps {
             let old = step.field.read(bytes, step.offset);
-            let (result, new) = match step.verb {
-                Verb::Get => (Some(old), None),
-                Verb::Set(value) => {
+            let (result, new) = match step.operation {
+                FieldOperation::Get => (Some(old), None),
+                FieldOperation::Set(value) => {
                     let new = step.field.fit(value, step.overflow);
                     (new.map(|_| old), new)
                 }
-                Verb::Increment(by) => {
+                FieldOperation::Increment(by) => {
                     let new = step.field.add(old, by, step.overflow);
                     (new, new)
                 }

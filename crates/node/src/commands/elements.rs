@@ -41,7 +41,7 @@ pub(super) struct ScanOptions<'a> {
     /// The glob pattern of the MATCH option.
     pub pattern: Option<&'a [u8]>,
     /// Whether only the fields or members are returned (HSCAN NOVALUES, ZSCAN NOSCORES).
-    pub alone: bool,
+    pub names_only: bool,
 }
 
 /// Parses the cursor of a scan.
@@ -52,7 +52,7 @@ pub(super) fn scan_cursor(arg: &[u8]) -> Result<u64, CommandError> {
 impl<'a> ScanOptions<'a> {
     /// Parses the options, which start at argument 3.
     pub fn parse(argv: &'a [&'a [u8]], group: Group) -> Result<ScanOptions<'a>, CommandError> {
-        let mut options = ScanOptions { count: 10, pattern: None, alone: false };
+        let mut options = ScanOptions { count: 10, pattern: None, names_only: false };
         let mut args = Args::new(argv, 3);
         while args.left() > 0 {
             if args.left() > 1 && args.take_word("COUNT") {
@@ -67,9 +67,9 @@ impl<'a> ScanOptions<'a> {
                 if group != Group::Hash {
                     return Err(CommandError::err("NOVALUES option can only be used in HSCAN"));
                 }
-                options.alone = true;
+                options.names_only = true;
             } else if group == Group::SortedSet && args.take_word("NOSCORES") {
-                options.alone = true;
+                options.names_only = true;
             } else {
                 return Err(CommandError::Syntax);
             }
@@ -78,7 +78,7 @@ impl<'a> ScanOptions<'a> {
     }
 
     /// Whether an element with this text matches the MATCH pattern.
-    pub fn wants(&self, text: &[u8]) -> bool {
+    pub fn matches_pattern(&self, text: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::is_match(pattern, text, Case::Sensitive))
     }
 }
@@ -103,7 +103,7 @@ pub(super) enum RandomCount {
 }
 
 /// The error for `i64::MIN`, which cannot be negated.
-pub(super) fn beyond_negation() -> CommandError {
+pub(super) fn negation_overflow() -> CommandError {
     CommandError::err(format!("value is out of range, value must between {} and {}", -i64::MAX, i64::MAX))
 }
 
@@ -128,14 +128,14 @@ pub(super) fn random_options(argv: &[&[u8]], word: &str) -> Result<(Option<Rando
 pub(super) fn random_count(arg: &[u8]) -> Result<RandomCount, CommandError> {
     let count = integer(arg)?;
     if count == i64::MIN {
-        return Err(beyond_negation());
+        return Err(negation_overflow());
     }
     let size = count.unsigned_abs() as usize;
     Ok(if count < 0 { RandomCount::Repeating(size) } else { RandomCount::Distinct(size) })
 }
 
 /// Writes the reply of a random-element command for a missing key.
-pub(super) fn reply_nothing(reply: &mut Reply<'_>, count: Option<RandomCount>) {
+pub(super) fn reply_missing_key(reply: &mut Reply<'_>, count: Option<RandomCount>) {
     if count.is_some() { reply.array(0) } else { reply.null() }
 }
 

@@ -391,15 +391,15 @@ fn geoadd(cx: &mut DataContext<'_>) -> CommandResult {
         *flag = true;
         at += 1;
     }
-    let places = &argv[at..];
-    if places.is_empty() || !places.len().is_multiple_of(3) || (flags.nx && flags.xx) {
+    let locations = &argv[at..];
+    if locations.is_empty() || !locations.len().is_multiple_of(3) || (flags.nx && flags.xx) {
         return Err(CommandError::Syntax);
     }
-    let mut scores = Vec::with_capacity(places.len() / 3);
-    for place in places.chunks_exact(3) {
-        scores.push(parse_point(place[0], place[1])?.score().to_string());
+    let mut scores = Vec::with_capacity(locations.len() / 3);
+    for location in locations.chunks_exact(3) {
+        scores.push(parse_point(location[0], location[1])?.score().to_string());
     }
-    let members = places.chunks_exact(3).map(|place| place[2]);
+    let members = locations.chunks_exact(3).map(|location| location[2]);
     let pairs: Vec<&[u8]> = scores.iter().zip(members).flat_map(|(score, member)| [score.as_bytes(), member]).collect();
     let dirty = cx.db.keyspace().dirty;
     let outcome = add(cx, flags, &pairs, context::float)?;
@@ -461,7 +461,7 @@ enum Origin {
     Point(Point),
     Member(Point),
     /// A member of a missing key, which gives an empty result.
-    Nowhere,
+    MissingKey,
 }
 
 /// The command variant, which determines the accepted options.
@@ -493,7 +493,7 @@ struct Search<'a> {
 }
 
 /// A search result.
-struct Found {
+struct SearchResult {
     member: Vec<u8>,
     score: f64,
     point: Point,
@@ -527,9 +527,9 @@ fn parse_box(args: &mut Args<'_>) -> Result<(Shape, f64), CommandError> {
 }
 
 /// The coordinates of a member. If the key exists, the member must exist too.
-fn member_place(zset: Option<ZsetRef<'_>>, member: &[u8]) -> Result<Origin, CommandError> {
+fn member_origin(zset: Option<ZsetRef<'_>>, member: &[u8]) -> Result<Origin, CommandError> {
     if zset.is_none() {
-        return Ok(Origin::Nowhere);
+        return Ok(Origin::MissingKey);
     }
     let point = point_of(zset, member).ok_or(CommandError::err("could not decode requested zset member"))?;
     Ok(Origin::Member(point))
@@ -585,7 +585,7 @@ impl<'a> Search<'a> {
             } else if form == Form::SearchStore && args.take_word("STOREDIST") {
                 self.store_dist = true;
             } else if is_search && self.from.is_none() && args.left() > 1 && args.take_word("FROMMEMBER") {
-                self.from = Some(member_place(zset, args.required()?)?);
+                self.from = Some(member_origin(zset, args.required()?)?);
             } else if is_search && self.from.is_none() && args.left() > 2 && args.take_word("FROMLONLAT") {
                 self.from = Some(Origin::Point(parse_point(args.required()?, args.required()?)?));
             } else if is_search && self.shape.is_none() && args.left() > 2 && args.take_word("BYRADIUS") {
@@ -625,7 +625,7 @@ impl<'a> Search<'a> {
     }
 
     /// The members within the shape, in the requested order.
-    fn run(&self, zset: ZsetRef<'_>) -> Vec<Found> {
+    fn run(&self, zset: ZsetRef<'_>) -> Vec<SearchResult> {
         let (Some(Origin::Point(centre) | Origin::Member(centre)), Some(shape)) = (self.from, self.shape) else {
             return Vec::new();
         };
@@ -641,12 +641,12 @@ impl<'a> Search<'a> {
                 let point = Point::from_score(score);
                 if let Some(distance) = shape.distance_within(centre, point) {
                     let member = member.as_bytes(&mut digits).to_vec();
-                    found.push(Found { member, score, point, distance: distance / self.unit });
+                    found.push(SearchResult { member, score, point, distance: distance / self.unit });
                 }
             }
         }
         if let Some(direction) = self.sort {
-            let order = |a: &Found, b: &Found| match direction {
+            let order = |a: &SearchResult, b: &SearchResult| match direction {
                 Direction::Forward => a.distance.total_cmp(&b.distance),
                 Direction::Backward => b.distance.total_cmp(&a.distance),
             };
@@ -662,22 +662,22 @@ impl<'a> Search<'a> {
         found
     }
 
-    fn reply(&self, cx: &mut DataContext<'_>, found: &[Found]) {
+    fn reply(&self, cx: &mut DataContext<'_>, found: &[SearchResult]) {
         let parts = 1 + [self.with_dist, self.with_hash, self.with_coord].into_iter().filter(|&with| with).count();
         cx.reply.array(found.len());
-        for place in found {
+        for location in found {
             if parts > 1 {
                 cx.reply.array(parts);
             }
-            cx.reply.bulk(&place.member);
+            cx.reply.bulk(&location.member);
             if self.with_dist {
-                reply_distance(cx, place.distance);
+                reply_distance(cx, location.distance);
             }
             if self.with_hash {
-                cx.reply.int(place.score as i64);
+                cx.reply.int(location.score as i64);
             }
             if self.with_coord {
-                reply_point(cx, place.point);
+                reply_point(cx, location.point);
             }
         }
     }
@@ -690,8 +690,9 @@ fn finish(cx: &mut DataContext<'_>, search: &Search<'_>, key: &[u8], event: &'st
         search.reply(cx, &found);
         return Ok(Outcome::Done);
     };
-    let score = |place: &Found| if search.store_dist { place.distance } else { place.score };
-    let mut members: Vec<(f64, &[u8])> = found.iter().map(|place| (score(place), place.member.as_slice())).collect();
+    let score = |location: &SearchResult| if search.store_dist { location.distance } else { location.score };
+    let mut members: Vec<(f64, &[u8])> =
+        found.iter().map(|location| (score(location), location.member.as_slice())).collect();
     members.sort_unstable_by(|a, b| compare(*a, *b));
     store_sorted(cx, destination, &members, event);
     cx.reply.int(members.len() as i64);
@@ -703,14 +704,14 @@ fn radius(cx: &mut DataContext<'_>, form: Form, is_by_member: bool) -> CommandRe
     let zset = lookup(&mut cx.db, key)?;
     let mut search = Search::new();
     search.from = Some(match is_by_member {
-        true => member_place(zset, argv[2])?,
+        true => member_origin(zset, argv[2])?,
         false => Origin::Point(parse_point(argv[2], argv[3])?),
     });
     let radius_at = if is_by_member { 3 } else { 4 };
     let mut args = Args::new(argv, radius_at);
     // If the key does not exist, the radius is not validated.
-    let is_nowhere = matches!(search.from, Some(Origin::Nowhere));
-    search.set_shape(if is_nowhere { (Shape::Circle(0.0), 1.0) } else { parse_circle(&mut args)? });
+    let is_key_missing = matches!(search.from, Some(Origin::MissingKey));
+    search.set_shape(if is_key_missing { (Shape::Circle(0.0), 1.0) } else { parse_circle(&mut args)? });
     search.parse(Args::new(argv, radius_at + 2), zset, form, argv[0])?;
     finish(cx, &search, key, "georadiusstore")
 }

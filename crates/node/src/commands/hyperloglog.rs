@@ -100,11 +100,11 @@ const PFSELFTEST: Command = Command {
     handler: Handler::Data(pfselftest),
 };
 
-const NOT_ONE: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
+const NOT_A_HYPERLOGLOG: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
 
-fn refusal(invalid: Invalid) -> CommandError {
+fn invalid_error(invalid: Invalid) -> CommandError {
     CommandError::coded(match invalid {
-        Invalid::NotHyperLogLog => NOT_ONE,
+        Invalid::NotHyperLogLog => NOT_A_HYPERLOGLOG,
         Invalid::Corrupted => "INVALIDOBJ Corrupted HLL object detected",
     })
 }
@@ -115,7 +115,7 @@ fn read(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Command
 }
 
 /// Like `read`, for a key that is about to be changed.
-fn read_to_change(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
+fn read_before_write(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
     bytes_of(cx.db.lookup_before_write(key))
 }
 
@@ -125,7 +125,7 @@ fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Vec<u8>>, CommandError
         return Err(CommandError::WrongType);
     }
     let bytes = string::bytes(entry).into_owned();
-    hll::layout(&bytes).map_err(refusal)?;
+    hll::layout(&bytes).map_err(invalid_error)?;
     Ok(Some(bytes))
 }
 
@@ -144,7 +144,7 @@ fn sparse_max(cx: &DataContext<'_>) -> usize {
 fn pfadd(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let sparse_max = sparse_max(cx);
-    let found = read_to_change(cx, key)?;
+    let found = read_before_write(cx, key)?;
     let mut changed = found.is_none();
     let mut bytes = found.unwrap_or_else(hll::new);
     if hll::layout(&bytes) == Ok(Layout::Dense) {
@@ -152,7 +152,7 @@ fn pfadd(cx: &mut DataContext<'_>) -> CommandResult {
     } else {
         for element in &cx.argv[2..] {
             let (index, value) = hll::register_of(element);
-            changed |= hll::raise(&mut bytes, index, value, sparse_max).map_err(refusal)?;
+            changed |= hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
         }
         if changed {
             hll::invalidate_cache(&mut bytes);
@@ -195,7 +195,7 @@ fn pfcount(cx: &mut DataContext<'_>) -> CommandResult {
             cx.reply.int(cardinality as i64);
             return Ok(Outcome::Done);
         }
-        let cardinality = hll::estimate(&hll::registers(&bytes).map_err(refusal)?);
+        let cardinality = hll::estimate(&hll::registers(&bytes).map_err(invalid_error)?);
         // Caching the cardinality changes the value, so the command is propagated like a write.
         if let Some(mut entry) = cx.db.lookup_write(key) {
             bitmap::change_bytes(&mut entry, 0, |bytes| hll::set_cached(bytes, cardinality));
@@ -216,7 +216,7 @@ fn union_of(cx: &mut DataContext<'_>, keys: &[&[u8]]) -> Result<(Vec<u8>, bool),
     for key in keys {
         let Some(bytes) = read(cx, key)? else { continue };
         dense |= hll::layout(&bytes) == Ok(Layout::Dense);
-        let registers = hll::registers(&bytes).map_err(refusal)?;
+        let registers = hll::registers(&bytes).map_err(invalid_error)?;
         union.iter_mut().zip(registers).for_each(|(most, value)| *most = value.max(*most));
     }
     Ok((union, dense))
@@ -226,12 +226,12 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let sparse_max = sparse_max(cx);
     let (union, dense) = union_of(cx, &cx.argv[1..])?;
-    let mut bytes = read_to_change(cx, key)?.unwrap_or_else(hll::new);
+    let mut bytes = read_before_write(cx, key)?.unwrap_or_else(hll::new);
     if dense {
-        hll::to_dense(&mut bytes).map_err(refusal)?;
+        hll::to_dense(&mut bytes).map_err(invalid_error)?;
     }
     for (index, &value) in union.iter().enumerate().filter(|(_, value)| **value > 0) {
-        hll::raise(&mut bytes, index, value, sparse_max).map_err(refusal)?;
+        hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
     }
     hll::invalidate_cache(&mut bytes);
     store(cx, key, &bytes);
@@ -244,16 +244,16 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
     let (word, key) = (cx.argv[1].to_ascii_lowercase(), cx.argv[2]);
-    let Some(mut bytes) = read_to_change(cx, key)? else {
+    let Some(mut bytes) = read_before_write(cx, key)? else {
         return Err(CommandError::err("The specified key does not exist"));
     };
     if cx.argv.len() != 3 {
         return Err(CommandError::err("Wrong number of arguments for the given subcommand"));
     }
-    let layout = hll::layout(&bytes).map_err(refusal)?;
+    let layout = hll::layout(&bytes).map_err(invalid_error)?;
     match word.as_slice() {
         b"getreg" | b"todense" => {
-            hll::to_dense(&mut bytes).map_err(refusal)?;
+            hll::to_dense(&mut bytes).map_err(invalid_error)?;
             if layout == Layout::Sparse {
                 store(cx, key, &bytes);
                 cx.db.modified(key);
@@ -261,13 +261,13 @@ fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
             if word == b"todense" {
                 cx.reply.int(i64::from(layout == Layout::Sparse));
             } else {
-                let registers = hll::registers(&bytes).map_err(refusal)?;
+                let registers = hll::registers(&bytes).map_err(invalid_error)?;
                 cx.reply.array(registers.len());
                 registers.iter().for_each(|&value| cx.reply.int(i64::from(value)));
             }
         }
         b"decode" if layout == Layout::Sparse => {
-            let text = hll::describe_sparse(&bytes).map_err(refusal)?;
+            let text = hll::describe_sparse(&bytes).map_err(invalid_error)?;
             cx.reply.bulk(text.as_bytes());
         }
         b"decode" => return Err(CommandError::err("HLL encoding is not sparse")),
@@ -283,18 +283,19 @@ fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
 /// Adds the same numbers to a sparse and a dense HyperLogLog, and compares registers and estimates.
 fn pfselftest(cx: &mut DataContext<'_>) -> CommandResult {
     let (mut sparse, mut dense) = (hll::new(), hll::new());
-    hll::to_dense(&mut dense).map_err(refusal)?;
+    hll::to_dense(&mut dense).map_err(invalid_error)?;
     for n in 1..=20_000u32 {
         let (index, value) = hll::register_of(&n.to_le_bytes());
-        let raised = hll::raise(&mut sparse, index, value, usize::MAX).map_err(refusal)?;
+        let raised = hll::raise(&mut sparse, index, value, usize::MAX).map_err(invalid_error)?;
         if raised != hll::raise_dense(&mut dense, index, value) {
             return Err(CommandError::err("TESTFAILED sparse and dense registers differ"));
         }
         if n.is_power_of_two() || n % 5000 == 0 {
-            let registers = hll::registers(&dense).map_err(refusal)?;
+            let registers = hll::registers(&dense).map_err(invalid_error)?;
             let error = (hll::estimate(&registers) as f64 - f64::from(n)).abs();
             // Four times the standard error of 0.81 %.
-            if registers != hll::registers(&sparse).map_err(refusal)? || error > (0.0325 * f64::from(n)).max(2.0) {
+            if registers != hll::registers(&sparse).map_err(invalid_error)? || error > (0.0325 * f64::from(n)).max(2.0)
+            {
                 return Err(CommandError::err("TESTFAILED Too big error"));
             }
         }

@@ -99,7 +99,7 @@ pub fn of_sentinel() -> impl Iterator<Item = &'static Command> {
 }
 
 /// Completes a storing command whose result is empty, by deleting the key `destination`.
-fn store_nothing(cx: &mut DataContext<'_>, destination: &[u8]) {
+fn store_empty_result(cx: &mut DataContext<'_>, destination: &[u8]) {
     if cx.db.exists(destination) && cx.db.delete(destination) {
         cx.db.modified(destination);
         cx.db.notify(Notify::GENERIC, "del", destination);

@@ -21,13 +21,13 @@ pub const COMMANDS: &[Command] = &[Command {
         complexity: "Depends on subcommand.",
         summary: "Groups the subcommands that the proxy port sends to masters.",
         flags: Flags::NONE,
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Container(&[BEGIN, END, HELLO, KEYSPACE, LOAD, RESUME, SCAN]),
 }];
 
 const INTERNAL: Flags = Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::NO_MULTI);
-const PART: CommandInfo = CommandInfo {
+const SUBCOMMAND: CommandInfo = CommandInfo {
     since: "8.10.0",
     group: Group::Cluster,
     complexity: "O(1)",
@@ -48,7 +48,7 @@ const HELLO: Command = Command {
             integer("database"),
             string("option").optional().multiple(),
         ],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(hello),
 };
@@ -107,7 +107,7 @@ const BEGIN: Command = Command {
         arity: Arity::Exactly(4),
         summary: "Names the slot of the following commands, and the condition for their execution.",
         arguments: &[integer("slot"), string("condition")],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(begin),
 };
@@ -120,7 +120,7 @@ fn begin(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 const END: Command = Command {
-    info: CommandInfo { name: "end", arity: Arity::Exactly(2), summary: "Ends the scope of BEGIN.", ..PART },
+    info: CommandInfo { name: "end", arity: Arity::Exactly(2), summary: "Ends the scope of BEGIN.", ..SUBCOMMAND },
     handler: Handler::Server(|cx| change_guard(cx, |guard| guard.scope = None)),
 };
 
@@ -130,7 +130,7 @@ const RESUME: Command = Command {
         arity: Arity::Exactly(3),
         summary: "Accepts requests for a slot again after a refusal.",
         arguments: &[integer("slot")],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
         let slot = parse_slot(cx.argv[2])?;
@@ -144,7 +144,7 @@ const KEYSPACE: Command = Command {
         arity: Arity::Exactly(2),
         complexity: "O(N) where N is the number of databases",
         summary: "Reports this node's share of INFO keyspace.",
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
         cx.reply.bulk(proxy::keyspace_lines(cx.server).as_bytes());
@@ -160,7 +160,7 @@ const LOAD: Command = Command {
         summary: "Caches a script for a following EVALSHA.",
         flags: INTERNAL.or(Flags::LOADING).or(Flags::STALE),
         arguments: &[string("script")],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
         let sha = compile(&mut cx.server.scripting, cx.server.memory.process_limit, cx.argv[2], Stay::ForNow)?;
@@ -176,7 +176,7 @@ const SCAN: Command = Command {
         summary: "Continues a SCAN of the whole cluster in this node's slots.",
         flags: INTERNAL.or(Flags::READONLY),
         arguments: &[integer("cursor"), string("option").optional().multiple()],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
         require(cx, "scan", &cx.argv[1..])?;

@@ -367,7 +367,7 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
         if let Some(index) = cx.server.clients.index_of(cx.client) {
             cx.server.proxy.unsubscribe(index, kind, name);
         }
-        let total = forget(&mut cx.server.clients, &mut cx.server.pubsub, cx.client, kind, name);
+        let total = remove_subscription(&mut cx.server.clients, &mut cx.server.pubsub, cx.client, kind, name);
         confirm(cx, label, Some(name), total);
     }
     if named.is_empty() {
@@ -378,7 +378,7 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
 }
 
 /// Removes one subscription. Returns the client's remaining subscription count for this kind.
-fn forget(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId, kind: Kind, name: &[u8]) -> usize {
+fn remove_subscription(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId, kind: Kind, name: &[u8]) -> usize {
     pubsub.unsubscribe(kind, name, id.0);
     let Some(client) = clients.get_mut(id) else { return 0 };
     let Some(subscriptions) = &mut client.subscriptions else { return 0 };
@@ -398,7 +398,7 @@ pub(super) fn unsubscribe_from_all(clients: &mut Clients, pubsub: &mut Pubsub, i
         let names: Vec<Vec<u8>> =
             client.subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect();
         names.iter().for_each(|name| {
-            forget(clients, pubsub, id, kind, name);
+            remove_subscription(clients, pubsub, id, kind, name);
         });
     }
 }

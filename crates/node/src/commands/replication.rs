@@ -247,7 +247,7 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
                     value,
                 ) => {}
             b"ack-for" => return Err(CommandError::err("No replica has this stream token")),
-            _ => note_option(cx, &name, value)?,
+            _ => record_option(cx, &name, value)?,
         }
     }
     if is_replica {
@@ -275,7 +275,7 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
 }
 
 /// Records a REPLCONF option that a replica sends before it requests a sync.
-fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
+fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
     let now = cx.now.mono;
     let replica = cx.server.replication.replicas.of(cx.client.0, now);
     match name {

@@ -27,7 +27,7 @@ impl Node {
     /// `Action::Close` follows.
     pub fn end_input(&mut self, id: ClientId) -> bool {
         let Some(index) = self.server.clients.index_of(id) else { return true };
-        self.note_eof(index);
+        self.record_eof(index);
         let is_idle = self.server.clients.at(index).is_some_and(|client| {
             client.out.is_empty() && client.bytes_in_flight == 0 && !client.flags.has(ClientFlags::CLOSING)
         });
@@ -53,7 +53,7 @@ impl Node {
         }
         client.flags = client.flags.or(ClientFlags::DETACHED).or(ClientFlags::REPLY_OFF);
         backpressure::note_output_sent(&mut self.server, index);
-        self.note_eof(index);
+        self.record_eof(index);
     }
 
     /// Removes the client of a closed connection.
@@ -107,7 +107,7 @@ impl Node {
     pub(super) fn discard_if_abandoned(&mut self, index: ClientIndex) {
         let Some(client) = self.server.clients.get_at(index) else { return };
         let (id, user) = (client.id, client.user_index);
-        if self.server.overload.users.is_newest_first(user, self.server.now.mono) && self.has_left_reads(index) {
+        if self.server.overload.users.is_newest_first(user, self.server.now.mono) && self.has_abandoned_reads(index) {
             self.server.stats.overload_disconnections += 1;
             self.server.close_client(id, true);
         }
@@ -131,7 +131,7 @@ impl Node {
         }
     }
 
-    fn note_eof(&mut self, index: ClientIndex) {
+    fn record_eof(&mut self, index: ClientIndex) {
         let Some(client) = self.server.clients.at(index).filter(|client| !client.flags.has(ClientFlags::EOF)) else {
             return;
         };
@@ -141,7 +141,7 @@ impl Node {
         }
         let Some(ticket) = client.ticket() else { return };
         let has_waited = self.scheduler.previous_turn.since(client.last_interaction) >= TIMEOUT_US_MIN;
-        if has_waited && self.has_left_reads(index) {
+        if has_waited && self.has_abandoned_reads(index) {
             self.server.overload.users.note_abandoned(ticket.user, self.server.now.mono);
         }
         self.discard_if_abandoned(index);
@@ -150,7 +150,7 @@ impl Node {
 
     /// Whether the client has closed its side of the connection under overload, and all its waiting requests are read
     /// commands.
-    fn has_left_reads(&mut self, index: ClientIndex) -> bool {
+    fn has_abandoned_reads(&mut self, index: ClientIndex) -> bool {
         let server = &self.server;
         let Some(client) = server.clients.get_at(index) else { return false };
         let is_user_overloaded = client.flags.has(ClientFlags::RATE_LIMITED)

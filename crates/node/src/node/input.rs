@@ -32,8 +32,8 @@ const ANONYMOUS_QUERY_MAX: usize = 1 << 20;
 const SOURCE_BULK_MAX: i64 = 1 << 36;
 /// Above this many bytes of pending output, the output limit is checked after each request, and a client that has never
 /// authenticated is disconnected.
-const OUTPUT_WATCH: usize = 64 * 1024;
-/// Above `OUTPUT_WATCH`, the reply budget is checked each time the output grows by this many bytes.
+const OUTPUT_WATCH_BYTES: usize = 64 * 1024;
+/// Above `OUTPUT_WATCH_BYTES`, the reply budget is checked each time the output grows by this many bytes.
 const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
 /// The time slice for one client's requests, in microseconds. The rest of its pipeline continues after the other
 /// clients have been served.
@@ -83,7 +83,7 @@ enum Used {
     /// A long argument follows. Its request begins at `start`, the argument at `data`; the argument has `len` bytes.
     Big { start: usize, data: usize, len: usize },
     /// The bytes are not a valid request.
-    Broken(ProtocolError),
+    Invalid(ProtocolError),
 }
 
 impl Node {
@@ -110,12 +110,12 @@ impl Node {
             let mut parser = std::mem::take(&mut self.batch.parser);
             parser.reset();
             let used = self.execute_all(index, bytes, 0, &mut parser);
-            self.keep_rest(index, bytes, parser, used);
+            self.buffer_remainder(index, bytes, parser, used);
             self.finish_input(index);
         } else {
             let is_stopped = client.flags.has(stopped());
             client.partial.get_or_insert_default().append(bytes, is_stopped);
-            self.execute_kept(index);
+            self.execute_buffered(index);
         }
     }
 
@@ -143,7 +143,7 @@ impl Node {
                 if let Used::Until(done) = used {
                     used = self.execute_all(index, buf, done, &mut parser);
                 }
-                self.keep_rest(index, buf, parser, used);
+                self.buffer_remainder(index, buf, parser, used);
             }
         }
         self.finish_input(index);
@@ -280,11 +280,11 @@ impl Node {
             client.flags = client.flags.or(ClientFlags::INPUT_LEFT);
             return self.finish_input(index);
         }
-        self.execute_kept(index);
+        self.execute_buffered(index);
     }
 
     /// Executes a client's buffered input for one time slice.
-    pub(super) fn execute_kept(&mut self, index: ClientIndex) {
+    pub(super) fn execute_buffered(&mut self, index: ClientIndex) {
         // Account for the input buffer first, so that eviction does not count it as data while it is moved out of the
         // client.
         self.server.clients.recount(index);
@@ -293,16 +293,16 @@ impl Node {
             && let Some(partial) = client.partial.take()
         {
             self.begin_slice(partial.buf.len() - partial.done);
-            self.use_partial(index, partial);
+            self.drain_partial(index, partial);
         }
         self.finish_input(index);
     }
 
     /// Executes the complete requests in a client's buffered input, and keeps the rest.
-    fn use_partial(&mut self, index: ClientIndex, mut partial: Box<Partial>) {
+    fn drain_partial(&mut self, index: ClientIndex, mut partial: Box<Partial>) {
         loop {
             if partial.big.is_some() {
-                return self.put_back(index, partial);
+                return self.restore_partial(index, partial);
             }
             if partial.parser.is_complete() {
                 // A request with long arguments is complete.
@@ -314,7 +314,7 @@ impl Node {
             if partial.bigs.is_empty() {
                 let Partial { buf, done, parser, .. } = &mut *partial;
                 let used = self.execute_all(index, buf, *done, parser);
-                return self.keep_rest_of(index, partial, used);
+                return self.retain_remainder(index, partial, used);
             }
             match partial.parser.parse(&partial.buf, self.limits(index)) {
                 Ok(Status::Complete { .. }) => {}
@@ -322,13 +322,13 @@ impl Node {
                     partial.big = Some(Incoming::new(&partial.buf[consumed..], len + 2));
                     partial.buf.truncate(consumed);
                 }
-                Ok(_) => return self.put_back(index, partial),
+                Ok(_) => return self.restore_partial(index, partial),
                 Err(error) => return self.protocol_error(index, &error),
             }
         }
     }
 
-    fn put_back(&mut self, index: ClientIndex, partial: Box<Partial>) {
+    fn restore_partial(&mut self, index: ClientIndex, partial: Box<Partial>) {
         if let Some(client) = self.server.clients.at(index) {
             client.partial = Some(partial);
         }
@@ -423,7 +423,7 @@ impl Node {
                     return Used::Big { start: pos, data: pos + consumed, len };
                 }
                 Some(Ok(Status::Complete { .. })) => unreachable!("complete requests are in the batch"),
-                Some(Err(error)) => return Used::Broken(error),
+                Some(Err(error)) => return Used::Invalid(error),
             }
             debug_assert!(pos > begin);
             if self.server.host.mono_us() >= self.batch.slice_end_us && self.end_slice(&buf[pos..]) {
@@ -480,7 +480,8 @@ impl Node {
     /// Called after each request. Must the client stop, because of the output that it has not read?
     #[inline(always)]
     fn must_stop_for_output(&mut self, index: ClientIndex) -> bool {
-        self.server.clients.at(index).is_some_and(|client| client.out.len() > OUTPUT_WATCH) && self.limit_output(index)
+        self.server.clients.at(index).is_some_and(|client| client.out.len() > OUTPUT_WATCH_BYTES)
+            && self.limit_output(index)
     }
 
     #[inline(never)]
@@ -532,11 +533,11 @@ impl Node {
     }
 
     /// Keeps the part of newly read bytes that could not be executed yet.
-    fn keep_rest(&mut self, index: ClientIndex, buf: &[u8], parser: Parser, used: Used) {
+    fn buffer_remainder(&mut self, index: ClientIndex, buf: &[u8], parser: Parser, used: Used) {
         let done = match used {
             Used::Until(done) | Used::Stopped(done) | Used::Later(done) => done,
             Used::Big { start, .. } => start,
-            Used::Broken(error) => return self.protocol_error(index, &error),
+            Used::Invalid(error) => return self.protocol_error(index, &error),
         };
         if done == buf.len() {
             self.batch.parser = parser;
@@ -548,11 +549,11 @@ impl Node {
         };
         let rest = Box::new(Partial { buf: buf[done..end].to_vec(), parser, big, ..Partial::default() });
         let used = if let Used::Later(_) = used { Used::Later(0) } else { Used::Until(0) };
-        self.keep_rest_of(index, rest, used);
+        self.retain_remainder(index, rest, used);
     }
 
     /// Keeps the part of a client's buffered input that could not be executed yet.
-    fn keep_rest_of(&mut self, index: ClientIndex, mut partial: Box<Partial>, mut used: Used) {
+    fn retain_remainder(&mut self, index: ClientIndex, mut partial: Box<Partial>, mut used: Used) {
         let has_backlog = !partial.backlog.is_empty();
         match used {
             // A long argument stays in the buffer if its rest is already in the backlog.
@@ -581,7 +582,7 @@ impl Node {
                 partial.done = 0;
                 partial.big = Some(big);
             }
-            Used::Broken(error) => return self.protocol_error(index, &error),
+            Used::Invalid(error) => return self.protocol_error(index, &error),
         }
         let Some(client) = self.server.clients.at(index) else { return };
         if client.flags.has(ClientFlags::CLOSING) {
@@ -635,14 +636,14 @@ impl Node {
         client.net_input_bytes += count as u64;
         client.last_interaction = self.server.now.mono;
         self.server.stats.total_net_input_bytes += count as u64;
-        if count > 0 && self.keep_query_limit(index) {
-            self.big_complete(index);
+        if count > 0 && self.enforce_query_limit(index) {
+            self.resume_if_big_complete(index);
             self.finish_input(index);
         }
     }
 
     /// If the long argument is complete, continues with its request.
-    fn big_complete(&mut self, index: ClientIndex) {
+    fn resume_if_big_complete(&mut self, index: ClientIndex) {
         let Some(client) = self.server.clients.at(index) else { return };
         let Some(partial) = client.partial.as_mut() else { return };
         let Some(big) = partial.big.take_if(|big| big.missing() == 0) else { return };
@@ -676,7 +677,7 @@ impl Node {
         };
         if flow == Flow::Postpone {
             self.mark_paused(client_index);
-            self.put_back(client_index, partial);
+            self.restore_partial(client_index, partial);
             return None;
         }
         let must_stop = flow != Flow::Next || self.must_stop_for_output(client_index);
@@ -688,7 +689,7 @@ impl Node {
         if !must_stop {
             return Some(rest);
         }
-        self.put_back(client_index, rest);
+        self.restore_partial(client_index, rest);
         None
     }
 
@@ -720,7 +721,7 @@ impl Node {
                 wake::unblock_client(server, id, None);
             }
         }
-        self.keep_query_limit(index);
+        self.enforce_query_limit(index);
         let server = &mut self.server;
         if server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0 || query > 0 {
             memory::count_sender(server, index);
@@ -738,7 +739,7 @@ impl Node {
 impl Node {
     /// Closes a client whose unexecuted input exceeds `client-query-buffer-limit`. Returns false if it closed the
     /// client.
-    fn keep_query_limit(&mut self, index: ClientIndex) -> bool {
+    fn enforce_query_limit(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.server;
         let Some(client) = server.clients.at(index) else { return false };
         let query = client.query_bytes();

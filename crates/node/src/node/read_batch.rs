@@ -160,6 +160,6 @@ pub(super) fn widen(range: &Range<u32>) -> Range<usize> {
 /// only wastes a prefetch.
 #[cold]
 pub(super) fn first_key(name: &[u8]) -> usize {
-    const RUNNERS: [&[u8]; 6] = [b"eval", b"evalsha", b"fcall", b"eval_ro", b"evalsha_ro", b"fcall_ro"];
-    if RUNNERS.iter().any(|runner| name.eq_ignore_ascii_case(runner)) { 3 } else { 1 }
+    const SCRIPT_COMMANDS: [&[u8]; 6] = [b"eval", b"evalsha", b"fcall", b"eval_ro", b"evalsha_ro", b"fcall_ro"];
+    if SCRIPT_COMMANDS.iter().any(|command| name.eq_ignore_ascii_case(command)) { 3 } else { 1 }
 }

@@ -310,7 +310,7 @@ impl Node {
         self.scheduler.serving = Some(index);
         if client.flags.has(ClientFlags::INPUT_LEFT) {
             client.flags = client.flags.without(ClientFlags::INPUT_LEFT);
-            self.execute_kept(index);
+            self.execute_buffered(index);
         } else if let Some(read) = client.pop_queued() {
             self.execute_input(index, &read);
         }

@@ -58,7 +58,7 @@ pub(super) const ARGREP: Command = Command {
 const PREDICATES_MAX: usize = 250;
 
 /// A predicate as given in the request.
-enum Asked<'a> {
+enum RawPredicate<'a> {
     Exact(&'a [u8]),
     Match(&'a [u8]),
     Glob(&'a [u8]),
@@ -100,13 +100,13 @@ impl<'a> Query<'a> {
                 query.limit = parse_limit(args.required()?)?;
             } else {
                 let predicate = if args.take_word("EXACT") {
-                    Asked::Exact(args.required()?)
+                    RawPredicate::Exact(args.required()?)
                 } else if args.take_word("MATCH") {
-                    Asked::Match(args.required()?)
+                    RawPredicate::Match(args.required()?)
                 } else if args.take_word("GLOB") {
-                    Asked::Glob(args.required()?)
+                    RawPredicate::Glob(args.required()?)
                 } else if args.take_word("RE") {
-                    Asked::Regex(check_length(args.required()?)?)
+                    RawPredicate::Regex(check_length(args.required()?)?)
                 } else {
                     return Err(CommandError::Syntax);
                 };
@@ -119,20 +119,20 @@ impl<'a> Query<'a> {
         if asked.is_empty() {
             return Err(CommandError::Syntax);
         }
-        let regexes = asked.iter().filter(|asked| matches!(asked, Asked::Regex(_))).count();
+        let regexes = asked.iter().filter(|asked| matches!(asked, RawPredicate::Regex(_))).count();
         query.predicates = asked.into_iter().map(|asked| query.prepare(asked, regexes)).collect::<Result<_, _>>()?;
         Ok(query)
     }
 
-    fn prepare(&self, asked: Asked<'a>, regexes: usize) -> Result<Predicate<'a>, CommandError> {
+    fn prepare(&self, asked: RawPredicate<'a>, regexes: usize) -> Result<Predicate<'a>, CommandError> {
         Ok(match asked {
-            Asked::Exact(text) => Predicate::Exact(text),
-            Asked::Glob(pattern) => Predicate::Glob(pattern),
-            Asked::Match(text) if self.case == Case::Ignored => {
+            RawPredicate::Exact(text) => Predicate::Exact(text),
+            RawPredicate::Glob(pattern) => Predicate::Glob(pattern),
+            RawPredicate::Match(text) if self.case == Case::Ignored => {
                 Predicate::Match(Box::new(Finder::new(&text.to_ascii_lowercase()).into_owned()))
             }
-            Asked::Match(text) => Predicate::Match(Box::new(Finder::new(text))),
-            Asked::Regex(pattern) => {
+            RawPredicate::Match(text) => Predicate::Match(Box::new(Finder::new(text))),
+            RawPredicate::Regex(pattern) => {
                 let regex = PosixRegex::new(pattern, self.case == Case::Ignored, regexes);
                 Predicate::Regex(regex.map_err(|why| {
                     let what =

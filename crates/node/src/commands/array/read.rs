@@ -429,7 +429,7 @@ fn arinfo(cx: &mut DataContext<'_>) -> CommandResult {
 /// An operation of AROP.
 enum Operation<'a> {
     /// Combines two numbers into one.
-    Numbers(Joining),
+    Numbers(Reduction),
     /// Combines the integer parts of two numbers.
     Integers(fn(i64, i64) -> i64),
     Match(&'a [u8]),
@@ -437,10 +437,10 @@ enum Operation<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Joining {
+enum Reduction {
     Sum,
-    Least,
-    Greatest,
+    Min,
+    Max,
 }
 
 /// A number, with a fast path for the common case of integers.
@@ -458,9 +458,9 @@ impl Operation<'_> {
                 let [value] = rest else { return Err(CommandError::err("MATCH requires a value argument")) };
                 return Ok(Operation::Match(value));
             }
-            b"SUM" => Operation::Numbers(Joining::Sum),
-            b"MIN" => Operation::Numbers(Joining::Least),
-            b"MAX" => Operation::Numbers(Joining::Greatest),
+            b"SUM" => Operation::Numbers(Reduction::Sum),
+            b"MIN" => Operation::Numbers(Reduction::Min),
+            b"MAX" => Operation::Numbers(Reduction::Max),
             b"AND" => Operation::Integers(|a, b| a & b),
             b"OR" => Operation::Integers(|a, b| a | b),
             b"XOR" => Operation::Integers(|a, b| a ^ b),
@@ -489,35 +489,35 @@ impl Number {
     }
 
     /// The integer part of the number, if it fits an `i64`.
-    fn whole(self) -> Option<i64> {
+    fn integer_part(self) -> Option<i64> {
         match self {
             Number::Int(number) => Some(number),
             Number::Long(number) => number.to_i64(),
         }
     }
 
-    fn join(self, other: Number, joining: Joining) -> Number {
+    fn reduce(self, other: Number, reduction: Reduction) -> Number {
         if let (Number::Int(a), Number::Int(b)) = (self, other) {
-            let joined = match joining {
-                Joining::Sum => a.checked_add(b),
-                Joining::Least => Some(a.min(b)),
-                Joining::Greatest => Some(a.max(b)),
+            let reduced = match reduction {
+                Reduction::Sum => a.checked_add(b),
+                Reduction::Min => Some(a.min(b)),
+                Reduction::Max => Some(a.max(b)),
             };
-            if let Some(joined) = joined {
-                return Number::Int(joined);
+            if let Some(reduced) = reduced {
+                return Number::Int(reduced);
             }
         }
         let (a, b) = (self.long(), other.long());
-        match joining {
-            Joining::Sum => Number::Long(a.add(b)),
-            Joining::Least => {
+        match reduction {
+            Reduction::Sum => Number::Long(a.add(b)),
+            Reduction::Min => {
                 if b.is_less(a) {
                     other
                 } else {
                     self
                 }
             }
-            Joining::Greatest => {
+            Reduction::Max => {
                 if a.is_less(b) {
                     other
                 } else {
@@ -541,11 +541,11 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let mut count = 0;
     match operation {
-        Operation::Numbers(joining) => {
+        Operation::Numbers(reduction) => {
             let mut result: Option<Number> = None;
             visit(&mut |item| {
                 if let Some(number) = Number::of(item) {
-                    result = Some(result.map_or(number, |result| result.join(number, joining)));
+                    result = Some(result.map_or(number, |result| result.reduce(number, reduction)));
                 }
             });
             match result {
@@ -553,11 +553,11 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
                 None => reply.null(),
             }
         }
-        Operation::Integers(join) => {
+        Operation::Integers(reduce) => {
             let mut result: Option<i64> = None;
             visit(&mut |item| {
-                if let Some(number) = Number::of(item).and_then(Number::whole) {
-                    result = Some(result.map_or(number, |result| join(result, number)));
+                if let Some(number) = Number::of(item).and_then(Number::integer_part) {
+                    result = Some(result.map_or(number, |result| reduce(result, number)));
                 }
             });
             match result {

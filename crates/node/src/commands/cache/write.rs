@@ -164,7 +164,7 @@ fn absent(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let mut db = cx.server.keyspace.db(index);
     if db.exists(key) && db.delete(key) {
-        announce_deletion(&mut cx.server.keyspace, &mut cx.server.propagation, index, key);
+        record_deletion(&mut cx.server.keyspace, &mut cx.server.propagation, index, key);
     } else {
         db.invalidate_missing(key);
     }
@@ -189,7 +189,7 @@ fn invalidate(cx: &mut ServerContext<'_>) -> CommandResult {
         Some(Type::String) => {
             let until = after_ms(now, stale_ms.or(db.stale_period_ms(key)).unwrap_or(STALE_DEFAULT_MS));
             let entry = db.take(key);
-            announce_deletion(&mut cx.server.keyspace, &mut cx.server.propagation, index, key);
+            record_deletion(&mut cx.server.keyspace, &mut cx.server.propagation, index, key);
             entry.map(|entry| (entry, until))
         }
         Some(_) => return Err(CommandError::WrongType),
@@ -230,7 +230,7 @@ fn reject_invalid_token(cx: &mut ServerContext<'_>, index: DbIndex, token: Optio
     is_invalid
 }
 
-fn announce_deletion(keyspace: &mut Keyspace, propagation: &mut Propagation, index: DbIndex, key: &[u8]) {
+fn record_deletion(keyspace: &mut Keyspace, propagation: &mut Propagation, index: DbIndex, key: &[u8]) {
     let mut db = keyspace.db(index);
     db.modified(key);
     db.notify(Notify::GENERIC, "del", key);

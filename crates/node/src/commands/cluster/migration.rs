@@ -66,8 +66,8 @@ fn getslotmigrations(cx: &mut ServerContext<'_>) -> CommandResult {
             ("name", about.name.as_str()),
             ("operation", if about.is_import { "IMPORT" } else { "EXPORT" }),
             ("slot_ranges", &ranges.join(" ")),
-            ("target_node", &shown_id(about.target)),
-            ("source_node", &shown_id(about.source)),
+            ("target_node", &format_node_id(about.target)),
+            ("source_node", &format_node_id(about.source)),
         ] {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
@@ -92,7 +92,7 @@ fn getslotmigrations(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Formats a node ID for a reply. The ID may be unknown: a replica that learned of a migration from a snapshot does not
 /// know the source.
-fn shown_id(id: NodeId) -> String {
+fn format_node_id(id: NodeId) -> String {
     if id == NodeId::ZERO { String::new() } else { id.to_string() }
 }
 
@@ -130,9 +130,9 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
         }
         at += 2;
         let slots = import::read_ranges(argv, &mut at)?;
-        let owner = one_owner(cx, &slots)?;
+        let owner = common_owner(cx, &slots)?;
         let target = match (argv.get(at), argv.get(at + 1)) {
-            (Some(word), Some(id)) if word.eq_ignore_ascii_case(b"NODE") => node_in(cx, id)?,
+            (Some(word), Some(id)) if word.eq_ignore_ascii_case(b"NODE") => lookup_node(cx, id)?,
             _ => return Err(CommandError::Syntax),
         };
         at += 2;
@@ -165,7 +165,7 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 /// The master of all these slots.
-fn one_owner(cx: &mut ServerContext<'_>, slots: &SlotSet) -> Result<NodeKey, CommandError> {
+fn common_owner(cx: &mut ServerContext<'_>, slots: &SlotSet) -> Result<NodeKey, CommandError> {
     let nodes = cluster_of(cx)?.nodes();
     let mut owners = slots.iter().map(|slot| (slot, nodes.owner(slot)));
     let Some((_, Some(first))) = owners.next() else {
@@ -179,7 +179,7 @@ fn one_owner(cx: &mut ServerContext<'_>, slots: &SlotSet) -> Result<NodeKey, Com
     }
 }
 
-fn node_in(cx: &mut ServerContext<'_>, id: &[u8]) -> Result<NodeKey, CommandError> {
+fn lookup_node(cx: &mut ServerContext<'_>, id: &[u8]) -> Result<NodeKey, CommandError> {
     let shown = String::from_utf8_lossy(id).into_owned();
     if NodeId::parse(id).is_none() {
         return Err(CommandError::err(format!("Invalid node name: {shown}")));
@@ -235,7 +235,7 @@ fn migration(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
-    let named = super::slots::slots_in_ranges(&cx.argv[1..], "cluster|migration")?;
+    let named = super::slots::parse_slot_ranges(&cx.argv[1..], "cluster|migration")?;
     let mut slots = SlotSet::default();
     for slot in named {
         if slots.has(slot) {
@@ -296,7 +296,7 @@ fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
         for (name, value) in [
             ("id", id.as_str()),
             ("slots", &ranges.join(" ")),
-            ("source", &shown_id(about.source)),
+            ("source", &format_node_id(about.source)),
             ("dest", &about.target.to_string()),
             ("operation", if about.is_import { "import" } else { "migrate" }),
             ("state", about.state.task_name()),
@@ -361,7 +361,7 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let word = argv[2].to_ascii_uppercase();
     if cx.client().flags.has(ClientFlags::SLOT_TARGET) {
-        return pulled(cx, &word);
+        return handle_importer_message(cx, &word);
     }
     match word.as_slice() {
         b"ESTABLISH" => {
@@ -390,7 +390,7 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 /// Handles a message from a Redis 8 node that imports slots from this node.
-fn pulled(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
+fn handle_importer_message(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
     let (argv, client) = (cx.argv, cx.client);
     match (word, &argv[3..]) {
         (b"CONF", options @ [_, _, ..]) => {
@@ -398,7 +398,7 @@ fn pulled(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
             cx.reply.ok();
         }
         (b"SYNC", [task, _, _, ..]) => {
-            let slots = super::slots::slots_in_ranges(&argv[2..], "cluster|syncslots")?.into_iter().collect();
+            let slots = super::slots::parse_slot_ranges(&argv[2..], "cluster|syncslots")?.into_iter().collect();
             export_redis::sync(cx.server, client, task, slots)?;
             cx.reply.simple("RDBCHANNELSYNCSLOTS");
         }

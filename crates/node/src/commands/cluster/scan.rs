@@ -40,7 +40,7 @@ pub(super) const CLUSTERSCAN: Command = Command {
 /// The position at which a scan resumes.
 struct Cursor<'a> {
     slot: Slot,
-    place: u64,
+    offset: u64,
     /// Identifies the key order of the node that produced the offset.
     fingerprint: &'a [u8],
 }
@@ -54,8 +54,8 @@ fn parse_cursor(cursor: &[u8]) -> Result<Option<Cursor<'_>>, CommandError> {
     let (Some(open), Some(close)) = (memchr::memmem::find(cursor, b"-{"), memchr::memmem::rfind(cursor, b"}-")) else {
         return Err(invalid);
     };
-    let place = cursor.get(close + 2..).filter(|_| open + 2 <= close).and_then(parse_u64).ok_or(invalid)?;
-    Ok(Some(Cursor { slot: Slot::of_key(cursor), place, fingerprint: &cursor[..open] }))
+    let offset = cursor.get(close + 2..).filter(|_| open + 2 <= close).and_then(parse_u64).ok_or(invalid)?;
+    Ok(Some(Cursor { slot: Slot::of_key(cursor), offset, fingerprint: &cursor[..open] }))
 }
 
 /// The only slot whose keys can match the pattern, if a hash tag precedes its first special character.
@@ -83,7 +83,7 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
             if only.is_some() {
                 return Err(CommandError::err("SLOT option can only be specified once"));
             }
-            only = Some(super::slots::slot_in(args.next().unwrap_or_default())?);
+            only = Some(super::slots::parse_slot(args.next().unwrap_or_default())?);
         } else {
             return Err(CommandError::Syntax);
         }
@@ -93,24 +93,27 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let db = cx.db_index();
     let of_pattern = cx.server.keyspace.pinned_slot(db).or_else(|| walk.pattern.and_then(slot_of_pattern));
-    let Some(Cursor { slot, place, fingerprint }) = from else {
+    let Some(Cursor { slot, offset, fingerprint }) = from else {
         let first = only.or(of_pattern).unwrap_or_default();
-        return answer(cx, Some(first).filter(|_| only.is_none() || of_pattern.is_none_or(|slot| Some(slot) == only)));
+        return reply_empty_page(
+            cx,
+            Some(first).filter(|_| only.is_none() || of_pattern.is_none_or(|slot| Some(slot) == only)),
+        );
     };
     if only.is_some_and(|only| only != slot) {
         return Err(CommandError::err("Cursor slot mismatch with SLOT argument"));
     }
     if let Some(of_pattern) = of_pattern.filter(|of_pattern| *of_pattern != slot) {
-        return answer(cx, Some(of_pattern).filter(|of_pattern| only.is_none() && *of_pattern > slot));
+        return reply_empty_page(cx, Some(of_pattern).filter(|of_pattern| only.is_none() && *of_pattern > slot));
     }
     let own = format!("{:08x}", cx.server.keyspace.hash_seed().hash(b"fingerprint") >> 32);
-    let place = if fingerprint == own.as_bytes() { place.min((1 << TABLE_OFFSET_BITS) - 1) } else { 0 };
+    let offset = if fingerprint == own.as_bytes() { offset.min((1 << TABLE_OFFSET_BITS) - 1) } else { 0 };
     let owned = cluster_of(cx)?.shard_slots();
     let end = if only.or(of_pattern).is_some() { slot.index() + 1 } else { end_of_range(&owned, slot) };
-    let cursor = advance(cx, &mut walk, slot, place, end);
+    let cursor = advance(cx, &mut walk, slot, offset, end);
     let next = match Slot::new(cursor >> TABLE_OFFSET_BITS).filter(|slot| slot.index() < end) {
         Some(slot) => format!("{own}-{{{}}}-{}", slot.tag(), cursor & ((1 << TABLE_OFFSET_BITS) - 1)),
-        None => beginning_of(Slot::new(end as u64).filter(|_| only.or(of_pattern).is_none())),
+        None => start_cursor(Slot::new(end as u64).filter(|_| only.or(of_pattern).is_none())),
     };
     finish(cx, walk, &next)
 }
@@ -120,7 +123,9 @@ pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> Command
     let from = parse_u64(cx.argv[2]).ok_or_else(|| CommandError::err("invalid cursor"))?;
     let (mut walk, db) = (Walk::parse(Args::new(cx.argv, 3))?, cx.db_index());
     let pinned = cx.server.keyspace.pinned_slot(db);
-    let Some(slot) = cursor::slot_of(from).map(|slot| pinned.unwrap_or(slot)) else { return answer(cx, None) };
+    let Some(slot) = cursor::slot_of(from).map(|slot| pinned.unwrap_or(slot)) else {
+        return reply_empty_page(cx, None);
+    };
     let fingerprint = cx.server.keyspace.hash_seed().hash(b"fingerprint") >> 32;
     let reached = advance(cx, &mut walk, slot, cursor::table_offset(from, fingerprint), SLOTS);
     let cluster = cluster_of(cx)?;
@@ -162,14 +167,14 @@ fn end_of_range(owned: &SlotSet, slot: Slot) -> usize {
 }
 
 /// The cursor at which the scan of a slot begins; `0` for none.
-fn beginning_of(slot: Option<Slot>) -> String {
+fn start_cursor(slot: Option<Slot>) -> String {
     slot.map_or("0".to_owned(), |slot| format!("0-{{{}}}-0", slot.tag()))
 }
 
 /// Replies with no keys and a cursor for the next slot.
-fn answer(cx: &mut ServerContext<'_>, next: Option<Slot>) -> CommandResult {
+fn reply_empty_page(cx: &mut ServerContext<'_>, next: Option<Slot>) -> CommandResult {
     cx.reply.array(2);
-    cx.reply.bulk(beginning_of(next).as_bytes());
+    cx.reply.bulk(start_cursor(next).as_bytes());
     cx.reply.array(0);
     Ok(Outcome::Done)
 }

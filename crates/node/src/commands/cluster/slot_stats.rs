@@ -1,7 +1,7 @@
 //! CLUSTER SLOT-STATS.
 
 use super::cluster_of;
-use super::slots::slot_in;
+use super::slots::parse_slot;
 use crate::base::slot::{SLOTS, Slot};
 use crate::config::SlotStats;
 use crate::keyspace::DbIndex;
@@ -56,7 +56,7 @@ impl Metric {
         (Metric::BytesOut, "network-bytes-out"),
     ];
 
-    fn is_kept(self, directive: SlotStats) -> bool {
+    fn is_collected(self, directive: SlotStats) -> bool {
         match self {
             Metric::KeyCount => true,
             Metric::Cpu => matches!(directive, SlotStats::Yes | SlotStats::Cpu),
@@ -84,7 +84,7 @@ fn slot_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     let own = cluster_of(cx)?.shard_slots();
     let slots: Vec<Slot> = match argv[2].to_ascii_lowercase().as_slice() {
         b"slotsrange" if argv.len() == 5 => {
-            let (first, last) = (slot_in(argv[3])?, slot_in(argv[4])?);
+            let (first, last) = (parse_slot(argv[3])?, parse_slot(argv[4])?);
             if first > last {
                 let text = format!("Start slot number {first} is greater than end slot number {last}");
                 return Err(CommandError::err(text));
@@ -94,7 +94,7 @@ fn slot_stats(cx: &mut ServerContext<'_>) -> CommandResult {
         b"orderby" => {
             let directive = cx.server.config.cluster_slot_stats_enabled;
             let is_named = |(metric, name): &(Metric, &str)| {
-                argv[3].eq_ignore_ascii_case(name.as_bytes()) && metric.is_kept(directive)
+                argv[3].eq_ignore_ascii_case(name.as_bytes()) && metric.is_collected(directive)
             };
             let Some((metric, _)) = Metric::ALL.into_iter().find(is_named) else {
                 return Err(CommandError::err("Unrecognized sort metric for ORDERBY."));
@@ -108,7 +108,8 @@ fn slot_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     cx.server.keyspace.unsynced.see_all();
     let directive = cx.server.config.cluster_slot_stats_enabled;
-    let told: Vec<(Metric, &str)> = Metric::ALL.into_iter().filter(|(metric, _)| metric.is_kept(directive)).collect();
+    let told: Vec<(Metric, &str)> =
+        Metric::ALL.into_iter().filter(|(metric, _)| metric.is_collected(directive)).collect();
     cx.reply.array(slots.len());
     for slot in slots {
         cx.reply.array(2);

@@ -36,7 +36,7 @@ pub(super) const CLUSTER_ADDSLOTS: Command = Command {
 fn addslots(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now;
     cluster_of(cx)?;
-    let slots = slots_in(&cx.argv[2..])?;
+    let slots = parse_slots(&cx.argv[2..])?;
     complete_trim(cx, &slots);
     cluster_of(cx)?.add_slots(now, &slots)?;
     done(cx)
@@ -59,7 +59,7 @@ pub(super) const CLUSTER_ADDSLOTSRANGE: Command = Command {
 fn addslotsrange(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now;
     cluster_of(cx)?;
-    let slots = slots_in_ranges(cx.argv, "cluster|addslotsrange")?;
+    let slots = parse_slot_ranges(cx.argv, "cluster|addslotsrange")?;
     complete_trim(cx, &slots);
     cluster_of(cx)?.add_slots(now, &slots)?;
     done(cx)
@@ -108,7 +108,7 @@ pub(super) const CLUSTER_DELSLOTS: Command = Command {
 fn delslots(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now;
     cluster_of(cx)?;
-    let slots = slots_in(&cx.argv[2..])?;
+    let slots = parse_slots(&cx.argv[2..])?;
     cluster_of(cx)?.del_slots(now, &slots)?;
     done(cx)
 }
@@ -130,7 +130,7 @@ pub(super) const CLUSTER_DELSLOTSRANGE: Command = Command {
 fn delslotsrange(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now;
     cluster_of(cx)?;
-    let slots = slots_in_ranges(cx.argv, "cluster|delslotsrange")?;
+    let slots = parse_slot_ranges(cx.argv, "cluster|delslotsrange")?;
     cluster_of(cx)?.del_slots(now, &slots)?;
     done(cx)
 }
@@ -156,7 +156,7 @@ pub(super) const CLUSTER_FLUSHSLOT: Command = Command {
 fn flushslot(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
     super::check_count(cx, 4)?;
-    let slot = slot_in(cx.argv[2])?;
+    let slot = parse_slot(cx.argv[2])?;
     if cx.argv.get(3).is_some_and(|word| ![&b"async"[..], b"sync"].iter().any(|known| word.eq_ignore_ascii_case(known)))
     {
         return Err(CommandError::Syntax);
@@ -193,7 +193,7 @@ fn trimslots(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("missing ranges argument"));
     }
     let ranges = context::integer(cx.argv[2])?;
-    let slots = slots_in_ranges(&cx.argv[1..], "trimslots")?;
+    let slots = parse_slot_ranges(&cx.argv[1..], "trimslots")?;
     if usize::try_from(ranges).ok() != Some((cx.argv.len() - 3) / 2) {
         return Err(CommandError::err("invalid number of ranges"));
     }
@@ -317,7 +317,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     if cluster.nodes().myself().is_replica() && !is_from_master {
         return Err(CommandError::err("Please use SETSLOT only with masters."));
     }
-    let slot = slot_in(argv[2])?;
+    let slot = parse_slot(argv[2])?;
     let opens = argv[3].eq_ignore_ascii_case(b"migrating") || argv[3].eq_ignore_ascii_case(b"importing");
     if opens && !is_from_master {
         setslot::check_no_atomic_migration(cx.server)?;
@@ -403,23 +403,23 @@ fn split_timeout<'a, 'b>(argv: &'a [&'b [u8]]) -> Result<(&'a [&'b [u8]], u64), 
     }
 }
 
-pub(super) fn slot_in(arg: &[u8]) -> Result<Slot, CommandError> {
+pub(super) fn parse_slot(arg: &[u8]) -> Result<Slot, CommandError> {
     parse_u64(arg).and_then(Slot::new).ok_or(CommandError::err("Invalid or out of range slot"))
 }
 
-fn slots_in(args: &[&[u8]]) -> Result<Vec<Slot>, CommandError> {
-    args.iter().map(|arg| slot_in(arg)).collect()
+fn parse_slots(args: &[&[u8]]) -> Result<Vec<Slot>, CommandError> {
+    args.iter().map(|arg| parse_slot(arg)).collect()
 }
 
 /// Expands pairs of first and last slot into a list of slots.
-pub(super) fn slots_in_ranges(argv: &[&[u8]], name: &'static str) -> Result<Vec<Slot>, CommandError> {
+pub(super) fn parse_slot_ranges(argv: &[&[u8]], name: &'static str) -> Result<Vec<Slot>, CommandError> {
     let (pairs, rest) = argv[2..].as_chunks::<2>();
     if !rest.is_empty() {
         return Err(CommandError::Arity(name.into()));
     }
     let mut slots = Vec::new();
     for [first, last] in pairs {
-        let (first, last) = (slot_in(first)?, slot_in(last)?);
+        let (first, last) = (parse_slot(first)?, parse_slot(last)?);
         if first > last {
             let text = format!("start slot number {first} is greater than end slot number {last}");
             return Err(CommandError::err(text));

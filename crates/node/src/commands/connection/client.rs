@@ -198,7 +198,7 @@ const CLIENT_INFO: Command = Command {
     handler: Handler::Server(client_info),
 };
 fn client_info(cx: &mut ServerContext<'_>) -> CommandResult {
-    note_request(cx);
+    record_request_size(cx);
     let line = cx.server.clients.get(cx.client).map(|client| describe(cx.server, client));
     cx.client().request_bytes = (0, 0);
     cx.reply.verbatim(b"txt", format!("{}\n", line.unwrap_or_default()).as_bytes());
@@ -314,7 +314,7 @@ const CLIENT_LIST: Command = Command {
 };
 fn client_list(cx: &mut ServerContext<'_>) -> CommandResult {
     let filter = Filter::parse(cx, Skip::Nobody)?;
-    note_request(cx);
+    record_request_size(cx);
     let mut text = String::new();
     for client in cx.server.clients.iter() {
         if !client.is_gone() && filter.matches(cx.server, client, cx.client) {
@@ -329,7 +329,7 @@ fn client_list(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Records the size of the current request in `Client::request_bytes`, so that CLIENT LIST and CLIENT INFO count it as
 /// unconsumed input.
-fn note_request(cx: &mut ServerContext<'_>) {
+fn record_request_size(cx: &mut ServerContext<'_>) {
     let digits = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 1;
     let args: usize = cx.argv.iter().map(|arg| arg.len()).sum();
     let lengths: usize = cx.argv.iter().map(|arg| digits(arg.len()) + 5).sum();
@@ -352,7 +352,7 @@ const CLIENT_NO_EVICT: Command = Command {
     handler: Handler::Server(client_no_evict),
 };
 fn client_no_evict(cx: &mut ServerContext<'_>) -> CommandResult {
-    switch(cx, ClientFlags::NO_EVICT)
+    set_flag(cx, ClientFlags::NO_EVICT)
 }
 
 const CLIENT_NO_TOUCH: Command = Command {
@@ -371,7 +371,7 @@ const CLIENT_NO_TOUCH: Command = Command {
     handler: Handler::Server(client_no_touch),
 };
 fn client_no_touch(cx: &mut ServerContext<'_>) -> CommandResult {
-    switch(cx, ClientFlags::NO_TOUCH)
+    set_flag(cx, ClientFlags::NO_TOUCH)
 }
 
 const CLIENT_ASYNC_REPLICATION: Command = Command {
@@ -389,10 +389,10 @@ fn client_async_replication(cx: &mut ServerContext<'_>) -> CommandResult {
     if !client.flags.has(ClientFlags::ASYNC_REPLICATION) {
         client.last_sync_epoch = client.holds.back().map_or(CommitEpoch::NONE, |&(_, epoch)| epoch);
     }
-    switch(cx, ClientFlags::ASYNC_REPLICATION)
+    set_flag(cx, ClientFlags::ASYNC_REPLICATION)
 }
 
-fn switch(cx: &mut ServerContext<'_>, flag: ClientFlags) -> CommandResult {
+fn set_flag(cx: &mut ServerContext<'_>, flag: ClientFlags) -> CommandResult {
     let word = cx.argv[2];
     let client = cx.client();
     if word.eq_ignore_ascii_case(b"on") {

@@ -125,7 +125,7 @@ fn dbsize(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// When a flush replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum ReplyTiming {
     /// Replies immediately.
     Now,
     /// Replies after a background thread has freed the data.
@@ -138,7 +138,7 @@ fn flush(
     argv: &[&[u8]],
     lazy_by_default: bool,
     may_wait: bool,
-) -> Result<Answer, CommandError> {
+) -> Result<ReplyTiming, CommandError> {
     let lazy = match argv.get(1).map(|word| word.to_ascii_uppercase()).as_deref() {
         None => lazy_by_default,
         Some(b"ASYNC") => true,
@@ -155,13 +155,13 @@ fn flush(
     }
     // Propagate the flush even if it removed nothing here.
     keyspace.dirty += removed as u64 + 1;
-    Ok(if !lazy && may_wait { Answer::WhenFreed } else { Answer::Now })
+    Ok(if !lazy && may_wait { ReplyTiming::WhenFreed } else { ReplyTiming::Now })
 }
 
 fn flushdb(cx: &mut DataContext<'_>) -> CommandResult {
     let index = cx.db.index();
     let (lazy, may_wait) = (cx.config.lazyfree_lazy_user_flush, !cx.deny_blocking);
-    if flush(cx.db.keyspace(), Some(index), cx.argv, lazy, may_wait)? == Answer::WhenFreed {
+    if flush(cx.db.keyspace(), Some(index), cx.argv, lazy, may_wait)? == ReplyTiming::WhenFreed {
         return Ok(Outcome::Wait(WaitReason::LazyFree));
     }
     cx.reply.ok();
@@ -171,7 +171,7 @@ fn flushdb(cx: &mut DataContext<'_>) -> CommandResult {
 fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
     let server = &mut *cx.server;
     let lazy = server.config.lazyfree_lazy_user_flush;
-    let answer = flush(&mut server.keyspace, None, cx.argv, lazy, !cx.deny_blocking)?;
+    let timing = flush(&mut server.keyspace, None, cx.argv, lazy, !cx.deny_blocking)?;
     // A save in progress is now obsolete. Cancel it and update the RDB file immediately.
     if server.persistence.loading.is_none() {
         snapshot::cancel(&mut server.persistence, &mut server.keyspace);
@@ -184,7 +184,7 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
             cx.server.persistence.is_ahead = false;
         }
     }
-    if answer == Answer::WhenFreed {
+    if timing == ReplyTiming::WhenFreed {
         return Ok(Outcome::Wait(WaitReason::LazyFree));
     }
     cx.reply.ok();

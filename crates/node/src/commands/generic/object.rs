@@ -137,7 +137,7 @@ fn object_refcount(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-const LATER: &str =
+const POLICY_SWITCH_NOTE: &str =
     "Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 
 fn object_freq(cx: &mut DataContext<'_>) -> CommandResult {
@@ -148,7 +148,7 @@ fn object_freq(cx: &mut DataContext<'_>) -> CommandResult {
     };
     if policy.access != AccessPolicy::Lfu {
         let text = "An LFU maxmemory policy is not selected, access frequency not tracked.";
-        return Err(CommandError::err(format!("{text} {LATER}")));
+        return Err(CommandError::err(format!("{text} {POLICY_SWITCH_NOTE}")));
     }
     cx.reply.int(i64::from(lru::lfu_counter(entry.lru(), &policy, now)));
     Ok(Outcome::Done)
@@ -162,7 +162,7 @@ fn object_idletime(cx: &mut DataContext<'_>) -> CommandResult {
     };
     if access == AccessPolicy::Lfu {
         let text = "An LFU maxmemory policy is selected, idle time not tracked.";
-        return Err(CommandError::err(format!("{text} {LATER}")));
+        return Err(CommandError::err(format!("{text} {POLICY_SWITCH_NOTE}")));
     }
     if access == AccessPolicy::Queues {
         return Err(CommandError::err("The maxmemory policy allkeys-s3fifo is selected, idle time not tracked."));

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use crate::base::number::parse_f64;
 use crate::base::partial_sort::sort_range;
 use crate::base::slot::Slot;
-use crate::commands::store_nothing;
+use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify, lru};
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::resp::CommandError;
@@ -89,7 +89,7 @@ fn denied(option: &str) -> CommandError {
 }
 
 /// The cluster-mode error for a pattern that may name keys in other slots.
-fn leaves_slot(option: &str) -> CommandError {
+fn cross_slot_error(option: &str) -> CommandError {
     CommandError::err(format!(
         "{option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
     ))
@@ -109,10 +109,10 @@ impl<'a> Options<'a> {
     fn check_slots(&self, key: &[u8]) -> Result<(), CommandError> {
         let stays = |pattern: &[u8]| slot_of_pattern(pattern) == Some(Slot::of_key(key));
         if self.by.is_some_and(|pattern| pattern.contains(&b'*') && !stays(pattern)) {
-            return Err(leaves_slot("BY"));
+            return Err(cross_slot_error("BY"));
         }
         if self.get.iter().any(|pattern| *pattern != b"#" && !stays(pattern)) {
-            return Err(leaves_slot("GET"));
+            return Err(cross_slot_error("GET"));
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ fn elements_of(
 }
 
 /// Resolves a pattern for one element: `#` is the element, `a*b` a string key, `a*b->f` a field of a hash.
-fn look_up(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+fn lookup_by_pattern(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     if pattern == b"#" {
         return Some(element.to_vec());
     }
@@ -248,7 +248,7 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
             (true, None) if options.alpha => Weight::Text(None),
             (true, by) => {
                 let text = match by {
-                    Some(pattern) => look_up(cx, pattern, &element),
+                    Some(pattern) => lookup_by_pattern(cx, pattern, &element),
                     None => Some(element.clone()),
                 };
                 if options.alpha {
@@ -283,7 +283,7 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
             results.push(Some(element.clone()));
         }
         for pattern in &options.get {
-            results.push(look_up(cx, pattern, element));
+            results.push(lookup_by_pattern(cx, pattern, element));
         }
     }
     match options.store {
@@ -321,7 +321,7 @@ fn propagate_list(cx: &mut DataContext<'_>, destination: &[u8], elements: &[Opti
 fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Vec<u8>>>) {
     let count = results.len();
     if count == 0 {
-        store_nothing(cx, destination);
+        store_empty_result(cx, destination);
     } else {
         let limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
         let lru = lru::initial(&cx.db.keyspace().policy, cx.now);

@@ -10,7 +10,7 @@ use crate::spec::*;
 use crate::types::hash::{self, Field, FieldTtl, HashRef};
 
 use super::read::{reply_value, reply_values};
-use super::{delete_if_empty, limits, look_at, lookup, write};
+use super::{delete_if_empty, limits, lookup, lookup_before_write, write};
 
 /// The latest possible expiry time of a field, in milliseconds since the epoch. Redis stores it in 46 bits.
 const FIELD_EXPIRE_MAX: i64 = (1 << 46) - 1;
@@ -390,11 +390,11 @@ fn remove_fields(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
             hash::remove(entry, name);
         })
     });
-    tell_removed(cx, key, names);
+    record_removed(cx, key, names);
 }
 
 /// Counts fields that were removed because their new expiry time is in the past, and emits the keyspace event.
-fn tell_removed(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
+fn record_removed(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     cx.db.keyspace().stats.expired_subkeys += names.len() as u64;
     for name in names {
         cx.propagate_as(&[b"HDEL", key, name]);
@@ -417,7 +417,7 @@ fn propagate_expiry(cx: &mut DataContext<'_>, key: &[u8], at: i64, condition: Op
 
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
-    look_at(&mut cx.db, key)?;
+    lookup_before_write(&mut cx.db, key)?;
     let at = unit.parse(cx, argv[2], name)?;
     let condition = Condition::parse(argv[3]);
     let fields_at = if condition.is_some() { 4 } else { 3 };
@@ -491,7 +491,7 @@ fn hpexpireat(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
-    look_at(&mut cx.db, key)?;
+    lookup_before_write(&mut cx.db, key)?;
     let names = parse_fields(argv, 2, i64::MAX, NUM_FIELDS)?;
     cx.db.expire_fields(key, names.iter().copied());
     if !cx.db.exists(key) {
@@ -502,7 +502,7 @@ fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
     cx.reply.array(names.len());
     persisted.iter().for_each(|&answer| cx.reply.int(answer));
     let changed = persisted.iter().filter(|&&answer| answer == 1).count();
-    tell_persisted(cx, key, names, &persisted, changed);
+    record_persisted(cx, key, names, &persisted, changed);
     Ok(Outcome::Done)
 }
 
@@ -526,7 +526,7 @@ fn persist(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) -> Vec<i64> {
     answers.unwrap_or_default()
 }
 
-fn tell_persisted(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]], answers: &[i64], changed: usize) {
+fn record_persisted(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]], answers: &[i64], changed: usize) {
     if changed > 0 {
         cx.db.modified_times(key, changed as u64);
         cx.db.notify_subkeys(Notify::HASH, "hpersist", key, || {
@@ -572,7 +572,7 @@ fn hpexpiretime(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
-    look_at(&mut cx.db, key)?;
+    lookup_before_write(&mut cx.db, key)?;
     let unit = TimeUnit::of_option(argv[2]);
     let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
     let expire_at = unit.map(|unit| unit.parse(cx, argv[3], "hgetex")).transpose()?;
@@ -586,16 +586,16 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
         let removed = take_values(cx, key, names);
         if !removed.is_empty() {
             cx.db.modified_times(key, removed.len() as u64);
-            tell_removed(cx, key, &removed);
+            record_removed(cx, key, &removed);
             delete_if_empty(cx, key);
         }
         return Ok(Outcome::Done);
     }
-    reply_values(cx, key, names, look_at)?;
+    reply_values(cx, key, names, lookup_before_write)?;
     if is_persist {
         let answers = persist(cx, key, names);
         let changed = answers.iter().filter(|&&answer| answer == 1).count();
-        tell_persisted(cx, key, names, &answers, changed);
+        record_persisted(cx, key, names, &answers, changed);
         if changed > 0 && cx.propagates() {
             let count = names.len().to_string();
             let mut rewritten: Vec<&[u8]> = vec![b"HPERSIST", key, b"FIELDS", count.as_bytes()];
@@ -689,10 +689,10 @@ impl<'a> SetEx<'a> {
 fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
     let request = SetEx::parse(cx, argv)?;
-    look_at(&mut cx.db, key)?;
+    lookup_before_write(&mut cx.db, key)?;
     if request.presence != Presence::Any {
         cx.db.expire_fields(key, request.names());
-        let hash = look_at(&mut cx.db, key)?;
+        let hash = lookup_before_write(&mut cx.db, key)?;
         let mut found = request.names().map(|name| hash.is_some_and(|hash| hash.get(name).is_some()));
         let fits = match request.presence {
             Presence::All => found.all(|found| found),
@@ -760,7 +760,7 @@ fn take_values<'n>(cx: &mut DataContext<'_>, key: &[u8], names: &[&'n [u8]]) -> 
 
 fn hgetdel(cx: &mut DataContext<'_>) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
-    look_at(&mut cx.db, key)?;
+    lookup_before_write(&mut cx.db, key)?;
     let names = parse_fields(argv, 2, i64::MAX, NUM_FIELDS)?;
     cx.db.expire_fields(key, names.iter().copied());
     let removed = take_values(cx, key, names);

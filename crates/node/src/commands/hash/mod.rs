@@ -163,7 +163,7 @@ fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<HashRef<'a>>, Com
 
 /// Looks up a key's hash before a write.
 #[inline]
-fn look_at<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<HashRef<'a>>, CommandError> {
+fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<HashRef<'a>>, CommandError> {
     match db.lookup_before_write(key) {
         None => Ok(None),
         Some(entry) => HashRef::of(entry).map(Some).ok_or(CommandError::WrongType),
@@ -237,7 +237,7 @@ fn set_one(cx: &mut DataContext<'_>, value: &[u8], event: &'static str) -> Resul
 fn hsetnx(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, name) = (cx.argv[1], cx.argv[2]);
     cx.db.expire_fields(key, [name]);
-    let is_there = look_at(&mut cx.db, key)?.is_some_and(|hash| hash.get(name).is_some());
+    let is_there = lookup_before_write(&mut cx.db, key)?.is_some_and(|hash| hash.get(name).is_some());
     if !is_there {
         set_one(cx, cx.argv[3], "hset")?;
     }
@@ -278,7 +278,7 @@ fn hincrby(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, name) = (cx.argv[1], cx.argv[2]);
     let increment = context::integer(cx.argv[3])?;
     cx.db.expire_fields(key, [name]);
-    let old = match look_at(&mut cx.db, key)?.and_then(|hash| hash.get(name)).map(|field| field.value) {
+    let old = match lookup_before_write(&mut cx.db, key)?.and_then(|hash| hash.get(name)).map(|field| field.value) {
         None => 0,
         Some(Element::Int(number)) => number,
         Some(Element::Str(text)) => number::parse_i64(text).ok_or(CommandError::err("hash value is not an integer"))?,
@@ -296,7 +296,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
         return Err(CommandError::err("value is NaN or Infinity"));
     }
     cx.db.expire_fields(key, [name]);
-    let field = look_at(&mut cx.db, key)?.and_then(|hash| hash.get(name));
+    let field = lookup_before_write(&mut cx.db, key)?.and_then(|hash| hash.get(name));
     let expires = field.is_some_and(|field| field.expire_at.is_some());
     let old = match field.map(|field| field.value) {
         None => LongDouble::from_i64(0),

@@ -4,7 +4,7 @@ use russet_core::internal::spill_excess_reply;
 
 use crate::base::time::UnixMillis;
 use crate::commands::elements::{
-    RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_nothing, reply_scan, scan_cursor,
+    RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_missing_key, reply_scan, scan_cursor,
 };
 use crate::keyspace::Db;
 use crate::resp::{CommandError, Reply};
@@ -206,12 +206,12 @@ pub(super) const HSCAN: Command = Command {
 const EXPIRE_FIELDS_MAX: usize = 1024;
 
 /// Whether this field has expired and must be treated as absent.
-fn is_due(field: &Field<'_>, clock: UnixMillis) -> bool {
+fn is_expired(field: &Field<'_>, clock: UnixMillis) -> bool {
     field.expire_at.is_some_and(|at| clock.0 > at)
 }
 
 /// Whether any field of the hash has expired and must be treated as absent.
-fn has_due(hash: HashRef<'_>, clock: UnixMillis) -> bool {
+fn has_expired_fields(hash: HashRef<'_>, clock: UnixMillis) -> bool {
     hash.next_expiry().is_some_and(|at| clock.0 > at)
 }
 
@@ -225,7 +225,7 @@ fn with_field<R>(
 ) -> Result<R, CommandError> {
     let clock = cx.db.field_clock();
     let found = lookup(&mut cx.db, key)?.and_then(|hash| hash.get(name));
-    if found.is_some_and(|field| is_due(&field, clock)) {
+    if found.is_some_and(|field| is_expired(&field, clock)) {
         cx.db.expire_fields(key, [name]);
         return Ok(show(&mut cx.reply, None));
     }
@@ -264,7 +264,7 @@ fn hmget(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// Writes an array of the values of these fields. Expired fields are deleted and returned as null. `find` is `lookup`
-/// or `look_at`.
+/// or `lookup_before_write`.
 pub(super) fn reply_values(
     cx: &mut DataContext<'_>,
     key: &[u8],
@@ -273,14 +273,14 @@ pub(super) fn reply_values(
 ) -> Result<(), CommandError> {
     let clock = cx.db.field_clock();
     let hash = find(&mut cx.db, key)?;
-    let any_due = hash.is_some_and(|hash| has_due(hash, clock));
+    let any_expired = hash.is_some_and(|hash| has_expired_fields(hash, clock));
     cx.reply.array(names.len());
     for name in names {
         spill_excess_reply(&mut cx.reply);
-        let found = hash.and_then(|hash| hash.get(name)).filter(|field| !is_due(field, clock));
+        let found = hash.and_then(|hash| hash.get(name)).filter(|field| !is_expired(field, clock));
         reply_value(&mut cx.reply, found.map(|field| field.value));
     }
-    if any_due {
+    if any_expired {
         cx.db.expire_fields(key, names.iter().copied());
     }
     Ok(())
@@ -293,10 +293,10 @@ fn hlen(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// The number of unexpired fields, and an iterator over them.
-fn alive(hash: HashRef<'_>, clock: UnixMillis) -> (usize, impl Iterator<Item = Field<'_>>) {
-    let filter = has_due(hash, clock);
-    let count = if filter { hash.iter().filter(|field| !is_due(field, clock)).count() } else { hash.len() };
-    (count, hash.iter().filter(move |field| !filter || !is_due(field, clock)))
+fn live_fields(hash: HashRef<'_>, clock: UnixMillis) -> (usize, impl Iterator<Item = Field<'_>>) {
+    let filter = has_expired_fields(hash, clock);
+    let count = if filter { hash.iter().filter(|field| !is_expired(field, clock)).count() } else { hash.len() };
+    (count, hash.iter().filter(move |field| !filter || !is_expired(field, clock)))
 }
 
 fn hgetall(cx: &mut DataContext<'_>) -> CommandResult {
@@ -308,7 +308,7 @@ fn hgetall(cx: &mut DataContext<'_>) -> CommandResult {
     if is_large(hash) {
         return Ok(reply_sliced(cx, Parts::Both));
     }
-    let (count, fields) = alive(hash, clock);
+    let (count, fields) = live_fields(hash, clock);
     cx.reply.map(count);
     for field in fields {
         reply_element(&mut cx.reply, field.name);
@@ -334,7 +334,7 @@ fn reply_each(cx: &mut DataContext<'_>, parts: Parts, part: impl Fn(Field<'_>) -
     if is_large(hash) {
         return Ok(reply_sliced(cx, parts));
     }
-    let (count, fields) = alive(hash, clock);
+    let (count, fields) = live_fields(hash, clock);
     cx.reply.array(count);
     for field in fields {
         reply_element(&mut cx.reply, part(field));
@@ -361,14 +361,14 @@ fn reply_sliced(cx: &mut DataContext<'_>, parts: Parts) -> Outcome {
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         let hash @ HashRef::Dict(dict) = HashRef::of(entry)? else { return None };
         // If some fields have expired, the number of live fields is known only after iterating.
-        let is_counting = has_due(hash, clock);
+        let is_counting = has_expired_fields(hash, clock);
         if visited == 0 && !is_counting {
             if parts == Parts::Both { reply.map(dict.len()) } else { reply.array(dict.len()) }
         }
         let visited_max = visited + 2 * SLICED_ELEMENTS_MIN;
         dict.visit_from(&mut cursor, |field| {
             visited += 1;
-            if !is_due(&Field::from(field), clock) {
+            if !is_expired(&Field::from(field), clock) {
                 count += 1;
                 if parts != Parts::Values {
                     reply.bulk(field.field);
@@ -394,13 +394,13 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.expire_due_fields(cx.argv[1], EXPIRE_FIELDS_MAX);
     let entry = cx.db.lookup_read(cx.argv[1]);
     let hash = entry.map(|entry| HashRef::of(entry).ok_or(CommandError::WrongType)).transpose()?;
-    let size = hash.map_or(0, |hash| alive(hash, clock).0);
+    let size = hash.map_or(0, |hash| live_fields(hash, clock).0);
     let (Some(entry), Some(hash), 1..) = (entry, hash, size) else {
-        reply_nothing(&mut cx.reply, count);
+        reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
     let Some(count) = count else {
-        if let Some(field) = Alive::of(hash, clock).nth(rng.below(size as u64) as usize) {
+        if let Some(field) = LiveFields::of(hash, clock).nth(rng.below(size as u64) as usize) {
             reply_element(&mut cx.reply, field.name);
         }
         return Ok(Outcome::Done);
@@ -415,9 +415,9 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
     let choice = RandomChoice { rng, count, size, pairs: with_values, bin };
     choice.reply(&mut cx.reply, entry, copy, move |entry, next, reply| {
         let Some(hash) = HashRef::of(entry) else { return };
-        let alive = Alive::of(hash, clock);
+        let live_fields = LiveFields::of(hash, clock);
         while let Some(index) = next(reply.len()) {
-            let Some(field) = alive.nth(index) else { continue };
+            let Some(field) = live_fields.nth(index) else { continue };
             if with_values && reply.is_resp3() {
                 reply.array(2);
             }
@@ -431,16 +431,16 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// The unexpired fields of a hash, by index.
-struct Alive<'a> {
+struct LiveFields<'a> {
     hash: HashRef<'a>,
     /// Empty for a large hash without expired fields, which is sampled directly.
     listed: Vec<Field<'a>>,
 }
 
-impl<'a> Alive<'a> {
-    fn of(hash: HashRef<'a>, clock: UnixMillis) -> Alive<'a> {
-        let is_listed = !matches!(hash, HashRef::Dict(_)) || has_due(hash, clock);
-        Alive { hash, listed: if is_listed { alive(hash, clock).1.collect() } else { Vec::new() } }
+impl<'a> LiveFields<'a> {
+    fn of(hash: HashRef<'a>, clock: UnixMillis) -> LiveFields<'a> {
+        let is_listed = !matches!(hash, HashRef::Dict(_)) || has_expired_fields(hash, clock);
+        LiveFields { hash, listed: if is_listed { live_fields(hash, clock).1.collect() } else { Vec::new() } }
     }
 
     fn nth(&self, index: usize) -> Option<Field<'a>> {
@@ -462,11 +462,11 @@ fn hscan(cx: &mut DataContext<'_>) -> CommandResult {
     let mut elements = Vec::new();
     let mut digits = itoa::Buffer::new();
     let mut visit = |field: Field<'_>| {
-        if is_due(&field, clock) || !options.wants(field.name.as_bytes(&mut digits)) {
+        if is_expired(&field, clock) || !options.matches_pattern(field.name.as_bytes(&mut digits)) {
             return;
         }
         elements.push(field.name.as_bytes(&mut digits).to_vec());
-        if !options.alone {
+        if !options.names_only {
             elements.push(field.value.as_bytes(&mut digits).to_vec());
         }
     };

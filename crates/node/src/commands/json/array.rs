@@ -68,7 +68,7 @@ fn insert(
     let mut is_first_array = true;
     Update { path: cx.argv[2], applies: is_array, growth, event }.run(cx, |array, _| {
         let len = len_of(array);
-        let start = index.map_or(len, |index| from_start(index, len));
+        let start = index.map_or(len, |index| resolve_index(index, len));
         if !(0..=len).contains(&start) {
             return Err(CommandError::err("index out of bounds"));
         }
@@ -110,7 +110,7 @@ fn json_arrpop(cx: &mut DataContext<'_>) -> CommandResult {
     let popped = update.run(cx, |array, _| {
         let len = len_of(array);
         Ok((len > 0).then(|| {
-            let position = from_start(index, len).clamp(0, len - 1) as usize;
+            let position = resolve_index(index, len).clamp(0, len - 1) as usize;
             let element = array.child(position);
             array.remove_range(position..position + 1);
             element
@@ -150,8 +150,8 @@ fn json_arrtrim(cx: &mut DataContext<'_>) -> CommandResult {
     let update = Update { path, applies: is_array, growth: Growth::default(), event: "json.arrtrim" };
     let lengths = update.run(cx, |array, _| {
         let len = len_of(array);
-        let end = from_start(stop, len).max(0).min(len - 1) + 1;
-        let kept = from_start(start, len).clamp(0, end) as usize..end as usize;
+        let end = resolve_index(stop, len).max(0).min(len - 1) + 1;
+        let kept = resolve_index(start, len).clamp(0, end) as usize..end as usize;
         array.remove_range(kept.end..len as usize);
         array.remove_range(0..kept.start);
         Ok(kept.len())
@@ -202,8 +202,8 @@ fn json_arrindex(cx: &mut DataContext<'_>) -> CommandResult {
 /// `stop` is exclusive, and 0 means the end. A `start` beyond the end means the last element.
 fn search_range(array: Container<'_>, start: i64, stop: i64) -> Range<usize> {
     let len = array.len() as i64;
-    let end = if stop == 0 { len } else { from_start(stop, len).clamp(0, len) };
-    from_start(start, len).min(len - 1).max(0) as usize..end as usize
+    let end = if stop == 0 { len } else { resolve_index(stop, len).clamp(0, len) };
+    resolve_index(start, len).min(len - 1).max(0) as usize..end as usize
 }
 
 /// The index of the value within the range, or -1 if the range does not contain it.
@@ -241,7 +241,7 @@ fn len_of(array: &Document) -> i64 {
 }
 
 /// A negative index counts from the end. The result may be out of range.
-fn from_start(index: i64, len: i64) -> i64 {
+fn resolve_index(index: i64, len: i64) -> i64 {
     if index < 0 { len + index } else { index }
 }
 

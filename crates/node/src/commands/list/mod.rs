@@ -15,7 +15,7 @@ use crate::storage::quicklist::{Entry, NodeLimits};
 use crate::storage::{EntryMut, Type};
 use crate::types::list::{self, End, ListRef};
 
-use super::elements::{beyond_negation, reply_element};
+use super::elements::{negation_overflow, reply_element};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[
@@ -286,7 +286,7 @@ fn write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryMut<'a>>, Com
 }
 
 /// The length of the list of a key that is about to be changed.
-fn len_to_change(db: &mut Db<'_>, key: &[u8]) -> Result<Option<usize>, CommandError> {
+fn len_before_write(db: &mut Db<'_>, key: &[u8]) -> Result<Option<usize>, CommandError> {
     Ok(write(db, key)?.and_then(|entry| ListRef::of(entry.read()).map(ListRef::len)))
 }
 
@@ -308,13 +308,13 @@ fn delete_if_empty(db: &mut Db<'_>, key: &[u8]) {
 }
 
 /// Resolves an index, which counts from the end if negative. None if it is outside a list of `len` elements.
-fn number_of(index: i64, len: usize) -> Option<usize> {
+fn resolve_index(index: i64, len: usize) -> Option<usize> {
     let number = if index < 0 { index + len as i64 } else { index };
     usize::try_from(number).ok().filter(|&number| number < len)
 }
 
 /// The start and length of the range between two indexes.
-fn clip(start: i64, end: i64, len: usize) -> (usize, usize) {
+fn clamp_range(start: i64, end: i64, len: usize) -> (usize, usize) {
     let from_end = |index: i64| if index < 0 { index.saturating_add(len as i64) } else { index };
     let (start, end) = (from_end(start).max(0), from_end(end).min(len as i64 - 1));
     if start > end { (0, 0) } else { (start as usize, (end - start + 1) as usize) }
@@ -353,7 +353,7 @@ fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
     // (BLMOVEM EXACTLY).
     cx.db.ready(key);
     cx.db.modified_times(key, values.len() as u64);
-    cx.db.notify(Notify::LIST, pushed(end), key);
+    cx.db.notify(Notify::LIST, push_event(end), key);
     cx.reply.int(len as i64);
     Ok(Outcome::Done)
 }
@@ -370,7 +370,7 @@ fn push_all<V: AsRef<[u8]>>(entry: &mut EntryMut<'_>, end: End, values: &[V], li
 }
 
 /// The keyspace event for a push at this end.
-fn pushed(end: End) -> &'static str {
+fn push_event(end: End) -> &'static str {
     if end == End::Front { "lpush" } else { "rpush" }
 }
 
@@ -386,7 +386,7 @@ fn lindex(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     };
     let index = parse_integer(cx.argv[2])?;
-    match number_of(index, list.len()).and_then(|number| list.get(number)) {
+    match resolve_index(index, list.len()).and_then(|number| list.get(number)) {
         Some(entry) => reply_entry(&mut cx.reply, entry),
         None => cx.reply.null(),
     }
@@ -399,7 +399,7 @@ fn lrange(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.array(0);
         return Ok(Outcome::Done);
     };
-    let (start, count) = clip(start, end, list.len());
+    let (start, count) = clamp_range(start, end, list.len());
     cx.reply.array(count);
     if count >= SLICED_ELEMENTS_MIN {
         return Ok(lrange_sliced(cx, start, count));
@@ -429,7 +429,7 @@ fn lset(cx: &mut DataContext<'_>) -> CommandResult {
     let mut entry = write(&mut cx.db, key)?.ok_or(CommandError::NoSuchKey)?;
     let index = parse_integer(cx.argv[2])?;
     let len = ListRef::of(entry.read()).map_or(0, ListRef::len);
-    let number = number_of(index, len).ok_or(CommandError::OutOfRange)?;
+    let number = resolve_index(index, len).ok_or(CommandError::OutOfRange)?;
     list::replace(&mut entry, number, value, limits);
     cx.db.modified(key);
     cx.db.notify(Notify::LIST, "lset", key);
@@ -467,7 +467,7 @@ fn linsert(cx: &mut DataContext<'_>) -> CommandResult {
 fn lrem(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, count) = (cx.argv[1], parse_integer(cx.argv[2])?);
     if count == i64::MIN {
-        return Err(beyond_negation());
+        return Err(negation_overflow());
     }
     let limits = limits(cx);
     let removed = match write(&mut cx.db, key)? {
@@ -493,7 +493,7 @@ fn ltrim(cx: &mut DataContext<'_>) -> CommandResult {
     let limits = limits(cx);
     if let Some(mut entry) = write(&mut cx.db, key)? {
         let len = ListRef::of(entry.read()).map_or(0, ListRef::len);
-        let (start, count) = clip(start, end, len);
+        let (start, count) = clamp_range(start, end, len);
         list::trim(&mut entry, start, count, limits);
         cx.db.modified_times(key, (len - count) as u64);
         cx.db.notify(Notify::LIST, "ltrim", key);
@@ -519,7 +519,7 @@ impl PosOptions {
             if has_operand && args.take_word("RANK") {
                 options.rank = args.integer()?;
                 if options.rank == i64::MIN {
-                    return Err(beyond_negation());
+                    return Err(negation_overflow());
                 }
                 if options.rank == 0 {
                     return Err(CommandError::err(
@@ -528,10 +528,10 @@ impl PosOptions {
                     ));
                 }
             } else if has_operand && args.take_word("COUNT") {
-                let count = natural(&mut args, "COUNT can't be negative")?;
+                let count = parse_non_negative(&mut args, "COUNT can't be negative")?;
                 options.count = Some(if count == 0 { usize::MAX } else { count });
             } else if has_operand && args.take_word("MAXLEN") {
-                let max_len = natural(&mut args, "MAXLEN can't be negative")?;
+                let max_len = parse_non_negative(&mut args, "MAXLEN can't be negative")?;
                 options.max_len = if max_len == 0 { usize::MAX } else { max_len };
             } else {
                 return Err(CommandError::Syntax);
@@ -542,7 +542,7 @@ impl PosOptions {
 }
 
 /// Parses a non-negative integer. Negative and malformed numbers get the same error.
-fn natural(args: &mut Args<'_>, refusal: &'static str) -> Result<usize, CommandError> {
+fn parse_non_negative(args: &mut Args<'_>, refusal: &'static str) -> Result<usize, CommandError> {
     let number = args.integer().ok().and_then(|number| usize::try_from(number).ok());
     number.ok_or(CommandError::err(refusal))
 }

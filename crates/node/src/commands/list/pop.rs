@@ -8,7 +8,7 @@ use crate::spec::*;
 use crate::storage::Type;
 use crate::types::list::{self, End};
 
-use super::{delete_if_empty, len_to_change, limits, reply_entry, write};
+use super::{delete_if_empty, len_before_write, limits, reply_entry, write};
 
 pub(super) const BLMPOP: Command = Command {
     info: CommandInfo {
@@ -135,7 +135,7 @@ pub(super) fn parse_end(arg: &[u8]) -> Result<End, CommandError> {
 }
 
 /// The keyspace event for a pop at this end.
-pub(super) fn popped(end: End) -> &'static str {
+pub(super) fn pop_event(end: End) -> &'static str {
     if end == End::Front { "lpop" } else { "rpop" }
 }
 
@@ -155,7 +155,7 @@ fn pop_into_reply(cx: &mut DataContext<'_>, key: &[u8], end: End, count: usize) 
         list::shrink(&mut entry, limits);
     }
     cx.db.modified_times(key, taken as u64);
-    cx.db.notify(Notify::LIST, popped(end), key);
+    cx.db.notify(Notify::LIST, pop_event(end), key);
     delete_if_empty(&mut cx.db, key);
     Ok(taken)
 }
@@ -178,7 +178,7 @@ fn pop(cx: &mut DataContext<'_>, end: End, command: &'static str) -> CommandResu
         }
         _ => return Err(CommandError::Arity(command.into())),
     };
-    let Some(len) = len_to_change(&mut cx.db, key)? else {
+    let Some(len) = len_before_write(&mut cx.db, key)? else {
         if count.is_some() {
             cx.reply.null_array()
         } else {
@@ -202,7 +202,7 @@ fn pop(cx: &mut DataContext<'_>, end: End, command: &'static str) -> CommandResu
 /// The first of several keys that holds a list, and its length.
 fn first_list<'k>(cx: &mut DataContext<'_>, keys: &[&'k [u8]]) -> Result<Option<(&'k [u8], usize)>, CommandError> {
     for key in keys {
-        if let Some(len) = len_to_change(&mut cx.db, key)? {
+        if let Some(len) = len_before_write(&mut cx.db, key)? {
             return Ok(Some((key, len)));
         }
     }

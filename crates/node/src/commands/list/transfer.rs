@@ -8,11 +8,11 @@ use crate::spec::*;
 use crate::storage::Type;
 use crate::types::list::{self, End};
 
-use super::pop::{parse_count, parse_end, popped, wait_for};
-use super::{delete_if_empty, len_to_change, limits, push_all, pushed, write};
+use super::pop::{parse_count, parse_end, pop_event, wait_for};
+use super::{delete_if_empty, len_before_write, limits, push_all, push_event, write};
 
 /// How many elements LMOVEM and BLMOVEM move, and in what order.
-const HOW_MANY: Argument = block(
+const QUANTITY: Argument = block(
     "how-many",
     &[
         oneof("selector", &[integer("count").token("COUNT"), integer("exactly").token("EXACTLY")]),
@@ -67,7 +67,7 @@ pub(super) const BLMOVEM: Command = Command {
             oneof("wherefrom", &[token("left", "LEFT"), token("right", "RIGHT")]),
             oneof("whereto", &[token("left", "LEFT"), token("right", "RIGHT")]),
             double("timeout"),
-            HOW_MANY,
+            QUANTITY,
         ],
         ..INFO
     },
@@ -139,7 +139,7 @@ pub(super) const LMOVEM: Command = Command {
             key("destination", 1),
             oneof("wherefrom", &[token("left", "LEFT"), token("right", "RIGHT")]),
             oneof("whereto", &[token("left", "LEFT"), token("right", "RIGHT")]),
-            HOW_MANY,
+            QUANTITY,
         ],
         ..INFO
     },
@@ -187,13 +187,13 @@ impl<'a> Route<'a> {
 
     /// The length of the source; None if there is no list.
     fn available(self, cx: &mut DataContext<'_>) -> Result<Option<usize>, CommandError> {
-        len_to_change(&mut cx.db, self.source)
+        len_before_write(&mut cx.db, self.source)
     }
 }
 
 /// The order in which several moved elements are pushed to the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Arrival {
+enum PushOrder {
     /// As if they were moved one by one.
     OneByOne,
     /// In their order in the source list.
@@ -205,10 +205,10 @@ fn transfer(
     cx: &mut DataContext<'_>,
     route: Route<'_>,
     count: usize,
-    arrival: Arrival,
+    push_order: PushOrder,
 ) -> Result<Vec<Vec<u8>>, CommandError> {
     // Check everything that can fail before removing the first element.
-    len_to_change(&mut cx.db, route.destination)?;
+    len_before_write(&mut cx.db, route.destination)?;
     let limits = limits(cx);
     let mut moved: Vec<Vec<u8>> = Vec::with_capacity(count);
     let mut digits = itoa::Buffer::new();
@@ -222,7 +222,7 @@ fn transfer(
         }
     }
     // Moving elements one by one preserves their order only between opposite ends.
-    if arrival == Arrival::Bulk && route.from == route.to {
+    if push_order == PushOrder::Bulk && route.from == route.to {
         moved.reverse();
     }
     match write(&mut cx.db, route.destination)? {
@@ -239,31 +239,31 @@ fn transfer(
 }
 
 /// Emits the keyspace events for the pushed and popped elements.
-fn announce(cx: &mut DataContext<'_>, route: Route<'_>) {
-    cx.db.notify(Notify::LIST, pushed(route.to), route.destination);
-    cx.db.notify(Notify::LIST, popped(route.from), route.source);
+fn notify_moved(cx: &mut DataContext<'_>, route: Route<'_>) {
+    cx.db.notify(Notify::LIST, push_event(route.to), route.destination);
+    cx.db.notify(Notify::LIST, pop_event(route.from), route.source);
     delete_if_empty(&mut cx.db, route.source);
 }
 
 /// Moves one element, and writes it to the reply.
 fn move_one(cx: &mut DataContext<'_>, route: Route<'_>) -> Result<(), CommandError> {
-    for element in transfer(cx, route, 1, Arrival::OneByOne)? {
+    for element in transfer(cx, route, 1, PushOrder::OneByOne)? {
         cx.reply.bulk(&element);
     }
-    announce(cx, route);
+    notify_moved(cx, route);
     Ok(())
 }
 
 fn lmove(cx: &mut DataContext<'_>) -> CommandResult {
     let route = Route::parse(cx.argv)?;
-    move_if_there(cx, route)
+    move_if_available(cx, route)
 }
 
 fn rpoplpush(cx: &mut DataContext<'_>) -> CommandResult {
-    move_if_there(cx, Route::tail_to_head(cx.argv))
+    move_if_available(cx, Route::tail_to_head(cx.argv))
 }
 
-fn move_if_there(cx: &mut DataContext<'_>, route: Route<'_>) -> CommandResult {
+fn move_if_available(cx: &mut DataContext<'_>, route: Route<'_>) -> CommandResult {
     match route.available(cx)? {
         Some(_) => move_one(cx, route)?,
         None => cx.reply.null(),
@@ -306,9 +306,9 @@ enum Quantity {
 }
 
 /// Parses the options of LMOVEM, starting at argument `at`.
-fn parse_quantity(argv: &[&[u8]], at: usize) -> Result<(Quantity, Arrival), CommandError> {
-    let [selector, count, arrival] = *argv.get(at..).unwrap_or_default() else {
-        return if argv.len() == at { Ok((Quantity::UpTo(1), Arrival::Bulk)) } else { Err(CommandError::Syntax) };
+fn parse_quantity(argv: &[&[u8]], at: usize) -> Result<(Quantity, PushOrder), CommandError> {
+    let [selector, count, push_order] = *argv.get(at..).unwrap_or_default() else {
+        return if argv.len() == at { Ok((Quantity::UpTo(1), PushOrder::Bulk)) } else { Err(CommandError::Syntax) };
     };
     let quantity = match selector.to_ascii_uppercase().as_slice() {
         b"COUNT" => Quantity::UpTo,
@@ -316,18 +316,18 @@ fn parse_quantity(argv: &[&[u8]], at: usize) -> Result<(Quantity, Arrival), Comm
         _ => return Err(CommandError::Syntax),
     };
     let count = parse_count(count)?;
-    let arrival = match arrival.to_ascii_uppercase().as_slice() {
-        b"OBO" => Arrival::OneByOne,
-        b"BULK" => Arrival::Bulk,
+    let push_order = match push_order.to_ascii_uppercase().as_slice() {
+        b"OBO" => PushOrder::OneByOne,
+        b"BULK" => PushOrder::Bulk,
         _ => return Err(CommandError::Syntax),
     };
-    Ok((quantity(count), arrival))
+    Ok((quantity(count), push_order))
 }
 
 fn lmovem(cx: &mut DataContext<'_>) -> CommandResult {
     let route = Route::parse(cx.argv)?;
-    let (quantity, arrival) = parse_quantity(cx.argv, 5)?;
-    if move_many(cx, route, quantity, arrival)?.is_none() {
+    let (quantity, push_order) = parse_quantity(cx.argv, 5)?;
+    if move_many(cx, route, quantity, push_order)?.is_none() {
         cx.reply.null_array();
     }
     Ok(Outcome::Done)
@@ -336,13 +336,22 @@ fn lmovem(cx: &mut DataContext<'_>) -> CommandResult {
 fn blmovem(cx: &mut DataContext<'_>) -> CommandResult {
     let route = Route::parse(cx.argv)?;
     let timeout = timeout_ms(cx.argv[5], cx.now)?;
-    let (quantity, arrival) = parse_quantity(cx.argv, 6)?;
-    let Some(count) = move_many(cx, route, quantity, arrival)? else { return wait_for(&[route.source], timeout) };
+    let (quantity, push_order) = parse_quantity(cx.argv, 6)?;
+    let Some(count) = move_many(cx, route, quantity, push_order)? else { return wait_for(&[route.source], timeout) };
     if cx.propagates() {
         let count = count.to_string();
-        let arrival: &[u8] = if arrival == Arrival::Bulk { b"BULK" } else { b"OBO" };
+        let push_order: &[u8] = if push_order == PushOrder::Bulk { b"BULK" } else { b"OBO" };
         let (from, to) = (cx.argv[3], cx.argv[4]);
-        cx.propagate_as(&[b"LMOVEM", route.source, route.destination, from, to, b"EXACTLY", count.as_bytes(), arrival]);
+        cx.propagate_as(&[
+            b"LMOVEM",
+            route.source,
+            route.destination,
+            from,
+            to,
+            b"EXACTLY",
+            count.as_bytes(),
+            push_order,
+        ]);
     }
     Ok(Outcome::Done)
 }
@@ -352,21 +361,21 @@ fn move_many(
     cx: &mut DataContext<'_>,
     route: Route<'_>,
     quantity: Quantity,
-    arrival: Arrival,
+    push_order: PushOrder,
 ) -> Result<Option<usize>, CommandError> {
     let count = match (route.available(cx)?, quantity) {
         (None, _) => return Ok(None),
         (Some(len), Quantity::Exactly(count)) if len < count => return Ok(None),
         (Some(len), Quantity::UpTo(count) | Quantity::Exactly(count)) => count.min(len),
     };
-    let moved = transfer(cx, route, count, arrival)?;
+    let moved = transfer(cx, route, count, push_order)?;
     cx.reply.array(moved.len());
     moved.iter().for_each(|element| cx.reply.bulk(element));
     if route.source == route.destination {
-        cx.db.notify(Notify::LIST, popped(route.from), route.source);
-        cx.db.notify(Notify::LIST, pushed(route.to), route.destination);
+        cx.db.notify(Notify::LIST, pop_event(route.from), route.source);
+        cx.db.notify(Notify::LIST, push_event(route.to), route.destination);
     } else {
-        announce(cx, route);
+        notify_moved(cx, route);
     }
     Ok(Some(count))
 }

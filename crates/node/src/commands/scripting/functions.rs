@@ -13,7 +13,7 @@ use crate::server::scripting::{Freeing, ScriptRequest};
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 
-use super::{KEYS, KEYS_READ, RUNNER, kill, split_keys};
+use super::{EVAL_FLAGS, KEYS, KEYS_READ, kill, split_keys};
 use crate::commands::help;
 
 pub(super) const FCALL: Command = Command {
@@ -24,7 +24,7 @@ pub(super) const FCALL: Command = Command {
         group: Group::Scripting,
         complexity: "Depends on the function",
         summary: "Runs a function.",
-        flags: RUNNER,
+        flags: EVAL_FLAGS,
         categories: Categories::SCRIPTING,
         keys: KEYS,
         arguments: &[
@@ -41,7 +41,7 @@ pub(super) const FCALL_RO: Command = Command {
     info: CommandInfo {
         name: "fcall_ro",
         summary: "Runs a read-only function.",
-        flags: RUNNER.or(Flags::READONLY),
+        flags: EVAL_FLAGS.or(Flags::READONLY),
         keys: KEYS_READ,
         ..FCALL.info
     },
@@ -87,9 +87,9 @@ pub(super) const FUNCTION: Command = Command {
 };
 
 /// The metadata that the subcommands have in common.
-const PART: CommandInfo =
+const SUBCOMMAND: CommandInfo =
     CommandInfo { since: "7.0.0", group: Group::Scripting, categories: Categories::SCRIPTING, ..INFO };
-const EVERYWHERE: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
+const ALL_SHARDS_TIPS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
 const FUNCTION_DELETE: Command = Command {
     info: CommandInfo {
@@ -99,8 +99,8 @@ const FUNCTION_DELETE: Command = Command {
         summary: "Deletes a library and its functions.",
         flags: Flags::NOSCRIPT.or(Flags::WRITE),
         arguments: &[string("library-name")],
-        tips: EVERYWHERE,
-        ..PART
+        tips: ALL_SHARDS_TIPS,
+        ..SUBCOMMAND
     },
     handler: Handler::Server(delete),
 };
@@ -109,13 +109,13 @@ fn delete(cx: &mut ServerContext<'_>) -> CommandResult {
     let Some(library) = cx.server.scripting.libraries.remove(cx.argv[2]) else {
         return Err(CommandError::err("Library not found"));
     };
-    forget(cx, &library);
+    unregister_functions(cx, &library);
     cx.server.keyspace.dirty += 1;
     cx.reply.ok();
     Ok(Outcome::Done)
 }
 
-fn forget(cx: &mut ServerContext<'_>, library: &Library) {
+fn unregister_functions(cx: &mut ServerContext<'_>, library: &Library) {
     if let Some(engine) = &mut cx.server.scripting.functions {
         library.functions.iter().for_each(|function| engine.forget(function.slot));
     }
@@ -128,7 +128,7 @@ const FUNCTION_DUMP: Command = Command {
         complexity: "O(N) where N is the number of functions",
         summary: "Serialises all libraries.",
         flags: Flags::NOSCRIPT,
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(dump),
 };
@@ -147,8 +147,8 @@ const FUNCTION_FLUSH: Command = Command {
         summary: "Deletes all libraries.",
         flags: Flags::NOSCRIPT.or(Flags::WRITE),
         arguments: &[oneof("flush-type", &[token("async", "ASYNC"), token("sync", "SYNC")]).optional()],
-        tips: EVERYWHERE,
-        ..PART
+        tips: ALL_SHARDS_TIPS,
+        ..SUBCOMMAND
     },
     handler: Handler::Server(flush),
 };
@@ -172,7 +172,7 @@ const FUNCTION_HELP: Command = Command {
         complexity: "O(1)",
         summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(function_help),
 };
@@ -208,7 +208,7 @@ const FUNCTION_KILL: Command = Command {
         summary: "Aborts the running function.",
         flags: Flags::ALLOW_BUSY.or(Flags::NOSCRIPT),
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| kill(cx, Kind::Functions)),
 };
@@ -225,7 +225,7 @@ const FUNCTION_LIST: Command = Command {
             token("withcode", "WITHCODE").optional(),
         ],
         tips: &["nondeterministic_output_order"],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(list),
 };
@@ -288,8 +288,8 @@ const FUNCTION_LOAD: Command = Command {
         summary: "Loads a function library from its source code.",
         flags: Flags::DENYOOM.or(Flags::NOSCRIPT).or(Flags::WRITE),
         arguments: &[token("replace", "REPLACE").optional(), string("function-code")],
-        tips: EVERYWHERE,
-        ..PART
+        tips: ALL_SHARDS_TIPS,
+        ..SUBCOMMAND
     },
     handler: Handler::Server(load),
 };
@@ -316,8 +316,8 @@ const FUNCTION_RESTORE: Command = Command {
             oneof("policy", &[token("flush", "FLUSH"), token("append", "APPEND"), token("replace", "REPLACE")])
                 .optional(),
         ],
-        tips: EVERYWHERE,
-        ..PART
+        tips: ALL_SHARDS_TIPS,
+        ..SUBCOMMAND
     },
     handler: Handler::Server(restore),
 };
@@ -353,7 +353,7 @@ const FUNCTION_STATS: Command = Command {
         summary: "Reports the running function and the numbers of libraries and functions.",
         flags: Flags::ALLOW_BUSY.or(Flags::NOSCRIPT),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
-        ..PART
+        ..SUBCOMMAND
     },
     handler: Handler::Server(stats),
 };

@@ -19,7 +19,7 @@ use super::help;
 pub const COMMANDS: &[Command] =
     &[EVAL, EVAL_RO, EVALSHA, EVALSHA_RO, functions::FCALL, functions::FCALL_RO, functions::FUNCTION, SCRIPT];
 
-const RUNNER: Flags = Flags::MOVABLEKEYS
+const EVAL_FLAGS: Flags = Flags::MOVABLEKEYS
     .or(Flags::NO_MANDATORY_KEYS)
     .or(Flags::NOSCRIPT)
     .or(Flags::SCRIPT_RUNNER)
@@ -36,7 +36,7 @@ const EVAL: Command = Command {
         group: Group::Scripting,
         complexity: "Depends on the script",
         summary: "Runs a Lua script.",
-        flags: RUNNER,
+        flags: EVAL_FLAGS,
         categories: Categories::SCRIPTING,
         keys: KEYS,
         arguments: &[
@@ -54,7 +54,7 @@ const EVAL_RO: Command = Command {
         name: "eval_ro",
         since: "7.0.0",
         summary: "Runs a read-only Lua script.",
-        flags: RUNNER.or(Flags::READONLY),
+        flags: EVAL_FLAGS.or(Flags::READONLY),
         keys: KEYS_READ,
         ..EVAL.info
     },
@@ -85,7 +85,7 @@ const EVALSHA_RO: Command = Command {
         name: "evalsha_ro",
         since: "7.0.0",
         summary: "Runs a cached read-only Lua script, identified by its SHA1 digest.",
-        flags: RUNNER.or(Flags::READONLY),
+        flags: EVAL_FLAGS.or(Flags::READONLY),
         keys: KEYS_READ,
         ..EVALSHA.info
     },

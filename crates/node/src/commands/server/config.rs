@@ -148,7 +148,7 @@ pub(super) fn rewrite_file(
     let old = match host.read_file(path) {
         Ok(old) => old,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(not_rewritten(&reason(&error))),
+        Err(error) => return Err(rewrite_error(&reason(&error))),
     };
     let name = path.as_os_str().as_encoded_bytes();
     let mut owned = Vec::new();
@@ -156,13 +156,13 @@ pub(super) fn rewrite_file(
     if config.aclfile.is_empty() {
         owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }
-    let new = rewrite::rewrite_file(name, &old, config, &owned, extent).map_err(|why| not_rewritten(&why))?;
-    host.replace_file(path, &new).map_err(|error| not_rewritten(&reason(&error)))?;
+    let new = rewrite::rewrite_file(name, &old, config, &owned, extent).map_err(|why| rewrite_error(&why))?;
+    host.replace_file(path, &new).map_err(|error| rewrite_error(&reason(&error)))?;
     crate::base::log::notice("CONFIG REWRITE executed with success.");
     Ok(())
 }
 
-fn not_rewritten(why: &str) -> CommandError {
+fn rewrite_error(why: &str) -> CommandError {
     crate::base::log::warning(&format!("CONFIG REWRITE failed: {why}"));
     CommandError::err(format!("Rewriting config file: {why}"))
 }
@@ -184,7 +184,7 @@ const CONFIG_SET: Command = Command {
 };
 /// Applies changed directives to the AOF. The change is complete once the AOF job has executed the returned number of
 /// requests.
-fn follow_append_only(server: &mut Server, changed: &[&str]) -> Result<Option<u64>, CommandError> {
+fn apply_aof_directives(server: &mut Server, changed: &[&str]) -> Result<Option<u64>, CommandError> {
     let mut orders = None;
     if changed.contains(&"appendfsync") {
         aof::follow(server);
@@ -218,7 +218,7 @@ fn check_arrays(directive: &str, config: &Config) -> Result<(), String> {
 }
 
 /// The directives that determine which files the server writes.
-const NAMING_FILES: [&str; 4] = ["appendonly", "dbfilename", "dir", "save"];
+const FILE_DIRECTIVES: [&str; 4] = ["appendonly", "dbfilename", "dir", "save"];
 
 fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     let rest = &cx.argv[2..];
@@ -248,7 +248,7 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     set::set(config, &pairs, permit, &mut |directive, config| {
         host.apply(&[directive.name()], config)?;
         check_arrays(directive.name(), config)?;
-        if NAMING_FILES.contains(&directive.name()) {
+        if FILE_DIRECTIVES.contains(&directive.name()) {
             let claimant = Claimant { disk: &*disk, config, process_id: identity.process_id };
             persistence.claims.follow(claimant)?;
         }
@@ -265,7 +265,7 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
         memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);
         snapshot::give_back_claims(&mut cx.server.persistence, &cx.server.config);
         crate::service::sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));
-        if let Some(orders) = follow_append_only(cx.server, &changed)? {
+        if let Some(orders) = apply_aof_directives(cx.server, &changed)? {
             return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
         }
     }

@@ -37,12 +37,12 @@ pub(super) const DEBUG: Command = Command {
     handler: Handler::Server(debug),
 };
 /// Subcommands whose replies reveal data, and are therefore held back like those of reads.
-const TELL_OF_DATA: [&[u8]; 6] = [b"digest", b"digest-value", b"htstats", b"htstats-key", b"listpack", b"object"];
+const DATA_SUBCOMMANDS: [&[u8]; 6] = [b"digest", b"digest-value", b"htstats", b"htstats-key", b"listpack", b"object"];
 
 fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
     let name = cx.argv[1].to_ascii_lowercase();
     let args = &cx.argv[2..];
-    if TELL_OF_DATA.contains(&name.as_slice()) {
+    if DATA_SUBCOMMANDS.contains(&name.as_slice()) {
         cx.server.keyspace.unsynced.see_all();
     }
     match (name.as_slice(), args) {
@@ -371,8 +371,8 @@ fn encoding_name(entry: EntryRef<'_>) -> &'static str {
 
 /// The size of a value in an RDB file: the DUMP payload without its type, version and checksum.
 fn serialized_bytes(entry: EntryRef<'_>) -> usize {
-    const AROUND: usize = 1 + 2 + 8;
-    crate::persistence::rdb::encode::dump(entry).len() - AROUND
+    const FRAMING_BYTES: usize = 1 + 2 + 8;
+    crate::persistence::rdb::encode::dump(entry).len() - FRAMING_BYTES
 }
 
 /// The size of a value's in-memory encoding, in bytes.

@@ -121,7 +121,11 @@ fn start(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 /// Parses the number that follows an option, and fails unless it is within `bounds`.
-fn bounded(args: &mut Args<'_>, bounds: std::ops::RangeInclusive<i64>, refusal: &str) -> Result<i64, CommandError> {
+fn parse_bounded(
+    args: &mut Args<'_>,
+    bounds: std::ops::RangeInclusive<i64>,
+    refusal: &str,
+) -> Result<i64, CommandError> {
     let number = parse_i64(args.required()?).filter(|number| bounds.contains(number));
     number.ok_or_else(|| CommandError::err(refusal.to_owned()))
 }
@@ -131,7 +135,7 @@ fn parse(server: &Server, argv: &[&[u8]]) -> Result<SessionOptions, CommandError
     if args.left() < 2 || !args.take_word("METRICS") {
         return Err(CommandError::err("METRICS parameter is required"));
     }
-    let count = bounded(&mut args, 1..=2, "METRICS count must be > 0 and <= 2")?;
+    let count = parse_bounded(&mut args, 1..=2, "METRICS count must be > 0 and <= 2")?;
     let (mut cpu, mut net) = (false, false);
     for _ in 0..count {
         let mismatch = "METRICS count does not match number of metric types provided";
@@ -153,12 +157,12 @@ fn parse(server: &Server, argv: &[&[u8]]) -> Result<SessionOptions, CommandError
             return Err(CommandError::Syntax);
         }
         if args.take_word("COUNT") {
-            options.count = bounded(&mut args, 1..=COUNT_MAX, "COUNT must be between 1 and 64")? as usize;
+            options.count = parse_bounded(&mut args, 1..=COUNT_MAX, "COUNT must be between 1 and 64")? as usize;
         } else if args.take_word("DURATION") {
-            let seconds = bounded(&mut args, 1..=DURATION_MAX, "DURATION must be between 1 and 1000000")?;
+            let seconds = parse_bounded(&mut args, 1..=DURATION_MAX, "DURATION must be between 1 and 1000000")?;
             options.duration_us = Some(seconds as u64 * 1_000_000);
         } else if args.take_word("SAMPLE") {
-            options.sample_ratio = bounded(&mut args, 1..=i64::MAX, "SAMPLE ratio must be positive")? as u64;
+            options.sample_ratio = parse_bounded(&mut args, 1..=i64::MAX, "SAMPLE ratio must be positive")? as u64;
         } else if args.take_word("SLOTS") {
             options.slots = slots(server, &mut args, !options.slots.is_empty())?;
         } else {
@@ -175,7 +179,7 @@ fn slots(server: &Server, args: &mut Args<'_>, is_repeated: bool) -> Result<Vec<
     if is_repeated {
         return Err(CommandError::err("SLOTS parameter already specified"));
     }
-    let count = bounded(args, 1..=SLOTS as i64, "SLOTS count must be between 1 and 16384")?;
+    let count = parse_bounded(args, 1..=SLOTS as i64, "SLOTS count must be between 1 and 16384")?;
     let (owned, mut slots) = (cluster.shard_slots(), Vec::new());
     for _ in 0..count {
         let arg = args.next().ok_or(CommandError::err("not enough slot numbers provided"))?;
@@ -216,21 +220,21 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 /// The slots that a session counts, as contiguous ranges.
-fn runs(server: &Server, session: &Session) -> Vec<(usize, usize)> {
+fn slot_ranges(server: &Server, session: &Session) -> Vec<(usize, usize)> {
     let Some(cluster) = &server.cluster else { return vec![(0, SLOTS - 1)] };
     let (owned, chosen) = (cluster.shard_slots(), &session.options.slots);
     let counts = |slot: &Slot| match chosen.is_empty() {
         true => owned.has(*slot),
         false => chosen.binary_search(slot).is_ok(),
     };
-    let mut runs: Vec<(usize, usize)> = Vec::new();
+    let mut ranges: Vec<(usize, usize)> = Vec::new();
     for slot in Slot::all().filter(counts) {
-        match runs.last_mut() {
+        match ranges.last_mut() {
             Some((_, last)) if *last + 1 == slot.index() => *last += 1,
-            _ => runs.push((slot.index(), slot.index())),
+            _ => ranges.push((slot.index(), slot.index())),
         }
     }
-    runs
+    ranges
 }
 
 fn get(cx: &mut ServerContext<'_>) -> CommandResult {
@@ -268,7 +272,7 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
     if options.net {
         numbers.push(("total-net-bytes", session.keys.total(1)));
     }
-    let runs = runs(cx.server, session);
+    let ranges = slot_ranges(cx.server, session);
     let reply = &mut cx.reply;
     reply.array(1);
     reply.map(3 + numbers.len() + usize::from(options.cpu) + usize::from(options.net));
@@ -277,8 +281,8 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
         reply.int(number as i64);
     }
     reply.bulk(b"selected-slots");
-    reply.array(runs.len());
-    for (first, last) in runs {
+    reply.array(ranges.len());
+    for (first, last) in ranges {
         let ends = if first == last { &[first][..] } else { &[first, last] };
         reply.array(ends.len());
         ends.iter().for_each(|slot| reply.int(*slot as i64));

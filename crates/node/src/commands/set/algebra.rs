@@ -2,7 +2,7 @@
 
 use crate::base::number;
 use crate::commands::elements::reply_element;
-use crate::commands::store_nothing;
+use crate::commands::store_empty_result;
 use crate::keyspace::{Db, KeepTtl, Notify};
 use crate::resp::CommandError;
 use crate::server::context::Args;
@@ -302,7 +302,7 @@ fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'stati
         cx.db.modified(destination);
         cx.db.notify(Notify::SET, event, destination);
     } else {
-        store_nothing(cx, destination);
+        store_empty_result(cx, destination);
     }
     cx.reply.int(count as i64);
     Ok(Outcome::Done)

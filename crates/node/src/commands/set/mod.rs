@@ -3,7 +3,7 @@
 mod algebra;
 
 use crate::commands::elements::{
-    RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_nothing, reply_scan, scan_cursor,
+    RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_scan, scan_cursor,
 };
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
@@ -236,7 +236,7 @@ fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, Comm
 
 /// Looks up a key's set before a write.
 #[inline]
-fn look_at<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, CommandError> {
+fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, CommandError> {
     match db.lookup_before_write(key) {
         None => Ok(None),
         Some(entry) => SetRef::of(entry).map(Some).ok_or(CommandError::WrongType),
@@ -312,11 +312,11 @@ fn srem(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn smove(cx: &mut DataContext<'_>) -> CommandResult {
     let (source, destination, member) = (cx.argv[1], cx.argv[2], cx.argv[3]);
-    let Some(is_member) = look_at(&mut cx.db, source)?.map(|set| set.contains(member)) else {
+    let Some(is_member) = lookup_before_write(&mut cx.db, source)?.map(|set| set.contains(member)) else {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     };
-    look_at(&mut cx.db, destination)?;
+    lookup_before_write(&mut cx.db, destination)?;
     if !is_member || source == destination {
         cx.reply.int(i64::from(is_member));
         return Ok(Outcome::Done);
@@ -392,7 +392,7 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
             Some(count.ok_or(CommandError::NotPositive)?)
         }
     };
-    let size = look_at(&mut cx.db, key)?.map_or(0, SetRef::len);
+    let size = lookup_before_write(&mut cx.db, key)?.map_or(0, SetRef::len);
     if size == 0 || count == Some(0) {
         if count.is_some() {
             cx.reply.set(0)
@@ -468,7 +468,7 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let count = cx.argv.get(2).map(|count| random_count(count)).transpose()?;
     let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else {
-        reply_nothing(&mut cx.reply, count);
+        reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
     let set = SetRef::of(entry).ok_or(CommandError::WrongType)?;
@@ -502,7 +502,7 @@ fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
     let options = ScanOptions::parse(cx.argv, Group::Set)?;
     let mut members = Vec::new();
     let mut visit = |text: &[u8]| {
-        if options.wants(text) {
+        if options.matches_pattern(text) {
             members.push(text.to_vec());
         }
     };

@@ -11,7 +11,9 @@ use crate::storage::stream::{Additions, Stream, StreamId};
 use crate::types::stream::{self, NODE_BYTES_MAX, parse_part};
 
 use super::trim::{self, TrimOptions};
-use super::{change, id, invalid_id, look_at_stream, node_limits, note_extras, reply_id, write_entry};
+use super::{
+    change, id, invalid_id, lookup_stream_before_write, node_limits, record_extended_features, reply_id, write_entry,
+};
 
 pub(super) const XADD: Command = Command {
     info: CommandInfo {
@@ -116,42 +118,42 @@ pub(super) const XSETID: Command = Command {
 
 /// The ID that XADD was given.
 #[derive(Clone, Copy)]
-enum GivenId {
+enum RequestedId {
     Auto,
     /// The next sequence number in this millisecond.
     Next(u64),
     Exact(StreamId),
 }
 
-impl GivenId {
-    fn parse(arg: &[u8]) -> Result<GivenId, CommandError> {
+impl RequestedId {
+    fn parse(arg: &[u8]) -> Result<RequestedId, CommandError> {
         if arg == b"*" {
-            return Ok(GivenId::Auto);
+            return Ok(RequestedId::Auto);
         }
         if let Some(ms) = arg.strip_suffix(b"-*") {
-            return parse_part(ms).map(GivenId::Next).ok_or_else(invalid_id);
+            return parse_part(ms).map(RequestedId::Next).ok_or_else(invalid_id);
         }
-        id(arg, 0).map(GivenId::Exact)
+        id(arg, 0).map(RequestedId::Exact)
     }
 
     /// The ID for a new entry, which must be greater than `last`.
     fn after(self, last: StreamId, now: i64) -> Result<StreamId, CommandError> {
         const EXHAUSTED: &str = "The stream has exhausted the last possible ID, unable to add more items";
-        const SMALLER: &str = "The ID specified in XADD is equal or smaller than the target stream top item";
+        const ID_TOO_SMALL: &str = "The ID specified in XADD is equal or smaller than the target stream top item";
         let Some(next) = last.next() else { return Err(CommandError::err(EXHAUSTED)) };
         match self {
-            GivenId::Auto => Ok(StreamId::new(now.max(0) as u64, 0).max(next)),
-            GivenId::Next(ms) if ms > last.ms => Ok(StreamId::new(ms, 0)),
-            GivenId::Next(ms) if ms == next.ms => Ok(next),
-            GivenId::Exact(id) if id > last => Ok(id),
-            GivenId::Next(_) | GivenId::Exact(_) => Err(CommandError::err(SMALLER)),
+            RequestedId::Auto => Ok(StreamId::new(now.max(0) as u64, 0).max(next)),
+            RequestedId::Next(ms) if ms > last.ms => Ok(StreamId::new(ms, 0)),
+            RequestedId::Next(ms) if ms == next.ms => Ok(next),
+            RequestedId::Exact(id) if id > last => Ok(id),
+            RequestedId::Next(_) | RequestedId::Exact(_) => Err(CommandError::err(ID_TOO_SMALL)),
         }
     }
 }
 
 /// The producer and idempotency ID of an XADD.
 #[derive(Clone, Copy)]
-struct Addition<'a> {
+struct IdempotencyKey<'a> {
     producer: &'a [u8],
     /// The idempotency ID. None means that it is derived from the entry's fields.
     id: Option<&'a [u8]>,
@@ -161,15 +163,15 @@ struct Addition<'a> {
 struct AddOptions<'a> {
     create: bool,
     trim: TrimOptions,
-    addition: Option<Addition<'a>>,
-    id: GivenId,
+    idempotency_key: Option<IdempotencyKey<'a>>,
+    id: RequestedId,
     /// The argument index of the entry ID.
     id_at: usize,
 }
 
 impl<'a> AddOptions<'a> {
     fn parse(argv: &[&'a [u8]], is_repeated: bool) -> Result<AddOptions<'a>, CommandError> {
-        let (mut create, mut trim, mut addition) = (true, TrimOptions::default(), None);
+        let (mut create, mut trim, mut idempotency_key) = (true, TrimOptions::default(), None);
         let mut at = 2;
         let id = loop {
             let Some(&arg) = argv.get(at) else { return Err(CommandError::Arity("xadd".into())) };
@@ -184,7 +186,7 @@ impl<'a> AddOptions<'a> {
                 _ => 0,
             };
             if words > 0 && at + words < argv.len() {
-                if addition.is_some() {
+                if idempotency_key.is_some() {
                     return Err(CommandError::err("syntax error, IDMP/IDMPAUTO specified multiple times"));
                 }
                 let name = if words == 2 { "IDMP" } else { "IDMPAUTO" };
@@ -196,39 +198,39 @@ impl<'a> AddOptions<'a> {
                 if id.is_some_and(<[u8]>::is_empty) {
                     return Err(empty("idempotent ID"));
                 }
-                addition = Some(Addition { producer, id });
+                idempotency_key = Some(IdempotencyKey { producer, id });
                 at += words + 1;
                 continue;
             }
             match trim.take(argv, at)? {
                 Some(next) => at = next,
-                None => break GivenId::parse(arg)?,
+                None => break RequestedId::parse(arg)?,
             }
         };
         trim.check(is_repeated)?;
-        if addition.is_some() && !matches!(id, GivenId::Auto) && !is_repeated {
+        if idempotency_key.is_some() && !matches!(id, RequestedId::Auto) && !is_repeated {
             return Err(CommandError::err("syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"));
         }
         let pairs = argv.len() - at - 1;
         if pairs < 2 || !pairs.is_multiple_of(2) {
             return Err(CommandError::Arity("xadd".into()));
         }
-        if matches!(id, GivenId::Exact(StreamId::MIN)) {
+        if matches!(id, RequestedId::Exact(StreamId::MIN)) {
             return Err(CommandError::err("The ID specified in XADD must be greater than 0-0"));
         }
-        Ok(AddOptions { create, trim, addition, id, id_at: at })
+        Ok(AddOptions { create, trim, idempotency_key, id, id_at: at })
     }
 }
 
 /// Idempotency records older than this time have expired.
-pub(super) fn remembered_since(stream: &Stream, now: i64) -> u64 {
+pub(super) fn idmp_cutoff(stream: &Stream, now: i64) -> u64 {
     (now.max(0) as u64).saturating_sub(u64::from(stream.idmp_duration) * 1000)
 }
 
-/// Like `remembered_since`, for a command that may change the records. None expire during replay, because the replayed
+/// Like `idmp_cutoff`, for a command that may change the records. None expire during replay, because the replayed
 /// commands determine which records exist.
-fn forgotten_before(stream: &Stream, now: i64, is_repeated: bool) -> u64 {
-    if is_repeated { 0 } else { remembered_since(stream, now) }
+fn idmp_cutoff_for_write(stream: &Stream, now: i64, is_repeated: bool) -> u64 {
+    if is_repeated { 0 } else { idmp_cutoff(stream, now) }
 }
 
 /// A stream without entries.
@@ -238,7 +240,7 @@ pub(super) fn new_stream(cx: &mut DataContext<'_>) -> Stream {
         cx.config.stream_idmp_maxsize.clamp(1, 10_000) as u32,
     );
     if stream::has_extras(&stream) {
-        note_extras(cx);
+        record_extended_features(cx);
     }
     stream
 }
@@ -247,19 +249,19 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, is_repeated, now, limits) = (cx.argv[1], cx.is_repeated(), cx.now.0, node_limits(cx));
     let options = AddOptions::parse(cx.argv, is_repeated)?;
     let pairs = &cx.argv[options.id_at + 1..];
-    let addition = options.addition.map(|addition| {
-        let id = addition.id.map_or_else(|| stream::content_id(pairs), <[u8]>::to_vec);
-        (addition.producer, id)
+    let idempotency_key = options.idempotency_key.map(|idempotency_key| {
+        let id = idempotency_key.id.map_or_else(|| stream::content_id(pairs), <[u8]>::to_vec);
+        (idempotency_key.producer, id)
     });
-    let last = match read_stream_to_add(cx, key)? {
+    let last = match lookup_stream_for_add(cx, key)? {
         None if !options.create => {
             cx.reply.null();
             return Ok(Outcome::Done);
         }
         None => StreamId::MIN,
         Some((last, additions_since)) => {
-            if let (Some((producer, id)), GivenId::Auto) = (&addition, options.id)
-                && let Some(entry) = repeated_addition(cx, key, producer, id, additions_since)?
+            if let (Some((producer, id)), RequestedId::Auto) = (&idempotency_key, options.id)
+                && let Some(entry) = find_duplicate(cx, key, producer, id, additions_since)?
             {
                 reply_id(&mut cx.reply, entry);
                 return Ok(Outcome::Done);
@@ -276,32 +278,32 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
         cx.db.add(key, Type::Stream, stream::new_value(stream), None);
     }
     let mut argv = Vec::new();
-    if cx.propagates() && (options.trim.is_approximate() || !matches!(options.id, GivenId::Exact(_))) {
+    if cx.propagates() && (options.trim.is_approximate() || !matches!(options.id, RequestedId::Exact(_))) {
         argv = trim::owned(cx.argv);
-        if !matches!(options.id, GivenId::Exact(_)) {
+        if !matches!(options.id, RequestedId::Exact(_)) {
             argv[options.id_at] = id.to_string().into_bytes();
         }
     }
     let trim = options.trim.trim(cx.config.stream_node_max_entries);
     let trimmed = change(&mut cx.db, key, |stream| {
         stream.push(id, pairs, limits);
-        if let Some((producer, name)) = &addition {
-            let since = forgotten_before(stream, now, is_repeated);
-            remember(stream, producer, name, id, since);
+        if let Some((producer, name)) = &idempotency_key {
+            let since = idmp_cutoff_for_write(stream, now, is_repeated);
+            record_idempotency_id(stream, producer, name, id, since);
         }
         let trimmed = trim.map_or(0, |trim| stream.trim(trim));
         if !argv.is_empty() {
-            options.trim.settle(stream, &mut argv);
+            options.trim.rewrite_as_exact(stream, &mut argv);
         }
         trimmed
     })?;
-    if addition.is_some() {
-        note_extras(cx);
+    if idempotency_key.is_some() {
+        record_extended_features(cx);
     }
     cx.db.ready(key);
     cx.db.modified(key);
     cx.db.notify(Notify::STREAM, "xadd", key);
-    trim::announce(cx, key, trimmed.unwrap_or(0));
+    trim::notify_trimmed(cx, key, trimmed.unwrap_or(0));
     if !argv.is_empty() {
         trim::propagate_owned(cx, &argv);
     }
@@ -310,15 +312,15 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// The last ID of a key's stream, and the expiry cutoff of its idempotency records.
-fn read_stream_to_add(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<(StreamId, u64)>, CommandError> {
+fn lookup_stream_for_add(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<(StreamId, u64)>, CommandError> {
     let (now, is_repeated) = (cx.now.0, cx.is_repeated());
     let Some(mut entry) = write_entry(&mut cx.db, key)? else { return Ok(None) };
     let stream = stream::write(&mut entry);
-    Ok(stream.map(|stream| (stream.last_id, forgotten_before(stream, now, is_repeated))))
+    Ok(stream.map(|stream| (stream.last_id, idmp_cutoff_for_write(stream, now, is_repeated))))
 }
 
 /// Finds the entry that an earlier XADD with the same idempotency ID added, and counts the duplicate.
-fn repeated_addition(
+fn find_duplicate(
     cx: &mut DataContext<'_>,
     key: &[u8],
     producer: &[u8],
@@ -338,7 +340,7 @@ fn repeated_addition(
     Ok(found)
 }
 
-fn remember(stream: &mut Stream, producer: &[u8], name: &[u8], id: StreamId, since: u64) {
+fn record_idempotency_id(stream: &mut Stream, producer: &[u8], name: &[u8], id: StreamId, since: u64) {
     let max = stream.idmp_maxsize as usize;
     let additions = stream.additions.get_or_insert_with(|| Box::new(Additions::default()));
     additions.remember(producer, name, id, since, max);
@@ -355,7 +357,7 @@ fn xidmprecord(cx: &mut DataContext<'_>) -> CommandResult {
         return Err(CommandError::err("idempotent ID must be non-empty"));
     }
     let entry = id(entry, 0)?;
-    let stream = look_at_stream(&mut cx.db, key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = lookup_stream_before_write(&mut cx.db, key)?.ok_or(CommandError::NoSuchKey)?;
     if stream.get(entry).is_none() {
         return Err(CommandError::err("No such message in stream"));
     }
@@ -364,10 +366,10 @@ fn xidmprecord(cx: &mut DataContext<'_>) -> CommandResult {
         Some(_) => return Err(CommandError::err("IID already exists for this producer with a different stream ID")),
         None => {
             change(&mut cx.db, key, |stream| {
-                let since = forgotten_before(stream, now, is_repeated);
-                remember(stream, producer, name, entry, since);
+                let since = idmp_cutoff_for_write(stream, now, is_repeated);
+                record_idempotency_id(stream, producer, name, entry, since);
             })?;
-            note_extras(cx);
+            record_extended_features(cx);
             cx.db.count_changes(1);
         }
     }
@@ -377,7 +379,7 @@ fn xidmprecord(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
-    if look_at_stream(&mut cx.db, key)?.is_none() {
+    if lookup_stream_before_write(&mut cx.db, key)?.is_none() {
         return Err(CommandError::NoSuchKey);
     }
     let (mut duration, mut maxsize) = (None, None);
@@ -413,7 +415,7 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
         true
     })?;
     if is_changed == Some(true) {
-        note_extras(cx);
+        record_extended_features(cx);
         cx.db.count_changes(1);
     }
     cx.reply.ok();
@@ -442,7 +444,7 @@ fn xsetid(cx: &mut DataContext<'_>) -> CommandResult {
             return Err(CommandError::Syntax);
         }
     }
-    let stream = look_at_stream(&mut cx.db, key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = lookup_stream_before_write(&mut cx.db, key)?.ok_or(CommandError::NoSuchKey)?;
     if last < stream.max_deleted_id {
         return Err(CommandError::err("The ID specified in XSETID is smaller than current max_deleted_entry_id"));
     }

@@ -13,7 +13,7 @@ use crate::storage::stream::{Name, Stream, StreamId};
 use crate::types::stream::{self, parse_id};
 
 use super::pending::no_group;
-use super::{id, read_stream, reply_entry, reply_id, start, write_entry};
+use super::{id, lookup_stream, reply_entry, reply_id, start, write_entry};
 
 pub(super) const XAUTOCLAIM: Command = Command {
     info: CommandInfo {
@@ -133,7 +133,7 @@ pub(super) fn propagate_group(
 }
 
 /// Emits the keyspace event for an implicitly created consumer.
-pub(super) fn announce_consumer(cx: &mut DataContext<'_>, key: &[u8]) {
+pub(super) fn notify_consumer_created(cx: &mut DataContext<'_>, key: &[u8]) {
     cx.db.count_changes(1);
     cx.db.notify(Notify::STREAM, "xgroup-createconsumer", key);
 }
@@ -193,23 +193,23 @@ fn min_idle(arg: &[u8], command: &str) -> Result<i64, CommandError> {
 
 /// Fails unless the stream and the group exist.
 fn group_exists(cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandError> {
-    let stream = read_stream(&mut cx.db, key)?;
+    let stream = lookup_stream(&mut cx.db, key)?;
     stream.and_then(|stream| stream.group(group)).map(drop).ok_or_else(|| no_group(key, group))
 }
 
 /// The results of a claim.
 #[derive(Default)]
-struct Outcomes {
+struct ClaimResults {
     claimed: Vec<Claimed>,
-    made_consumer: bool,
+    created_consumer: bool,
     last_id: StreamId,
     entries_read: Option<u64>,
-    moved_last_id: bool,
+    advanced_last_id: bool,
 }
 
 /// Marks a consumer as seen, creating it if missing. Returns its name and whether it was created, or None if the group
 /// does not exist.
-fn seen_consumer(stream: &mut Stream, group: &[u8], consumer: &[u8], now: i64) -> Option<(Name, bool)> {
+fn touch_consumer(stream: &mut Stream, group: &[u8], consumer: &[u8], now: i64) -> Option<(Name, bool)> {
     let group = stream.group_mut(group)?;
     let is_new = group.add_consumer(consumer, now);
     group.consumer_mut(consumer)?.seen_time = now;
@@ -223,31 +223,31 @@ fn xclaim(cx: &mut DataContext<'_>) -> CommandResult {
     let options = ClaimOptions::parse(cx.argv, now)?;
     let Some(mut entry) = write_entry(&mut cx.db, key)? else { return Err(no_group(key, group)) };
     let Some(stream) = stream::write(&mut entry) else { return Err(CommandError::WrongType) };
-    let outcomes = claim(stream, group, consumer, &options, now);
-    let outcomes = outcomes.ok_or_else(|| no_group(key, group))?;
-    reply_claimed(cx, key, &outcomes.claimed, options.just_id);
-    if outcomes.made_consumer {
-        announce_consumer(cx, key);
+    let results = claim(stream, group, consumer, &options, now);
+    let results = results.ok_or_else(|| no_group(key, group))?;
+    reply_claimed(cx, key, &results.claimed, options.just_id);
+    if results.created_consumer {
+        notify_consumer_created(cx, key);
     }
-    tell_claims(cx, key, group, consumer, &outcomes);
+    record_claims(cx, key, group, consumer, &results);
     Ok(Outcome::Done)
 }
 
-fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptions, now: i64) -> Option<Outcomes> {
-    let (owner, made_consumer) = seen_consumer(stream, name, consumer, now)?;
-    let mut outcomes = Outcomes { made_consumer, ..Outcomes::default() };
+fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptions, now: i64) -> Option<ClaimResults> {
+    let (owner, created_consumer) = touch_consumer(stream, name, consumer, now)?;
+    let mut results = ClaimResults { created_consumer, ..ClaimResults::default() };
     let group = stream.group_mut(name)?;
     if let Some(last) = options.last_id.filter(|last| *last > group.last_id) {
         group.last_id = last;
-        outcomes.moved_last_id = true;
+        results.advanced_last_id = true;
     }
-    (outcomes.last_id, outcomes.entries_read) = (group.last_id, group.entries_read);
+    (results.last_id, results.entries_read) = (group.last_id, group.entries_read);
     for &id in &options.ids {
         let old = stream.group(name)?.pending().get(&id).cloned();
         if stream.get(id).is_none() {
             if let Some(old) = old {
                 stream.group_mut(name)?.remove(id);
-                outcomes.claimed.push(Claimed {
+                results.claimed.push(Claimed {
                     id,
                     time: old.delivered_at(),
                     deliveries: old.deliveries,
@@ -267,9 +267,9 @@ fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptio
         let group = stream.group_mut(name)?;
         group.assign(id, owner.clone(), time, deliveries);
         group.consumer_mut(consumer)?.active_time = Some(now);
-        outcomes.claimed.push(Claimed { id, time, deliveries, dropped_from: None });
+        results.claimed.push(Claimed { id, time, deliveries, dropped_from: None });
     }
-    Some(outcomes)
+    Some(results)
 }
 
 /// Writes the entries that were claimed.
@@ -288,9 +288,9 @@ fn reply_claimed(cx: &mut DataContext<'_>, key: &[u8], claimed: &[Claimed], just
 }
 
 /// Counts and propagates claims.
-fn tell_claims(cx: &mut DataContext<'_>, key: &[u8], group: &[u8], consumer: &[u8], outcomes: &Outcomes) {
-    let Outcomes { claimed, last_id, entries_read, .. } = outcomes;
-    if outcomes.moved_last_id && claimed.is_empty() {
+fn record_claims(cx: &mut DataContext<'_>, key: &[u8], group: &[u8], consumer: &[u8], results: &ClaimResults) {
+    let ClaimResults { claimed, last_id, entries_read, .. } = results;
+    if results.advanced_last_id && claimed.is_empty() {
         propagate_group(cx, key, group, *last_id, *entries_read);
         cx.db.count_changes(1);
     }
@@ -301,7 +301,7 @@ fn tell_claims(cx: &mut DataContext<'_>, key: &[u8], group: &[u8], consumer: &[u
         cx.db.count_changes(claimed.len() as u64);
         cx.db.ready(key);
     }
-    if outcomes.made_consumer && claimed.iter().all(|claimed| claimed.dropped_from.is_some()) {
+    if results.created_consumer && claimed.iter().all(|claimed| claimed.dropped_from.is_some()) {
         cx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
     }
 }
@@ -332,17 +332,17 @@ fn xautoclaim(cx: &mut DataContext<'_>) -> CommandResult {
     let Some(mut entry) = write_entry(&mut cx.db, key)? else { return Err(no_group(key, group)) };
     let Some(stream) = stream::write(&mut entry) else { return Err(CommandError::WrongType) };
     let found = claim_from(stream, group, consumer, from, count, min_idle, just_id, now);
-    let (outcomes, next) = found.ok_or_else(|| no_group(key, group))?;
+    let (results, next) = found.ok_or_else(|| no_group(key, group))?;
     cx.reply.array(3);
     reply_id(&mut cx.reply, next);
-    reply_claimed(cx, key, &outcomes.claimed, just_id);
-    let dropped = || outcomes.claimed.iter().filter(|claimed| claimed.dropped_from.is_some());
+    reply_claimed(cx, key, &results.claimed, just_id);
+    let dropped = || results.claimed.iter().filter(|claimed| claimed.dropped_from.is_some());
     cx.reply.array(dropped().count());
     dropped().for_each(|claimed| reply_id(&mut cx.reply, claimed.id));
-    if outcomes.made_consumer {
-        announce_consumer(cx, key);
+    if results.created_consumer {
+        notify_consumer_created(cx, key);
     }
-    tell_claims(cx, key, group, consumer, &outcomes);
+    record_claims(cx, key, group, consumer, &results);
     Ok(Outcome::Done)
 }
 
@@ -358,16 +358,16 @@ fn claim_from(
     min_idle: i64,
     just_id: bool,
     now: i64,
-) -> Option<(Outcomes, StreamId)> {
-    let (owner, made_consumer) = seen_consumer(stream, name, consumer, now)?;
+) -> Option<(ClaimResults, StreamId)> {
+    let (owner, created_consumer) = touch_consumer(stream, name, consumer, now)?;
     let group = stream.group(name)?;
     let (last_id, entries_read) = (group.last_id, group.entries_read);
-    let mut outcomes = Outcomes { made_consumer, last_id, entries_read, ..Outcomes::default() };
+    let mut results = ClaimResults { created_consumer, last_id, entries_read, ..ClaimResults::default() };
     let mut attempts = count.saturating_mul(ATTEMPTS_FACTOR);
     let mut pending = group.pending().iter_from(Bound::Included(&from));
     let mut next = StreamId::MIN;
     for (&id, old) in &mut pending {
-        if attempts == 0 || outcomes.claimed.len() == count {
+        if attempts == 0 || results.claimed.len() == count {
             next = id;
             break;
         }
@@ -375,22 +375,22 @@ fn claim_from(
         if stream.get(id).is_none() {
             let dropped_from = Some(old.consumer.clone().unwrap_or_else(|| owner.clone()));
             let (time, deliveries) = (old.delivered_at(), old.deliveries);
-            outcomes.claimed.push(Claimed { id, time, deliveries, dropped_from });
+            results.claimed.push(Claimed { id, time, deliveries, dropped_from });
         } else if old.consumer.is_none() || now - old.time >= min_idle {
             let deliveries = old.deliveries.saturating_add(u64::from(!just_id)).min(i64::MAX as u64);
-            outcomes.claimed.push(Claimed { id, time: now, deliveries, dropped_from: None });
+            results.claimed.push(Claimed { id, time: now, deliveries, dropped_from: None });
         }
     }
     let group = stream.group_mut(name)?;
-    for claimed in &outcomes.claimed {
+    for claimed in &results.claimed {
         if claimed.dropped_from.is_some() {
             group.remove(claimed.id);
         } else {
             group.assign(claimed.id, owner.clone(), claimed.time, claimed.deliveries);
         }
     }
-    if outcomes.claimed.iter().any(|claimed| claimed.dropped_from.is_none()) {
+    if results.claimed.iter().any(|claimed| claimed.dropped_from.is_none()) {
         group.consumer_mut(consumer)?.active_time = Some(now);
     }
-    Some((outcomes, next))
+    Some((results, next))
 }

@@ -8,7 +8,7 @@ use crate::storage::stream::{Deletion, References};
 use crate::types::stream;
 
 use super::trim::{self, TrimOptions};
-use super::{change, ids, look_at_stream, write_entry};
+use super::{change, ids, lookup_stream_before_write, write_entry};
 
 pub(super) const XDEL: Command = Command {
     info: CommandInfo {
@@ -86,19 +86,19 @@ pub(super) const XTRIM: Command = Command {
 fn xdel(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let mut deleted = 0;
-    if look_at_stream(&mut cx.db, key)?.is_some() {
+    if lookup_stream_before_write(&mut cx.db, key)?.is_some() {
         let ids = ids(&cx.argv[2..])?;
         deleted = change(&mut cx.db, key, |stream| {
             ids.iter().filter(|&&id| stream.delete(id, References::Keep) == Deletion::Deleted).count()
         })?
         .unwrap_or(0);
     }
-    tell_deleted(cx, key, deleted as u64);
+    record_deleted(cx, key, deleted as u64);
     cx.reply.int(deleted as i64);
     Ok(Outcome::Done)
 }
 
-pub(super) fn tell_deleted(cx: &mut DataContext<'_>, key: &[u8], deleted: u64) {
+pub(super) fn record_deleted(cx: &mut DataContext<'_>, key: &[u8], deleted: u64) {
     if deleted > 0 {
         cx.db.modified_times(key, deleted);
         cx.db.notify(Notify::STREAM, "xdel", key);
@@ -146,7 +146,7 @@ pub(super) fn code(deletion: Deletion) -> i64 {
 
 fn xdelex(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
-    let is_there = look_at_stream(&mut cx.db, key)?.is_some();
+    let is_there = lookup_stream_before_write(&mut cx.db, key)?.is_some();
     let options = IdsOptions::parse(cx.argv, 2)?;
     if !is_there {
         cx.reply.array(options.ids.len());
@@ -159,7 +159,7 @@ fn xdelex(cx: &mut DataContext<'_>) -> CommandResult {
     })?
     .unwrap_or_default();
     let deleted = outcomes.iter().filter(|outcome| **outcome == Deletion::Deleted).count();
-    tell_deleted(cx, key, deleted as u64);
+    record_deleted(cx, key, deleted as u64);
     cx.reply.array(outcomes.len());
     outcomes.into_iter().for_each(|outcome| cx.reply.int(code(outcome)));
     Ok(Outcome::Done)
@@ -181,14 +181,14 @@ fn xtrim(cx: &mut DataContext<'_>) -> CommandResult {
         Some(mut entry) => match stream::write(&mut entry) {
             Some(stream) => {
                 let trimmed = stream.trim(trim);
-                options.settle(stream, &mut argv);
+                options.rewrite_as_exact(stream, &mut argv);
                 trimmed
             }
             None => 0,
         },
         None => 0,
     };
-    trim::announce(cx, key, trimmed);
+    trim::notify_trimmed(cx, key, trimmed);
     if trimmed > 0 && options.is_approximate() {
         trim::propagate_owned(cx, &argv);
     }

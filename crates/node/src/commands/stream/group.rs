@@ -11,7 +11,7 @@ use crate::storage::{Object, Type};
 use crate::types::stream;
 
 use super::add::new_stream;
-use super::{change, id, id_or_end, look_at_stream};
+use super::{change, id, id_or_end, lookup_stream_before_write};
 
 pub(super) const XGROUP: Command = Command {
     info: CommandInfo {
@@ -150,7 +150,7 @@ const KEY_NEEDED: &str = "The XGROUP subcommand requires the key to exist. Note 
 /// The options of CREATE and SETID.
 #[derive(Default)]
 struct GroupOptions {
-    make: bool,
+    mkstream: bool,
     entries_read: Option<i64>,
 }
 
@@ -160,7 +160,7 @@ impl GroupOptions {
         let mut args = Args::new(argv, 5);
         while args.left() > 0 {
             if may_make && args.take_word("MKSTREAM") {
-                options.make = true;
+                options.mkstream = true;
             } else if args.left() > 1 && args.take_word("ENTRIESREAD") {
                 let count = args.integer()?;
                 if count < -1 {
@@ -187,15 +187,16 @@ fn no_group(group: &[u8], key: &[u8]) -> CommandError {
 
 /// Fails unless the key holds a stream that has this group.
 fn existing_group(cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandError> {
-    let stream = look_at_stream(&mut cx.db, key)?.ok_or(CommandError::err(KEY_NEEDED))?;
+    let stream = lookup_stream_before_write(&mut cx.db, key)?.ok_or(CommandError::err(KEY_NEEDED))?;
     stream.group(group).map(drop).ok_or_else(|| no_group(group, key))
 }
 
 fn xgroup_create(cx: &mut DataContext<'_>) -> CommandResult {
     let [_, _, key, group, given, ..] = *cx.argv else { return Err(CommandError::Syntax) };
     let options = GroupOptions::parse(cx.argv, true)?;
-    let found = look_at_stream(&mut cx.db, key)?.map(|stream| (stream.last_id, stream.group(group).is_some()));
-    if found.is_none() && !options.make {
+    let found =
+        lookup_stream_before_write(&mut cx.db, key)?.map(|stream| (stream.last_id, stream.group(group).is_some()));
+    if found.is_none() && !options.mkstream {
         return Err(CommandError::err(KEY_NEEDED));
     }
     let last = if given == b"$" { found.map_or(StreamId::MIN, |(last, _)| last) } else { id(given, 0)? };
@@ -239,7 +240,7 @@ fn xgroup_setid(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn xgroup_destroy(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, group) = (cx.argv[2], cx.argv[3]);
-    if look_at_stream(&mut cx.db, key)?.is_none() {
+    if lookup_stream_before_write(&mut cx.db, key)?.is_none() {
         return Err(CommandError::err(KEY_NEEDED));
     }
     let removed = change(&mut cx.db, key, |stream| stream.remove_group(group))?.flatten();

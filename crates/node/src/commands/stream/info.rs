@@ -9,8 +9,8 @@ use crate::spec::*;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::types::stream;
 
-use super::add::remembered_since;
-use super::{read_stream, reply_entries, reply_entry, reply_id};
+use super::add::idmp_cutoff;
+use super::{lookup_stream, reply_entries, reply_entry, reply_id};
 
 pub(super) const XINFO: Command = Command {
     info: CommandInfo {
@@ -107,7 +107,7 @@ fn number(reply: &mut Reply<'_>, label: &str, number: i64) {
     reply.int(number);
 }
 
-fn maybe(reply: &mut Reply<'_>, label: &str, number: Option<i64>) {
+fn optional_number(reply: &mut Reply<'_>, label: &str, number: Option<i64>) {
     name(reply, label);
     match number {
         Some(number) => reply.int(number),
@@ -123,7 +123,7 @@ fn labelled_id(reply: &mut Reply<'_>, label: &str, id: StreamId) {
 fn xinfo_stream(cx: &mut DataContext<'_>) -> CommandResult {
     let now = cx.now.0;
     let DataContext { db, reply, .. } = cx;
-    let stream = read_stream(db, cx.argv[2])?.ok_or(CommandError::NoSuchKey)?;
+    let stream = lookup_stream(db, cx.argv[2])?.ok_or(CommandError::NoSuchKey)?;
     let full = parse_full(cx.argv)?;
     reply.map(if full.is_some() { 15 } else { 16 });
     number(reply, "length", stream.len() as i64);
@@ -133,7 +133,7 @@ fn xinfo_stream(cx: &mut DataContext<'_>) -> CommandResult {
     labelled_id(reply, "max-deleted-entry-id", stream.max_deleted_id);
     number(reply, "entries-added", stream.entries_added as i64);
     labelled_id(reply, "recorded-first-entry-id", stream.first_id().unwrap_or(StreamId::MIN));
-    write_additions(reply, stream, now);
+    write_idempotency(reply, stream, now);
     match full {
         None => {
             number(reply, "groups", stream.group_count() as i64);
@@ -183,8 +183,8 @@ fn parse_full(argv: &[&[u8]]) -> Result<Option<usize>, CommandError> {
 }
 
 /// Writes the idempotency settings and counters.
-fn write_additions(reply: &mut Reply<'_>, stream: &Stream, now: i64) {
-    let since = remembered_since(stream, now);
+fn write_idempotency(reply: &mut Reply<'_>, stream: &Stream, now: i64) {
+    let since = idmp_cutoff(stream, now);
     let (mut producers, mut tracked) = (0, 0);
     for (_, additions) in stream.additions.iter().flat_map(|additions| additions.producers(since)) {
         let count = additions.count();
@@ -206,8 +206,8 @@ fn write_group(reply: &mut Reply<'_>, stream: &Stream, label: &[u8], group: &Con
     name(reply, "name");
     reply.bulk(label);
     labelled_id(reply, "last-delivered-id", group.last_id);
-    maybe(reply, "entries-read", group.entries_read.map(|read| read as i64));
-    maybe(reply, "lag", stream::lag(stream, group));
+    optional_number(reply, "entries-read", group.entries_read.map(|read| read as i64));
+    optional_number(reply, "lag", stream::lag(stream, group));
     number(reply, "pel-count", group.pending().len() as i64);
     number(reply, "nacked-count", group.given_back().count() as i64);
     name(reply, "pending");
@@ -243,7 +243,7 @@ fn write_group(reply: &mut Reply<'_>, stream: &Stream, label: &[u8], group: &Con
 
 fn xinfo_groups(cx: &mut DataContext<'_>) -> CommandResult {
     let DataContext { db, reply, .. } = cx;
-    let stream = read_stream(db, cx.argv[2])?.ok_or(CommandError::NoSuchKey)?;
+    let stream = lookup_stream(db, cx.argv[2])?.ok_or(CommandError::NoSuchKey)?;
     reply.array(stream.group_count());
     for (label, group) in stream.groups() {
         reply.map(6);
@@ -252,8 +252,8 @@ fn xinfo_groups(cx: &mut DataContext<'_>) -> CommandResult {
         number(reply, "consumers", group.consumer_count() as i64);
         number(reply, "pending", group.pending().len() as i64);
         labelled_id(reply, "last-delivered-id", group.last_id);
-        maybe(reply, "entries-read", group.entries_read.map(|read| read as i64));
-        maybe(reply, "lag", stream::lag(stream, group));
+        optional_number(reply, "entries-read", group.entries_read.map(|read| read as i64));
+        optional_number(reply, "lag", stream::lag(stream, group));
     }
     Ok(Outcome::Done)
 }
@@ -261,7 +261,7 @@ fn xinfo_groups(cx: &mut DataContext<'_>) -> CommandResult {
 fn xinfo_consumers(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, group, now) = (cx.argv[2], cx.argv[3], cx.now.0);
     let DataContext { db, reply, .. } = cx;
-    let stream = read_stream(db, key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = lookup_stream(db, key)?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.group(group).ok_or_else(|| {
         let (group, key) = (shown(group), shown(key));
         CommandError::coded(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))

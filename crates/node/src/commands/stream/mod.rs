@@ -56,7 +56,7 @@ const fn streams_after(from: i64) -> KeySpec {
 }
 
 /// Looks up a key's stream for reading.
-fn read_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>, CommandError> {
+fn lookup_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>, CommandError> {
     match db.lookup_read(key) {
         None => Ok(None),
         Some(entry) => stream::read(entry).map(Some).ok_or(CommandError::WrongType),
@@ -64,7 +64,7 @@ fn read_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>,
 }
 
 /// Looks up a key's stream before a write. The lookup does not count as a read.
-fn look_at_stream<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>, CommandError> {
+fn lookup_stream_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Stream>, CommandError> {
     match db.peek(key) {
         None => Ok(None),
         Some(entry) => stream::read(entry).map(Some).ok_or(CommandError::WrongType),
@@ -86,7 +86,7 @@ fn change<R>(db: &mut Db<'_>, key: &[u8], change: impl FnOnce(&mut Stream) -> R)
 }
 
 /// Records that a stream uses features that older RDB versions cannot store.
-fn note_extras(cx: &mut DataContext<'_>) {
+fn record_extended_features(cx: &mut DataContext<'_>) {
     cx.db.keyspace().has_stream_extras = true;
 }
 

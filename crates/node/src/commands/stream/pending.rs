@@ -10,8 +10,8 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::stream::{ConsumerGroup, Deletion, Pending, StreamId};
 
-use super::delete::{IdsOptions, code, tell_deleted};
-use super::{change, end, ids, look_at_stream, note_extras, read_stream, reply_id, start};
+use super::delete::{IdsOptions, code, record_deleted};
+use super::{change, end, ids, lookup_stream, lookup_stream_before_write, record_extended_features, reply_id, start};
 
 pub(super) const XACK: Command = Command {
     info: CommandInfo {
@@ -116,7 +116,7 @@ pub(super) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 
 fn xack(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, group) = (cx.argv[1], cx.argv[2]);
-    let is_there = read_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
+    let is_there = lookup_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
     let mut acknowledged = 0;
     if is_there {
         let ids = ids(&cx.argv[3..])?;
@@ -135,7 +135,7 @@ fn xack(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, group) = (cx.argv[1], cx.argv[2]);
-    let is_there = read_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
+    let is_there = lookup_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
     let options = IdsOptions::parse(cx.argv, 3)?;
     if !is_there {
         cx.reply.array(options.ids.len());
@@ -157,7 +157,7 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
         ids.iter().map(|&id| acknowledge(id)).collect::<Vec<_>>()
     })?
     .unwrap_or_default();
-    tell_deleted(cx, key, deleted);
+    record_deleted(cx, key, deleted);
     let only_acknowledged = outcomes.iter().filter(|&&outcome| outcome > 0).count() as u64 - deleted;
     if only_acknowledged > 0 {
         cx.db.count_changes(only_acknowledged);
@@ -238,7 +238,7 @@ impl<'a> NackOptions<'a> {
 
 fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, group) = (cx.argv[1], cx.argv[2]);
-    let is_there = look_at_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
+    let is_there = lookup_stream_before_write(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
     if !is_there {
         return Err(no_group(key, group));
     }
@@ -261,7 +261,7 @@ fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     })?
     .unwrap_or(0);
     if given_back > 0 {
-        note_extras(cx);
+        record_extended_features(cx);
         cx.db.count_changes(given_back);
         cx.db.ready(key);
     }
@@ -299,7 +299,7 @@ fn xpending(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, name, now) = (cx.argv[1], cx.argv[2], cx.now.0);
     let filter = PendingFilter::parse(cx.argv)?;
     let DataContext { db, reply, .. } = cx;
-    let group = read_stream(db, key)?.and_then(|stream| stream.group(name));
+    let group = lookup_stream(db, key)?.and_then(|stream| stream.group(name));
     let group = group.ok_or_else(|| no_group(key, name))?;
     let Some(filter) = filter else {
         let ends = group.pending().first().zip(group.pending().last());

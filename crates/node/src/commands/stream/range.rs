@@ -8,7 +8,7 @@ use crate::spec::*;
 use crate::storage::stream::{Entry, StreamId};
 use crate::types::stream;
 
-use super::{end, read_stream, reply_entry, start};
+use super::{end, lookup_stream, reply_entry, start};
 
 pub(super) const XLEN: Command = Command {
     info: CommandInfo {
@@ -62,7 +62,7 @@ pub(super) const XREVRANGE: Command = Command {
 };
 
 fn xlen(cx: &mut DataContext<'_>) -> CommandResult {
-    let len = read_stream(&mut cx.db, cx.argv[1])?.map_or(0, |stream| stream.len());
+    let len = lookup_stream(&mut cx.db, cx.argv[1])?.map_or(0, |stream| stream.len());
     cx.reply.int(len as i64);
     Ok(Outcome::Done)
 }
@@ -70,7 +70,7 @@ fn xlen(cx: &mut DataContext<'_>) -> CommandResult {
 fn xrange(cx: &mut DataContext<'_>) -> CommandResult {
     let (from, to) = (start(cx.argv[2])?, end(cx.argv[3])?);
     let count = parse_count(cx.argv)?;
-    let Some(stream) = read_stream(&mut cx.db, cx.argv[1])? else { return empty(cx) };
+    let Some(stream) = lookup_stream(&mut cx.db, cx.argv[1])? else { return empty(cx) };
     if count == Some(0) {
         cx.reply.null_array();
         return Ok(Outcome::Done);
@@ -84,7 +84,7 @@ fn xrange(cx: &mut DataContext<'_>) -> CommandResult {
 fn xrevrange(cx: &mut DataContext<'_>) -> CommandResult {
     let (from, to) = (start(cx.argv[3])?, end(cx.argv[2])?);
     let count = parse_count(cx.argv)?;
-    let Some(stream) = read_stream(&mut cx.db, cx.argv[1])? else { return empty(cx) };
+    let Some(stream) = lookup_stream(&mut cx.db, cx.argv[1])? else { return empty(cx) };
     if count == Some(0) {
         cx.reply.null_array();
         return Ok(Outcome::Done);
@@ -102,12 +102,12 @@ fn reply_first<'a>(
     reply: &mut Reply<'_>,
     entries: impl Iterator<Item = Entry<'a>>,
     limit: Option<usize>,
-) -> Option<Rest> {
+) -> Option<RangeProgress> {
     let (mark, len_before, limit) = (reply.mark(), reply.len(), limit.unwrap_or(usize::MAX));
     let mut count = 0;
     for entry in entries {
         if count == SLICED_ELEMENTS_MIN {
-            return Some(Rest { written: reply.split_off(len_before), next: entry.id, count, limit });
+            return Some(RangeProgress { written: reply.split_off(len_before), next: entry.id, count, limit });
         }
         reply_entry(reply, entry);
         count += 1;
@@ -120,7 +120,7 @@ fn reply_first<'a>(
 }
 
 /// The progress of a large range reply.
-struct Rest {
+struct RangeProgress {
     /// The encoded first entries, kept until they are written with a slice.
     written: Vec<u8>,
     next: StreamId,
@@ -128,7 +128,7 @@ struct Rest {
     limit: usize,
 }
 
-impl Rest {
+impl RangeProgress {
     /// Writes a slice of `entries`, which begin at `next`.
     fn write<'a>(&mut self, reply: &mut Reply<'_>, entries: impl Iterator<Item = Entry<'a>>) -> Step {
         reply.raw(&std::mem::take(&mut self.written));

@@ -13,8 +13,8 @@ use crate::storage::Type;
 use crate::storage::stream::{ConsumerGroup, Entry, Name, Stream, StreamId};
 use crate::types::stream;
 
-use super::claim::{Claimed, announce_consumer, propagate_claim, propagate_group};
-use super::{id, read_stream, reply_entry, reply_id, streams_after, write_entry};
+use super::claim::{Claimed, notify_consumer_created, propagate_claim, propagate_group};
+use super::{id, lookup_stream, reply_entry, reply_id, streams_after, write_entry};
 
 pub(super) const XREAD: Command = Command {
     info: CommandInfo {
@@ -66,9 +66,9 @@ pub(super) const XREADGROUP: Command = Command {
 };
 
 /// The number of pending entries examined to compute when the first becomes claimable.
-const LOOK_AHEAD: usize = 64;
+const PENDING_SCAN_MAX: usize = 64;
 /// The retry interval if all examined pending entries have been deleted from the stream.
-const LOOK_AGAIN_MS: i64 = 1000;
+const RESCAN_MS: i64 = 1000;
 
 /// The options of both commands.
 struct ReadOptions<'a> {
@@ -214,18 +214,18 @@ struct Budget {
     size: Option<usize>,
     /// The length of the output before the first stream was written.
     start: usize,
-    given: usize,
+    delivered: usize,
 }
 
 impl Budget {
-    fn is_used_up(&self, reply: &Reply<'_>) -> bool {
+    fn is_exhausted(&self, reply: &Reply<'_>) -> bool {
         let is_full = self.size.is_some_and(|size| reply.len() - self.start >= size);
-        self.count == 0 || (is_full && self.given > 0)
+        self.count == 0 || (is_full && self.delivered > 0)
     }
 
     fn take(&mut self) {
         self.count -= 1;
-        self.given += 1;
+        self.delivered += 1;
     }
 }
 
@@ -241,10 +241,10 @@ fn read(cx: &mut DataContext<'_>, command: &str) -> CommandResult {
     let options = ReadOptions::parse(cx.argv, command, cx.now)?;
     let froms = check_streams(cx, &options)?;
     let mark = cx.reply.mark();
-    let mut budget = Budget { count: options.max_count, size: options.max_size, start: cx.reply.len(), given: 0 };
+    let mut budget = Budget { count: options.max_count, size: options.max_size, start: cx.reply.len(), delivered: 0 };
     let mut streams = 0;
     for (key, from) in options.keys.iter().zip(&froms) {
-        if budget.is_used_up(&cx.reply) {
+        if budget.is_exhausted(&cx.reply) {
             break;
         }
         let is_served = match options.group {
@@ -272,7 +272,7 @@ fn read(cx: &mut DataContext<'_>, command: &str) -> CommandResult {
         timeout_reply: TimeoutReply::NullArray,
         unblock_on_nokey: options.group.is_some(),
         group: options.group.filter(|_| options.claim.is_none()).map(|(name, _)| name.into()),
-        request: settled_request(cx.argv, &options, &froms),
+        request: resolved_request(cx.argv, &options, &froms),
         retry_ms: retry_ms(cx, &options),
     })))
 }
@@ -281,7 +281,7 @@ fn read(cx: &mut DataContext<'_>, command: &str) -> CommandResult {
 fn check_streams(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Result<Vec<Start>, CommandError> {
     let mut froms = Vec::with_capacity(options.keys.len());
     for (key, arg) in options.keys.iter().zip(options.ids) {
-        let stream = read_stream(&mut cx.db, key)?;
+        let stream = lookup_stream(&mut cx.db, key)?;
         if let Some((group, _)) = options.group
             && stream.is_none_or(|stream| stream.group(group).is_none())
         {
@@ -297,7 +297,7 @@ fn check_streams(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Result<
 }
 
 /// The request with `$` resolved to an ID, for retrying after the client is unblocked.
-fn settled_request(argv: &[&[u8]], options: &ReadOptions<'_>, froms: &[Start]) -> Option<Vec<Vec<u8>>> {
+fn resolved_request(argv: &[&[u8]], options: &ReadOptions<'_>, froms: &[Start]) -> Option<Vec<Vec<u8>>> {
     if !options.ids.contains(&&b"$"[..]) {
         return None;
     }
@@ -318,14 +318,14 @@ fn retry_ms(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Option<u64> 
         let Some(stream) = cx.db.view(key).and_then(stream::read) else { continue };
         let Some(group) = stream.group(name) else { continue };
         let mut looked_at = 0;
-        let mut in_line = group.by_time().iter().map(|((time, id), ())| (*time, *id)).take(LOOK_AHEAD);
+        let mut in_line = group.by_time().iter().map(|((time, id), ())| (*time, *id)).take(PENDING_SCAN_MAX);
         let first = in_line.find(|(_, id)| {
             looked_at += 1;
             stream.get(*id).is_some()
         });
         let wait = match first {
             Some((time, _)) => time.saturating_add(min_idle).saturating_sub(now).max(1),
-            None if looked_at == LOOK_AHEAD => LOOK_AGAIN_MS,
+            None if looked_at == PENDING_SCAN_MAX => RESCAN_MS,
             None => continue,
         };
         soonest = Some(soonest.map_or(wait, |soonest| soonest.min(wait)));
@@ -350,7 +350,7 @@ fn serve(
     budget: &mut Budget,
 ) -> Result<bool, CommandError> {
     let DataContext { db, reply, .. } = cx;
-    let Some(stream) = read_stream(db, key)? else { return Ok(false) };
+    let Some(stream) = lookup_stream(db, key)? else { return Ok(false) };
     match from {
         Start::After(id) => {
             let Some(from) = id.next().filter(|from| *from <= stream.last_id) else { return Ok(false) };
@@ -375,7 +375,7 @@ fn write_entries<'s>(
     let mark = reply.mark();
     let mut written = 0;
     for entry in entries {
-        if budget.is_used_up(reply) {
+        if budget.is_exhausted(reply) {
             break;
         }
         reply_entry(reply, entry);
@@ -388,7 +388,7 @@ fn write_entries<'s>(
 
 /// The deliveries to a consumer, to be recorded and propagated.
 #[derive(Default)]
-struct Given {
+struct Deliveries {
     /// The entries that become pending for the consumer.
     assigned: Vec<Claimed>,
     /// Has the group's last delivered ID advanced?
@@ -410,29 +410,29 @@ fn serve_group(
     let now = cx.now.0;
     let DataContext { db, reply, .. } = cx;
     // As in Redis, the lookup counts as a read, although the command updates the group.
-    read_stream(db, key)?;
+    lookup_stream(db, key)?;
     let Some(mut entry) = write_entry(db, key)? else { return Ok(false) };
     let Some(stream) = stream::write(&mut entry) else { return Ok(false) };
     let Some(state) = stream.group_mut(group) else { return Ok(false) };
-    let made_consumer = state.add_consumer(consumer, now);
+    let created_consumer = state.add_consumer(consumer, now);
     if let Some(consumer) = state.consumer_mut(consumer) {
         consumer.seen_time = now;
     }
     let Some(owner) = state.name_of(consumer) else { return Ok(false) };
-    let (given, is_served) = match from {
-        Start::After(id) => (history(reply, stream, key, group, &owner, id, options.count, budget, now), true),
-        Start::Last | Start::New => match news(reply, stream, key, group, options, budget, now) {
-            Some(given) => (given, true),
-            None => (Given::default(), false),
+    let (delivered, is_served) = match from {
+        Start::After(id) => (write_history(reply, stream, key, group, &owner, id, options.count, budget, now), true),
+        Start::Last | Start::New => match write_new_entries(reply, stream, key, group, options, budget, now) {
+            Some(delivered) => (delivered, true),
+            None => (Deliveries::default(), false),
         },
     };
-    note(stream, group, &owner, &given, from, now);
-    if made_consumer {
-        announce_consumer(cx, key);
+    record_deliveries(stream, group, &owner, &delivered, from, now);
+    if created_consumer {
+        notify_consumer_created(cx, key);
     }
     if from == Start::New {
-        repeat(cx, key, (group, consumer), &given, made_consumer, options.noack);
-    } else if made_consumer {
+        propagate_deliveries(cx, key, (group, consumer), &delivered, created_consumer, options.noack);
+    } else if created_consumer {
         cx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
     }
     Ok(is_served)
@@ -440,7 +440,7 @@ fn serve_group(
 
 /// Writes the consumer's pending entries after an ID.
 #[allow(clippy::too_many_arguments)]
-fn history(
+fn write_history(
     reply: &mut Reply<'_>,
     stream: &Stream,
     key: &[u8],
@@ -450,8 +450,8 @@ fn history(
     count: usize,
     budget: &mut Budget,
     now: i64,
-) -> Given {
-    let mut given = Given::default();
+) -> Deliveries {
+    let mut delivered = Deliveries::default();
     write_key(reply, key);
     let mark = reply.mark();
     let mut written = 0;
@@ -459,7 +459,7 @@ fn history(
     let consumer = group.and_then(|group| group.consumer(owner.bytes()));
     if let (Some(group), Some(consumer)) = (group, consumer) {
         for (&id, ()) in consumer.pending().iter_from(Bound::Excluded(&after)).take(count) {
-            if budget.is_used_up(reply) {
+            if budget.is_exhausted(reply) {
                 break;
             }
             match stream.get(id) {
@@ -467,7 +467,7 @@ fn history(
                     reply_entry(reply, entry);
                     let deliveries = group.pending().get(&id).map_or(0, |pending| pending.deliveries);
                     let deliveries = deliveries.saturating_add(1).min(i64::MAX as u64);
-                    given.assigned.push(Claimed { id, time: now, deliveries, dropped_from: None });
+                    delivered.assigned.push(Claimed { id, time: now, deliveries, dropped_from: None });
                 }
                 None => {
                     reply.array(2);
@@ -480,11 +480,11 @@ fn history(
         }
     }
     reply.array_at(mark, written);
-    given
+    delivered
 }
 
 /// Writes claimable and undelivered entries. Returns None without writing if there are neither.
-fn news(
+fn write_new_entries(
     reply: &mut Reply<'_>,
     stream: &Stream,
     key: &[u8],
@@ -492,7 +492,7 @@ fn news(
     options: &ReadOptions<'_>,
     budget: &mut Budget,
     now: i64,
-) -> Option<Given> {
+) -> Option<Deliveries> {
     let group = stream.group(name)?;
     let claims = claimable(stream, group, options, now);
     let from = group.last_id.next();
@@ -505,34 +505,38 @@ fn news(
     write_key(reply, key);
     let mark = reply.mark();
     let mut written = 0;
-    let mut given =
-        Given { before: group.last_id, last: group.last_id, entries_read: group.entries_read, ..Given::default() };
+    let mut delivered = Deliveries {
+        before: group.last_id,
+        last: group.last_id,
+        entries_read: group.entries_read,
+        ..Deliveries::default()
+    };
     for (entry, time, deliveries) in claims {
-        if budget.is_used_up(reply) || written == options.count {
+        if budget.is_exhausted(reply) || written == options.count {
             break;
         }
         write_delivery(reply, entry, Some(((now - time).max(0), deliveries)));
         let deliveries = deliveries.saturating_add(1).min(i64::MAX as u64);
-        given.assigned.push(Claimed { id: entry.id, time: now, deliveries, dropped_from: None });
+        delivered.assigned.push(Claimed { id: entry.id, time: now, deliveries, dropped_from: None });
         budget.take();
         written += 1;
     }
     for entry in entries {
-        if budget.is_used_up(reply) || written == options.count {
+        if budget.is_exhausted(reply) || written == options.count {
             break;
         }
         write_delivery(reply, entry, options.claim.map(|_| (0, 0)));
-        given.entries_read = stream::count_read(stream, given.last, given.entries_read, entry.id);
-        given.last = entry.id;
-        given.is_new = true;
+        delivered.entries_read = stream::count_read(stream, delivered.last, delivered.entries_read, entry.id);
+        delivered.last = entry.id;
+        delivered.is_new = true;
         if !options.noack {
-            given.assigned.push(Claimed { id: entry.id, time: now, deliveries: 1, dropped_from: None });
+            delivered.assigned.push(Claimed { id: entry.id, time: now, deliveries: 1, dropped_from: None });
         }
         budget.take();
         written += 1;
     }
     reply.array_at(mark, written);
-    Some(given)
+    Some(delivered)
 }
 
 /// The claimable pending entries, longest idle first, with their delivery times and counts.
@@ -561,42 +565,42 @@ fn write_delivery(reply: &mut Reply<'_>, entry: Entry<'_>, before: Option<(i64, 
 }
 
 /// Records the deliveries to a consumer in its group.
-fn note(stream: &mut Stream, name: &[u8], owner: &Name, given: &Given, from: Start, now: i64) {
+fn record_deliveries(stream: &mut Stream, name: &[u8], owner: &Name, delivered: &Deliveries, from: Start, now: i64) {
     let Some(group) = stream.group_mut(name) else { return };
-    for claimed in &given.assigned {
+    for claimed in &delivered.assigned {
         group.assign(claimed.id, owner.clone(), claimed.time, claimed.deliveries);
     }
-    if given.is_new {
-        (group.last_id, group.entries_read) = (given.last, given.entries_read);
+    if delivered.is_new {
+        (group.last_id, group.entries_read) = (delivered.last, delivered.entries_read);
     }
-    let is_active = from == Start::New && !given.assigned.is_empty();
+    let is_active = from == Start::New && !delivered.assigned.is_empty();
     if is_active && let Some(consumer) = group.consumer_mut(owner.bytes()) {
         consumer.active_time = Some(now);
     }
 }
 
 /// Counts and propagates the deliveries.
-fn repeat(
+fn propagate_deliveries(
     cx: &mut DataContext<'_>,
     key: &[u8],
     (group, consumer): (&[u8], &[u8]),
-    given: &Given,
-    made_consumer: bool,
+    delivered: &Deliveries,
+    created_consumer: bool,
     noack: bool,
 ) {
-    for claimed in &given.assigned {
-        propagate_claim(cx, key, group, consumer, claimed, given.before);
+    for claimed in &delivered.assigned {
+        propagate_claim(cx, key, group, consumer, claimed, delivered.before);
     }
-    if given.is_new {
-        propagate_group(cx, key, group, given.last, given.entries_read);
+    if delivered.is_new {
+        propagate_group(cx, key, group, delivered.last, delivered.entries_read);
     }
-    if made_consumer && (given.assigned.is_empty() || noack) {
+    if created_consumer && (delivered.assigned.is_empty() || noack) {
         cx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
     }
-    if given.is_new || !given.assigned.is_empty() {
+    if delivered.is_new || !delivered.assigned.is_empty() {
         cx.db.count_changes(1);
     }
-    if !given.assigned.is_empty() {
+    if !delivered.assigned.is_empty() {
         // Other clients may be blocked until these entries become claimable.
         cx.db.ready(key);
     }

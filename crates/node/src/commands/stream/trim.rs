@@ -101,7 +101,7 @@ impl TrimOptions {
     }
 
     /// Rewrites an approximate trim in `argv` to its exact result, so that replay is deterministic.
-    pub fn settle(&self, stream: &Stream, argv: &mut [Vec<u8>]) {
+    pub fn rewrite_as_exact(&self, stream: &Stream, argv: &mut [Vec<u8>]) {
         let Some(strategy) = self.strategy.filter(|strategy| strategy.is_approximate) else { return };
         if strategy.has_operator {
             argv[strategy.at - 1] = b"=".to_vec();
@@ -133,7 +133,7 @@ pub(super) fn references(word: &[u8]) -> Option<References> {
 }
 
 /// Emits the keyspace event for trimmed entries.
-pub(super) fn announce(cx: &mut DataContext<'_>, key: &[u8], trimmed: u64) {
+pub(super) fn notify_trimmed(cx: &mut DataContext<'_>, key: &[u8], trimmed: u64) {
     if trimmed > 0 {
         cx.db.notify(Notify::STREAM, "xtrim", key);
         cx.db.modified_times(key, trimmed);

@@ -233,7 +233,7 @@ fn strlen(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// The part of a string of `len` bytes between two offsets, each counted from the end if negative.
-fn clip(len: usize, start: i64, end: i64) -> Option<Range<usize>> {
+fn clamp_range(len: usize, start: i64, end: i64) -> Option<Range<usize>> {
     if start < 0 && end < 0 && start > end {
         return None;
     }
@@ -249,7 +249,7 @@ fn getrange(cx: &mut DataContext<'_>) -> CommandResult {
         None => cx.reply.bulk(b""),
         Some(entry) => {
             let bytes = types::string::bytes(entry);
-            let range = clip(bytes.len(), start, end).unwrap_or(0..0);
+            let range = clamp_range(bytes.len(), start, end).unwrap_or(0..0);
             cx.reply.bulk(&bytes[range]);
         }
     }

@@ -289,7 +289,7 @@ enum Sum<N> {
     /// The new number, and the increment that was applied.
     New(N, N),
     /// The result would be out of bounds.
-    Outside,
+    OutOfBounds,
 }
 
 /// A number in the form in which INCREX replies with it and stores it.
@@ -329,7 +329,7 @@ fn increx_integer(cx: &mut DataContext<'_>, options: &Increx<'_>) -> CommandResu
             let applied = new.checked_sub(old).ok_or(CommandError::err("applied increment would overflow"))?;
             Sum::New(new, applied)
         }
-        None => Sum::Outside,
+        None => Sum::OutOfBounds,
     };
     finish_increx(
         cx,
@@ -337,7 +337,7 @@ fn increx_integer(cx: &mut DataContext<'_>, options: &Increx<'_>) -> CommandResu
         at,
         match sum {
             Sum::New(new, by) => Sum::New(Number::Int(new), Number::Int(by)),
-            Sum::Outside => Sum::Outside,
+            Sum::OutOfBounds => Sum::OutOfBounds,
         },
         &Number::Int(old),
     )
@@ -372,7 +372,7 @@ fn increx_float(cx: &mut DataContext<'_>, options: &Increx<'_>) -> CommandResult
     let sum = match bound {
         None if new.is_finite() => Sum::New(text(new), text(new.add(old.negated()))),
         Some(bound) if options.saturate && bound.is_finite() => Sum::New(text(bound), text(bound.add(old.negated()))),
-        _ => Sum::Outside,
+        _ => Sum::OutOfBounds,
     };
     finish_increx(cx, options, at, sum, &text(old))
 }
@@ -392,7 +392,7 @@ fn finish_increx(
     cx.reply.array(2);
     let (new, by) = match &sum {
         Sum::New(new, by) => (new, by),
-        Sum::Outside => {
+        Sum::OutOfBounds => {
             reply_number(cx, old);
             match old {
                 Number::Int(_) => cx.reply.int(0),

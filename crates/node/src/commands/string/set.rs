@@ -346,7 +346,9 @@ impl<'a> Options<'a> {
                 let word = args.required()?;
                 let condition = args.next().and_then(|operand| Condition::parse(word, operand));
                 match condition {
-                    Some(condition) if is_set && options.may_be_on(condition) => options.when = When::If(condition),
+                    Some(condition) if is_set && options.accepts_condition(condition) => {
+                        options.when = When::If(condition)
+                    }
                     _ => return Err(CommandError::Syntax),
                 }
             }
@@ -355,7 +357,7 @@ impl<'a> Options<'a> {
     }
 
     /// May this condition be added? Only if there is none yet, or one of the same kind, which it replaces.
-    fn may_be_on(&self, condition: Condition<'_>) -> bool {
+    fn accepts_condition(&self, condition: Condition<'_>) -> bool {
         match self.when {
             When::Always => true,
             When::If(before) => std::mem::discriminant(&before) == std::mem::discriminant(&condition),
@@ -382,7 +384,7 @@ fn store(cx: &mut DataContext<'_>, key: &[u8], value: usize, ttl: KeepTtl) {
 }
 
 /// Deletes a key whose new expiry has passed already.
-fn delete_passed(cx: &mut DataContext<'_>, key: &[u8]) {
+fn delete_expired(cx: &mut DataContext<'_>, key: &[u8]) {
     if cx.db.delete(key) {
         cx.db.modified(key);
         cx.db.notify(Notify::GENERIC, "del", key);
@@ -393,7 +395,7 @@ fn delete_passed(cx: &mut DataContext<'_>, key: &[u8]) {
 /// Sets a key that expires at `at`; one that is already expired is deleted instead.
 fn set_expiring(cx: &mut DataContext<'_>, key: &[u8], value: usize, at: i64) {
     if cx.has_passed(at) {
-        return delete_passed(cx, key);
+        return delete_expired(cx, key);
     }
     store(cx, key, value, KeepTtl::At(at));
     cx.db.notify(Notify::STRING, "set", key);
@@ -473,14 +475,14 @@ fn setnx(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn setex(cx: &mut DataContext<'_>) -> CommandResult {
-    set_for_a_time(cx, Unit::Seconds, "setex")
+    set_with_ttl(cx, Unit::Seconds, "setex")
 }
 
 fn psetex(cx: &mut DataContext<'_>) -> CommandResult {
-    set_for_a_time(cx, Unit::Milliseconds, "psetex")
+    set_with_ttl(cx, Unit::Milliseconds, "psetex")
 }
 
-fn set_for_a_time(cx: &mut DataContext<'_>, unit: Unit, command: &'static str) -> CommandResult {
+fn set_with_ttl(cx: &mut DataContext<'_>, unit: Unit, command: &'static str) -> CommandResult {
     let at = Expiration::new(cx.argv[2], unit, Base::Now).at(cx.now, command)?;
     set_expiring(cx, cx.argv[1], 3, at);
     cx.reply.ok();
@@ -548,7 +550,7 @@ fn getex(cx: &mut DataContext<'_>) -> CommandResult {
     let had_expiry = entry.expire_at().is_some();
     reply_string(&mut cx.reply, entry);
     match at {
-        Some(at) if cx.has_passed(at) => delete_passed(cx, key),
+        Some(at) if cx.has_passed(at) => delete_expired(cx, key),
         Some(at) => {
             cx.db.set_expire(key, Some(at));
             cx.db.modified(key);

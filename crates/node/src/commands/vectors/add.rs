@@ -10,13 +10,13 @@ use crate::storage::Type;
 use crate::storage::vectors::{Projection, Quantization, Shape, VectorSet};
 use crate::types::vectors::{self, EF_MAX, M_MAX, M_MIN};
 
-use super::{GivenVector, MODULE, change, dim_mismatch, invalid_vector, projection_mismatch, too_many};
+use super::{MODULE, VectorArgument, change, dim_mismatch, invalid_vector, projection_mismatch, wrong_arity};
 
 const EF_DEFAULT: usize = 200;
 /// A larger `EF` is reduced to this value, because it would find no better neighbours and would delay other clients.
-const EF_USEFUL: usize = 1000;
+const EF_EFFECTIVE_MAX: usize = 1000;
 /// With CAS, a search for neighbours that takes more microseconds than this runs on a background thread.
-const SHORT_US: usize = 100;
+const INLINE_US_MAX: usize = 100;
 const M_DEFAULT: usize = 16;
 /// The maximum number of values in a projection matrix, which RDB files store in one string.
 const MATRIX_MAX: usize = 1 << 27;
@@ -72,7 +72,7 @@ impl<'a> Options<'a> {
                 (b"Q8", _) => options.quantization = Quantization::Int8,
                 (word @ (b"EF" | b"M" | b"SETATTR"), Some(value)) => {
                     match word {
-                        b"EF" => options.ef = number(value, 1, EF_MAX, "invalid EF")?.min(EF_USEFUL),
+                        b"EF" => options.ef = number(value, 1, EF_MAX, "invalid EF")?.min(EF_EFFECTIVE_MAX),
                         b"M" => options.m = number(value, M_MIN, M_MAX, "invalid M")?,
                         _ => options.attributes = Some(value),
                     }
@@ -85,7 +85,7 @@ impl<'a> Options<'a> {
     }
 
     /// Checks that an existing set matches the command's options, or their defaults.
-    fn check(&self, set: &VectorSet, given: &GivenVector, reduce: Option<usize>) -> Result<(), CommandError> {
+    fn check(&self, set: &VectorSet, given: &VectorArgument, reduce: Option<usize>) -> Result<(), CommandError> {
         let (shape, given) = (set.shape(), given.components.len());
         if shape.quantization != self.quantization {
             return Err(CommandError::err("asked quantization mismatch with existing vector set"));
@@ -114,12 +114,12 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
         reduce = Some(dim.filter(|dim| *dim > 0).ok_or_else(invalid_vector)?);
         at += 2;
     }
-    let vector = GivenVector::parse(cx.argv, at)?;
+    let vector = VectorArgument::parse(cx.argv, at)?;
     let given = vector.components.len();
     if reduce.is_some_and(|dim| dim > given || dim * given > MATRIX_MAX) {
         return Err(invalid_vector());
     }
-    let element = cx.argv.get(vector.end).ok_or(too_many("VADD"))?;
+    let element = cx.argv.get(vector.end).ok_or(wrong_arity("VADD"))?;
     let options = Options::parse(&cx.argv[vector.end + 1..])?;
     let mut rng = fork_rng(cx);
     let attributes = options.attributes.filter(|attributes| !attributes.is_empty());
@@ -142,7 +142,7 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
         return Err(CommandError::err("the vector set has as many elements as it can"));
     }
     let may_wait = !options.cas.is_empty() && !cx.deny_blocking && !cx.config.vset_force_single_threaded_execution;
-    let is_long = set.compared(options.ef) * set.compare_ns() > SHORT_US * 1000;
+    let is_long = set.compared(options.ef) * set.compare_ns() > INLINE_US_MAX * 1000;
     if may_wait && is_long && found.is_none() && prepared.is_none() {
         let (set, ef, site) = (set.clone(), options.ef, cx.prepared.get_or_insert_default().clone());
         return Ok(Outcome::Prepare(LongWork(Box::new(move |_| {

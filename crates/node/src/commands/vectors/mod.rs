@@ -7,7 +7,7 @@ mod search;
 use std::ops::Bound;
 
 use crate::base::number::parse_i64;
-use crate::commands::elements::{RandomChoice, RandomCount, fork_rng, reply_double, reply_nothing};
+use crate::commands::elements::{RandomChoice, RandomCount, fork_rng, reply_double, reply_missing_key};
 use crate::keyspace::Db;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -200,7 +200,7 @@ fn change<R>(db: &mut Db<'_>, key: &[u8], change: impl FnOnce(&mut VectorSet) ->
 }
 
 /// The arity error, with the command name capitalized as in Redis.
-fn too_many(name: &'static str) -> CommandError {
+fn wrong_arity(name: &'static str) -> CommandError {
     CommandError::Arity(name.into())
 }
 
@@ -209,14 +209,14 @@ fn invalid_vector() -> CommandError {
 }
 
 /// A vector given as arguments: `FP32` followed by its bytes, or `VALUES` followed by a count and the numbers.
-struct GivenVector {
+struct VectorArgument {
     components: Vec<f32>,
     /// The index of the argument after the vector.
     end: usize,
 }
 
-impl GivenVector {
-    fn parse(argv: &[&[u8]], at: usize) -> Result<GivenVector, CommandError> {
+impl VectorArgument {
+    fn parse(argv: &[&[u8]], at: usize) -> Result<VectorArgument, CommandError> {
         let (format, first) = (argv.get(at), argv.get(at + 1).ok_or_else(invalid_vector)?);
         let is = |word: &str| format.is_some_and(|format| format.eq_ignore_ascii_case(word.as_bytes()));
         if is("FP32") {
@@ -225,7 +225,7 @@ impl GivenVector {
                 return Err(invalid_vector());
             }
             let components = numbers.iter().map(|number| f32::from_le_bytes(*number)).collect();
-            return Ok(GivenVector { components, end: at + 2 });
+            return Ok(VectorArgument { components, end: at + 2 });
         }
         let dim = parse_i64(first).and_then(|dim| usize::try_from(dim).ok());
         let dim = dim.filter(|dim| is("VALUES") && (1..=DIM_MAX).contains(dim)).ok_or_else(invalid_vector)?;
@@ -233,7 +233,7 @@ impl GivenVector {
         let numbers = argv.get(from..end).ok_or_else(invalid_vector)?;
         let number = |arg: &&[u8]| crate::base::number::parse_f64(arg).map(|number| number as f32);
         let components = numbers.iter().map(number).collect::<Option<Vec<f32>>>().ok_or_else(invalid_vector)?;
-        Ok(GivenVector { components, end })
+        Ok(VectorArgument { components, end })
     }
 
     /// Checks that this vector is compatible with the set.
@@ -356,7 +356,7 @@ fn vlinks(cx: &mut DataContext<'_>) -> CommandResult {
     let with_scores = match &cx.argv[3..] {
         [] => false,
         [option] if option.eq_ignore_ascii_case(b"WITHSCORES") => true,
-        _ => return Err(too_many("VLINKS")),
+        _ => return Err(wrong_arity("VLINKS")),
     };
     let set = lookup(&mut cx.db, cx.argv[1])?;
     let Some((set, id)) = set.and_then(|set| Some((set, set.find(cx.argv[2])?))) else {
@@ -386,7 +386,7 @@ fn vrandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let count = match &cx.argv[2..] {
         [] => None,
         [count] => Some(parse_i64(count).ok_or(CommandError::err("COUNT value is not an integer"))?),
-        _ => return Err(too_many("VRANDMEMBER")),
+        _ => return Err(wrong_arity("VRANDMEMBER")),
     };
     if count == Some(i64::MIN) {
         return Err(CommandError::err("COUNT value is out of range"));
@@ -397,7 +397,7 @@ fn vrandmember(cx: &mut DataContext<'_>) -> CommandResult {
     });
     let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else {
-        reply_nothing(&mut cx.reply, count);
+        reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
     let set = vectors::read(entry).ok_or(CommandError::WrongType)?;
@@ -430,7 +430,7 @@ fn vrange(cx: &mut DataContext<'_>) -> CommandResult {
     let count = match &cx.argv[4..] {
         [] => -1,
         [count] => parse_i64(count).ok_or(CommandError::err("invalid COUNT value"))?,
-        _ => return Err(too_many("VRANGE")),
+        _ => return Err(wrong_arity("VRANGE")),
     };
     let from = range_end(cx.argv[2], "invalid start range format")?;
     let to = range_end(cx.argv[3], "invalid end range format")?;

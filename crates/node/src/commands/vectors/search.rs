@@ -11,20 +11,20 @@ use crate::storage::vectors::{self, Near, Stored, VectorSet};
 use crate::types::filter::Filter;
 use crate::types::vectors::EF_MAX;
 
-use super::{GivenVector, MODULE, READS, lookup, similarity};
+use super::{MODULE, READS, VectorArgument, lookup, similarity};
 
 const EF_DEFAULT: usize = 100;
 const COUNT_DEFAULT: usize = 10;
 /// A search estimated to take more microseconds than this runs on a background thread. Offloading a shorter one costs
 /// as much as running it.
-const SHORT_US: usize = 200;
-/// The threshold that replaces `SHORT_US` if the client or the operator disables threads. It equals one turn's time
-/// budget for requests.
-const STAYING_US: usize = 500;
+const INLINE_US_MAX: usize = 200;
+/// The threshold that replaces `INLINE_US_MAX` if the client or the operator disables threads. It equals one turn's
+/// time budget for requests.
+const NO_THREAD_INLINE_US_MAX: usize = 500;
 /// The estimated nanoseconds per filter step. Each byte of the attributes adds one more.
-const ASK_NS: usize = 100;
+const FILTER_STEP_NS: usize = 100;
 /// A search that may evaluate its filter on more elements than this runs on a background thread.
-const ASKED_MAX: usize = 1000;
+const INLINE_FILTERED_MAX: usize = 1000;
 /// The default number of filter evaluations per requested element.
 const EFFORT_PER_ELEMENT: usize = 100;
 
@@ -68,7 +68,7 @@ struct Query {
     with_scores: bool,
     with_attributes: bool,
     /// NOTHREAD: the client asks to run the search on the main thread, blocking other clients.
-    stays: bool,
+    no_thread: bool,
 }
 
 impl Query {
@@ -77,7 +77,7 @@ impl Query {
             let id = set.find(argv[3]).ok_or(CommandError::err("element not found in set"))?;
             (set.direction(id), 4)
         } else {
-            let given = GivenVector::parse(argv, 2)?;
+            let given = VectorArgument::parse(argv, 2)?;
             given.check(set)?;
             (set.store(&given.components), given.end)
         };
@@ -91,7 +91,7 @@ impl Query {
             is_truth: false,
             with_scores: false,
             with_attributes: false,
-            stays: false,
+            no_thread: false,
         };
         let mut args = Args::new(argv, end);
         while args.left() > 0 {
@@ -102,7 +102,7 @@ impl Query {
             } else if args.take_word("TRUTH") {
                 query.is_truth = true;
             } else if args.take_word("NOTHREAD") {
-                query.stays = true;
+                query.no_thread = true;
             } else if args.left() < 2 {
                 return Err(syntax());
             } else if args.take_word("COUNT") {
@@ -159,17 +159,17 @@ impl Query {
         // A search continues until it reaches the limit on filter evaluations or has enough matches.
         let effort = if self.is_truth { usize::MAX } else { self.effort() };
         let asked = compared.max(effort).min(set.len());
-        if asked > ASKED_MAX {
+        if asked > INLINE_FILTERED_MAX {
             return usize::MAX;
         }
         // Each filter step may read all attributes of an element. The elements are few enough to measure here.
         let bytes: usize =
-            (0..set.len() as u32).take(ASKED_MAX).filter_map(|id| set.attributes(id)).map(<[u8]>::len).sum();
-        let ask_ns = filter.steps().saturating_mul(asked.saturating_mul(ASK_NS).saturating_add(bytes));
+            (0..set.len() as u32).take(INLINE_FILTERED_MAX).filter_map(|id| set.attributes(id)).map(<[u8]>::len).sum();
+        let ask_ns = filter.steps().saturating_mul(asked.saturating_mul(FILTER_STEP_NS).saturating_add(bytes));
         asked.saturating_mul(compare_ns).saturating_add(ask_ns) / 1000
     }
 
-    fn answer(&self, set: &VectorSet, reply: &mut Reply<'_>) {
+    fn write_reply(&self, set: &VectorSet, reply: &mut Reply<'_>) {
         let found = self.run(set);
         let extras = usize::from(self.with_scores) + usize::from(self.with_attributes);
         if extras == 0 {
@@ -213,11 +213,11 @@ fn vsim(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     };
     let query = Query::parse(set, cx.argv)?;
-    let limit_us = if query.stays || force_single_threaded { STAYING_US } else { SHORT_US };
+    let limit_us = if query.no_thread || force_single_threaded { NO_THREAD_INLINE_US_MAX } else { INLINE_US_MAX };
     if cx.deny_blocking || query.estimated_us(set) <= limit_us {
-        query.answer(set, &mut cx.reply);
+        query.write_reply(set, &mut cx.reply);
         return Ok(Outcome::Done);
     }
     let set = set.clone();
-    Ok(Outcome::Later(LongWork(Box::new(move |reply| query.answer(&set, reply)))))
+    Ok(Outcome::Later(LongWork(Box::new(move |reply| query.write_reply(&set, reply)))))
 }

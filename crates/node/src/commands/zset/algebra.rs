@@ -219,7 +219,7 @@ enum Operation {
 
 /// How the command uses the result of the set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum Output {
     Reply,
     Store(&'static str),
     Count,
@@ -319,7 +319,7 @@ impl<'a> Request<'a> {
         cx: &mut DataContext<'a>,
         at: usize,
         operation: Operation,
-        use_: Use,
+        output: Output,
         name: &str,
     ) -> Result<Request<'a>, CommandError> {
         let argv = cx.argv;
@@ -332,7 +332,7 @@ impl<'a> Request<'a> {
             return Err(CommandError::Syntax);
         }
         let keys = &argv[at + 1..][..count];
-        look_at(&mut cx.db, keys)?;
+        lookup_sources(&mut cx.db, keys)?;
         let mut request = Request {
             keys,
             weights: vec![1.0; count],
@@ -340,7 +340,7 @@ impl<'a> Request<'a> {
             with_scores: false,
             limit: usize::MAX,
         };
-        let may_weigh = operation != Operation::Diff && use_ != Use::Count;
+        let may_weigh = operation != Operation::Diff && output != Output::Count;
         let mut args = Args::new(argv, at + 1 + count);
         while args.left() > 0 {
             if may_weigh && args.left() > count && args.take_word("WEIGHTS") {
@@ -350,9 +350,9 @@ impl<'a> Request<'a> {
                 }
             } else if may_weigh && args.left() > 1 && args.take_word("AGGREGATE") {
                 request.aggregate = Aggregate::parse(args.required()?)?;
-            } else if use_ == Use::Reply && args.take_word("WITHSCORES") {
+            } else if output == Output::Reply && args.take_word("WITHSCORES") {
                 request.with_scores = true;
-            } else if use_ == Use::Count && args.left() > 1 && args.take_word("LIMIT") {
+            } else if output == Output::Count && args.left() > 1 && args.take_word("LIMIT") {
                 let limit = args.next().and_then(number::parse_i64).and_then(|limit| usize::try_from(limit).ok());
                 let limit = limit.ok_or(CommandError::err("LIMIT can't be negative"))?;
                 request.limit = if limit == 0 { usize::MAX } else { limit };
@@ -365,7 +365,7 @@ impl<'a> Request<'a> {
 }
 
 /// Looks up every key, which applies expiry and updates the hit counters, and rejects keys of other types.
-fn look_at(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
+fn lookup_sources(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
     for key in keys {
         if db.lookup_read(key).is_some_and(|entry| Source::of(entry).is_none()) {
             return Err(CommandError::WrongType);
@@ -417,14 +417,14 @@ fn intersect(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, mut sh
 fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, seed: HashSeed) -> Vec<Scored> {
     /// A hash join is considered only if the size of the smallest source is in this range. The upper bound limits the
     /// join's temporary memory.
-    const JOINED: std::ops::Range<usize> = 1 << 12..1 << 22;
+    const HASH_JOIN_SIZES: std::ops::Range<usize> = 1 << 12..1 << 22;
     let mut members = Vec::new();
     let mut add = |member: &[u8], score| {
         members.push((score, Member::from_slice(member)));
         true
     };
     let smallest_len = sources.iter().map(|(source, _)| source.map_or(0, Source::len)).min();
-    if !smallest_len.is_some_and(|len| JOINED.contains(&len)) {
+    if !smallest_len.is_some_and(|len| HASH_JOIN_SIZES.contains(&len)) {
         intersect(sources, aggregate, add);
         return members;
     }
@@ -514,14 +514,14 @@ fn sorted(mut members: Vec<Scored>) -> Vec<Scored> {
     members
 }
 
-fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, use_: Use) -> CommandResult {
-    let at = if matches!(use_, Use::Store(_)) { 2 } else { 1 };
-    let request = Request::parse(cx, at, operation, use_, name)?;
+fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, output: Output) -> CommandResult {
+    let at = if matches!(output, Output::Store(_)) { 2 } else { 1 };
+    let request = Request::parse(cx, at, operation, output, name)?;
     let seed = cx.db.keyspace().hash_seed();
     let db = &cx.db;
     let views = request.keys.iter().map(|key| db.view(key).and_then(Source::of));
     let sources: Vec<(Option<Source<'_>>, f64)> = views.zip(request.weights.iter().copied()).collect();
-    if use_ == Use::Count {
+    if output == Output::Count {
         let mut count = 0;
         intersect(&sources, Aggregate::Sum, |_, _| {
             count += 1;
@@ -535,7 +535,7 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, use_:
         Operation::Diff => subtract(&sources),
         Operation::Inter => sorted(intersection(&sources, request.aggregate, seed)),
     };
-    if let Use::Store(event) = use_ {
+    if let Output::Store(event) = output {
         store_sorted(cx, cx.argv[1], &members, event);
         cx.reply.int(members.len() as i64);
         return Ok(Outcome::Done);
@@ -555,29 +555,29 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, use_:
 }
 
 fn zunion(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zunion", Operation::Union, Use::Reply)
+    run(cx, "zunion", Operation::Union, Output::Reply)
 }
 
 fn zunionstore(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zunionstore", Operation::Union, Use::Store("zunionstore"))
+    run(cx, "zunionstore", Operation::Union, Output::Store("zunionstore"))
 }
 
 fn zinter(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zinter", Operation::Inter, Use::Reply)
+    run(cx, "zinter", Operation::Inter, Output::Reply)
 }
 
 fn zinterstore(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zinterstore", Operation::Inter, Use::Store("zinterstore"))
+    run(cx, "zinterstore", Operation::Inter, Output::Store("zinterstore"))
 }
 
 fn zintercard(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zintercard", Operation::Inter, Use::Count)
+    run(cx, "zintercard", Operation::Inter, Output::Count)
 }
 
 fn zdiff(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zdiff", Operation::Diff, Use::Reply)
+    run(cx, "zdiff", Operation::Diff, Output::Reply)
 }
 
 fn zdiffstore(cx: &mut DataContext<'_>) -> CommandResult {
-    run(cx, "zdiffstore", Operation::Diff, Use::Store("zdiffstore"))
+    run(cx, "zdiffstore", Operation::Diff, Output::Store("zdiffstore"))
 }

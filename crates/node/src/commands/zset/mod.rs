@@ -8,7 +8,7 @@ pub(super) mod range;
 use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::commands::elements::{
-    RandomChoice, ScanOptions, fork_rng, random_options, reply_double, reply_element, reply_nothing, reply_scan,
+    RandomChoice, ScanOptions, fork_rng, random_options, reply_double, reply_element, reply_missing_key, reply_scan,
     scan_cursor,
 };
 use crate::keyspace::{Db, Notify};
@@ -258,7 +258,7 @@ pub(super) fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ZsetRe
 
 /// Looks up a key's sorted set before a write.
 #[inline]
-fn look_at<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ZsetRef<'a>>, CommandError> {
+fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ZsetRef<'a>>, CommandError> {
     match db.lookup_before_write(key) {
         None => Ok(None),
         Some(entry) => ZsetRef::of(entry).map(Some).ok_or(CommandError::WrongType),
@@ -527,7 +527,7 @@ fn zrandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let (count, with_scores) = random_options(cx.argv, "WITHSCORES")?;
     let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else {
-        reply_nothing(&mut cx.reply, count);
+        reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
     let zset = ZsetRef::of(entry).ok_or(CommandError::WrongType)?;
@@ -567,9 +567,9 @@ fn zscan(cx: &mut DataContext<'_>) -> CommandResult {
     let options = ScanOptions::parse(cx.argv, Group::SortedSet)?;
     let mut elements = Vec::new();
     let mut visit = |member: &[u8], score: String| {
-        if options.wants(member) {
+        if options.matches_pattern(member) {
             elements.push(member.to_vec());
-            if !options.alone {
+            if !options.names_only {
                 elements.push(score.into_bytes());
             }
         }

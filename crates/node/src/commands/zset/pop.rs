@@ -11,7 +11,7 @@ use crate::spec::*;
 use crate::storage::Type;
 use crate::types::zset::{self, Direction, ZsetRef};
 
-use super::{delete_if_empty, look_at};
+use super::{delete_if_empty, lookup_before_write};
 
 pub(super) const ZPOPMIN: Command = Command {
     info: CommandInfo {
@@ -163,7 +163,7 @@ enum Pairs {
 /// Pops up to `count` members from one end of a non-empty sorted set, and writes them to the reply. Returns the number
 /// popped.
 fn pop(cx: &mut DataContext<'_>, key: &[u8], end: End, count: usize, pairs: Pairs) -> Result<usize, CommandError> {
-    let Some(zset) = look_at(&mut cx.db, key)? else { return Ok(0) };
+    let Some(zset) = lookup_before_write(&mut cx.db, key)? else { return Ok(0) };
     let (len, count) = (zset.len(), count.min(zset.len()));
     let (ranks, direction) = match end {
         End::Min => (0..count, Direction::Forward),
@@ -197,7 +197,7 @@ fn pop_counted(cx: &mut DataContext<'_>, end: End) -> CommandResult {
             Some(count.ok_or(CommandError::NotPositive)?)
         }
     };
-    let len = look_at(&mut cx.db, key)?.map_or(0, ZsetRef::len);
+    let len = lookup_before_write(&mut cx.db, key)?.map_or(0, ZsetRef::len);
     let wanted = count.unwrap_or(1).min(len);
     if wanted == 0 {
         cx.reply.array(0);
@@ -218,9 +218,9 @@ fn zpopmax(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// The first of the keys that holds a sorted set. Keys of other types before it are an error.
-fn first_served<'k>(cx: &mut DataContext<'_>, keys: &[&'k [u8]]) -> Result<Option<&'k [u8]>, CommandError> {
+fn first_zset<'k>(cx: &mut DataContext<'_>, keys: &[&'k [u8]]) -> Result<Option<&'k [u8]>, CommandError> {
     for key in keys {
-        if look_at(&mut cx.db, key)?.is_some_and(|zset| !zset.is_empty()) {
+        if lookup_before_write(&mut cx.db, key)?.is_some_and(|zset| !zset.is_empty()) {
             return Ok(Some(key));
         }
     }
@@ -256,8 +256,8 @@ impl<'a> MultiPop<'a> {
 
     /// Pops from the first key that holds a sorted set. False if there is none.
     fn serve(&self, cx: &mut DataContext<'_>) -> Result<bool, CommandError> {
-        let Some(key) = first_served(cx, self.keys)? else { return Ok(false) };
-        let len = look_at(&mut cx.db, key)?.map_or(0, ZsetRef::len);
+        let Some(key) = first_zset(cx, self.keys)? else { return Ok(false) };
+        let len = lookup_before_write(&mut cx.db, key)?.map_or(0, ZsetRef::len);
         cx.reply.array(2);
         cx.reply.bulk(key);
         cx.reply.array(self.count.min(len));
@@ -301,7 +301,7 @@ fn bzmpop(cx: &mut DataContext<'_>) -> CommandResult {
 fn pop_or_wait(cx: &mut DataContext<'_>, end: End) -> CommandResult {
     let Some((timeout, keys)) = cx.argv[1..].split_last() else { return Err(CommandError::Syntax) };
     let timeout_ms = context::timeout_ms(timeout, cx.now)?;
-    let Some(key) = first_served(cx, keys)? else { return Ok(wait_for(keys, timeout_ms)) };
+    let Some(key) = first_zset(cx, keys)? else { return Ok(wait_for(keys, timeout_ms)) };
     cx.reply.array(3);
     cx.reply.bulk(key);
     pop(cx, key, end, 1, Pairs::Flat)?;

@@ -4,7 +4,7 @@ use std::ops::{Bound, Range};
 
 use crate::base::number;
 use crate::commands::elements::{reply_double, reply_element};
-use crate::commands::store_nothing;
+use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
@@ -507,7 +507,7 @@ pub(in crate::commands) fn store_sorted<M: AsRef<[u8]>>(
         cx.db.modified(destination);
         cx.db.notify(Notify::ZSET, event, destination);
     } else {
-        store_nothing(cx, destination);
+        store_empty_result(cx, destination);
     }
 }
 
