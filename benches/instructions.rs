@@ -1,12 +1,12 @@
 //! Instructions per request, counted by valgrind's callgrind, against the bounds of `instructions.tsv`.
 //!
 //! `cargo test --bench instructions` counts the development build, `cargo bench --bench instructions` the tuned build, and
-//! both fail above a bound. With `RUSSET_REWRITE=1` the bounds of that build become what was counted and 5 %.
+//! both fail above a bound. `RUSSET_REWRITE=1` sets that build's bounds to the measured counts plus 5 %.
 //!
-//! The program runs itself under callgrind twice for each case, with one and with two rounds of work: the difference is
-//! free of what starting up costs. Requests are bytes handed to a node without sockets; replies are taken as the reactor
-//! takes them. The allocator is the server's own (jemalloc), whose instructions count like any other, but for its tidying
-//! by the clock: with that turned off a count is the same each time.
+//! The program runs itself under callgrind twice for each case, with one and with two rounds of work, so the difference
+//! excludes the start-up cost. Requests go to a node without sockets, and replies are collected as the reactor does.
+//! The instructions of the server's allocator (jemalloc) are included. Its time-based cleanup is disabled, so that the
+//! counts are reproducible.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -34,7 +34,7 @@ const ROUND: usize = 2048;
 const PIPELINE: usize = 16;
 /// Keys, and members of the sorted set.
 const KEYS: usize = 512;
-/// Keys of a table of some size.
+/// The number of keys in the `wide-*` cases.
 const WIDE_KEYS: usize = 5000;
 /// Lists, so that each one stays a listpack.
 const LISTS: usize = 128;
@@ -66,7 +66,7 @@ const CASES: &[Case] = &[
         name: "xadd",
         run: |rounds| serve(rounds, PIPELINE, |n| request(&["XADD", "stream", "*", "item", &value(n)])),
     },
-    // A table of some size: just filled, and after it was filled and emptied ten times.
+    // A large table: freshly filled, and after it was filled and emptied ten times.
     Case { name: "wide-get", run: |rounds| serve_wide(rounds, 0, |n| request(&["GET", &wide(n)])) },
     Case { name: "wide-get-used", run: |rounds| serve_wide(rounds, 10, |n| request(&["GET", &wide(n)])) },
     Case { name: "wide-insert", run: |rounds| serve_wide(rounds, 0, insert) },
@@ -96,17 +96,17 @@ fn main() -> ExitCode {
         environment::skip("the instruction bounds apply to x86-64 Linux only");
         return ExitCode::SUCCESS;
     }
-    // What follows the program's name chooses cases, as it chooses tests.
+    // Arguments filter the cases, as they filter tests.
     let filters: Vec<&String> = arguments.iter().filter(|word| !word.starts_with('-')).collect();
     let is_wanted = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter.as_str()));
     check(&CASES.iter().map(|case| case.name).filter(|name| is_wanted(name)).collect::<Vec<_>>())
 }
 
-/// Counts the cases, shows them, and holds them against the bounds.
+/// Measures the cases, prints the counts, and compares them with the bounds.
 fn check(names: &[&'static str]) -> ExitCode {
     let counted = count_all(names);
     let mut is_exceeded = false;
-    // Those of wide tables are held against each other.
+    // The `wide-*` cases are compared with each other.
     let (wide, counted): (Vec<_>, Vec<_>) = counted.into_iter().partition(|(name, _)| name.starts_with("wide-"));
     for (name, count) in &wide {
         let fresh = wide.iter().find(|(fresh, _)| name.strip_suffix("-used") == Some(fresh));
@@ -134,7 +134,7 @@ fn check(names: &[&'static str]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Counts on as many processors as there are: callgrind's count does not depend on what else runs.
+/// Uses all CPUs, because callgrind's count does not depend on other load.
 fn count_all(names: &[&'static str]) -> Vec<(&'static str, u64)> {
     let next = AtomicUsize::new(0);
     let counted = Mutex::new(Vec::new());
@@ -153,7 +153,7 @@ fn count_all(names: &[&'static str]) -> Vec<(&'static str, u64)> {
     counted
 }
 
-/// jemalloc without what it does when it finds that time has passed.
+/// Disables jemalloc's periodic cleanup.
 const MALLOC_CONF: &str = "tcache_gc_incr_bytes:1073741824,dirty_decay_ms:-1,muzzy_decay_ms:-1";
 
 /// All instructions of this program while it runs one case.
@@ -172,13 +172,13 @@ fn callgrind(name: &str, rounds: usize) -> u64 {
     collected.1.trim().parse().expect("a number")
 }
 
-/// The table of bounds: for each case that of the development and that of the tuned build.
+/// The bounds of each case, for the development build and the tuned build.
 struct Bounds {
     rows: BTreeMap<String, [u64; 2]>,
 }
 
 const HEAD: &str = "# Most instructions per operation: case, development build, tuned build (see instructions.rs).\n";
-/// Which of the two this build is.
+/// The index of this build's bound.
 const BUILD: usize = if cfg!(debug_assertions) { 0 } else { 1 };
 
 impl Bounds {
@@ -267,7 +267,7 @@ fn request(argv: &[&str]) -> Vec<u8> {
     format!("*{}\r\n{}", argv.len(), args.collect::<String>()).into_bytes()
 }
 
-/// Rounds of requests through a node, so many in each turn.
+/// Sends rounds of requests to a node, `pipeline` in each turn.
 fn serve(rounds: usize, pipeline: usize, request_of: fn(usize) -> Vec<u8>) {
     serve_by(node::new(&[]).0, rounds, pipeline, request_of);
 }
@@ -304,13 +304,13 @@ fn full_master() -> Node {
     node
 }
 
-/// Requests to a node with many keys, whose table was filled and emptied so many times before.
+/// Sends requests to a node with many keys, whose table was first filled and emptied `times` times.
 fn serve_wide(rounds: usize, times: usize, request_of: fn(usize) -> Vec<u8>) {
     let (mut node, _) = node::new(&[("save", "")]);
     let (id, index) = node.accept(NewConnection { is_loopback: true, ..NewConnection::default() }).expect("room");
     for time in 0..times {
         let names: Vec<String> = (0..WIDE_KEYS).map(|n| format!("old:{time}:{n:010}")).collect();
-        // Together, as callgrind takes its time for what is not counted too.
+        // In batches, because the setup is also slow under callgrind.
         for names in names.chunks(100) {
             let pairs = names.iter().flat_map(|name| [name.as_str(), "value:00000000000000000000000000"]);
             turn(&mut node, index, &request(&["MSET"].into_iter().chain(pairs).collect::<Vec<_>>()));
@@ -392,7 +392,7 @@ fn parse(rounds: usize) {
     }
 }
 
-/// Writes replies: one operation is an array of a short string, a number and nothing.
+/// Serializes replies: one operation is an array of a short string, an integer and a null.
 fn reply(rounds: usize) {
     let mut out = Output::default();
     let value = value(1);

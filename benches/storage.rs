@@ -37,7 +37,7 @@ fn shuffled(count: usize, rng: &mut Rng) -> Vec<u32> {
     order
 }
 
-/// Keys of one length one after the other, so that reading them costs no cache miss that is not the collection's.
+/// Keys of equal length, stored contiguously so that reading them adds no cache misses to those of the collection.
 struct Keys {
     flat: Vec<u8>,
     width: usize,
@@ -182,7 +182,7 @@ fn zsets(count: usize, seed: HashSeed, rng: &mut Rng) {
     });
 }
 
-/// The table of a cache that is full: as many keys go as come. What it costs must not depend on how long that went on.
+/// The table of a full cache, with as many deletions as insertions. Its cost must not grow with the amount of churn.
 fn tables(count: usize, seed: HashSeed, rng: &mut Rng) {
     let add = |table: &mut Table, n: u64| {
         let key = n.to_be_bytes();
@@ -194,7 +194,7 @@ fn tables(count: usize, seed: HashSeed, rng: &mut Rng) {
         time("table: insert", count, || (0..count as u64).for_each(|n| add(&mut table, n)));
         table
     });
-    // The keys from `first` on are there, `count` of them.
+    // The table holds `count` keys, starting at `first`.
     let mut first = 0;
     for history in [0, 1, 4, 20] {
         while first < history * count as u64 {
@@ -241,7 +241,7 @@ fn tables(count: usize, seed: HashSeed, rng: &mut Rng) {
     }
 }
 
-/// Measures one structure with so many entries.
+/// Benchmarks one structure with the given number of entries.
 type Part = fn(usize, HashSeed, &mut Rng);
 
 fn main() {

@@ -1,4 +1,4 @@
-//! The append-only file: what is written, what is held back, what a failing disk does, what is found after a crash.
+//! The append-only file: its content, held replies, disk failures, and crash recovery.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ fn digest(node: &mut TestNode) -> String {
     node.ask("DEBUG DIGEST")
 }
 
-/// The data that a server finds which starts on this disk.
+/// The data that a server loads when it starts from this disk.
 fn found_on(disk: MemoryDisk, lines: &[(&str, &str)]) -> TestNode {
     let mut node = TestNode::start_on(disk, lines);
     assert_eq!(node.exit_code, None, "the server does not start");
@@ -180,7 +180,7 @@ fn a_turn_waits_for_a_quick_sync_and_not_long_for_a_slow_one() {
     let set = encode(&[b"SET".to_vec(), b"k".to_vec(), b"v".to_vec()]);
     node.host.holds_jobs.set(true);
     node.host.tick_us.set(1);
-    // Microseconds that a turn waits in which a client writes and nothing comes of its sync.
+    // The microseconds that a turn waits when a client writes and the fsync does not complete.
     let waits = |node: &mut TestNode, client: &str| {
         let before = *node.host.clock_us.borrow();
         node.send(client, &set);
@@ -491,7 +491,7 @@ fn the_first_append_only_file_begins_with_the_data_of_the_rdb_file() {
         let mut node = start(&[]);
         run(&mut node, "> SET a 1\nOK\n> SAVE\nOK");
         let disk = node.host.disk.after_kill();
-        // What a process leaves that is killed before its first manifest.
+        // The files of a process that was killed before it wrote its first manifest.
         disk.put(Path::new("appendonlydir/appendonly.aof.1.base.rdb"), b"REDIS");
         if !has_second_names {
             disk.mount(Path::new("appendonlydir"));
@@ -561,7 +561,7 @@ fn who_turns_the_file_off_waits_for_the_disk_and_nobody_else_does() {
     assert!(node.ask("INFO persistence").contains("aof_enabled:0"));
     let mut again = found_on(node.host.disk.after_crash(), &ALWAYS);
     assert_eq!((again.ask("GET b"), again.ask("GET c")), ("2".to_owned(), "3".to_owned()));
-    // Whoever turns it on again in the meantime has a file of all that there is.
+    // If the AOF is enabled again meanwhile, the resulting file has all the data.
     node = again;
     node.host.holds_jobs.set(true);
     node.send("a", &request("SET e 5"));
@@ -589,7 +589,7 @@ fn a_sync_that_fails_while_the_file_is_turned_off_is_not_acknowledged() {
     node.advance_ms(2);
     assert_eq!((node.read("w"), node.is_connected("w")), (None, false));
     assert!(node.ask("INFO persistence").contains("aof_enabled:0"));
-    // A file that is made later is not distrusted for it.
+    // The failure does not affect a file that is created later.
     node.host.disk.fail_syncs(false);
     assert_eq!(node.ask("CONFIG SET appendonly yes"), "OK");
     assert_eq!(node.ask("SET a 3"), "OK");
@@ -621,7 +621,7 @@ fn the_file_can_be_turned_off_and_on_while_a_rewrite_is_committed() {
     assert_eq!((again.ask("GET a"), again.ask("GET b")), ("1".to_owned(), "2".to_owned()));
 }
 
-/// Runs the jobs once, with what the last turn asked of them, and the turn that sees what they did.
+/// Runs the jobs once on the last turn's requests, and then the turn that handles their results.
 fn run_held_jobs(node: &mut TestNode) {
     node.host.holds_jobs.set(false);
     node.host.run_jobs();
@@ -650,7 +650,8 @@ fn a_file_that_finds_no_room_when_it_is_turned_on_is_there_when_there_is_room() 
     assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("GET a"), "4");
 }
 
-/// A node whose file was lost, and that begins a rewrite which mends it, held before its first step. The key `t` expires soon.
+/// A node that has lost its AOF and starts a rewrite to repair it, held before its first step. The key `t` expires
+/// soon.
 fn mending() -> TestNode {
     let mut node = start(&ALWAYS);
     assert_eq!((node.ask("SET a 1"), node.ask("SET t 5 PX 2000")), ("OK".to_owned(), "OK".to_owned()));
@@ -850,7 +851,7 @@ fn what_was_found_at_the_start_is_brought_to_the_disk() {
         node.host.disk
     };
     assert_eq!(found_on(killed.after_crash(), &[YES]).ask("GET a"), "(nil)", "nobody promised it");
-    // The process ends, the machine does not: what it wrote is there, and not on the disk.
+    // The process exits but the machine stays up, so its writes are readable but not synced.
     let mut node = found_on(killed, &[YES, ("appendfsync", "no")]);
     assert_eq!(node.ask("WAITAOF 1 0 0"), "[(int) 1 (int) 0]");
     assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("GET a"), "1");
@@ -962,7 +963,7 @@ fn a_transaction_that_is_longer_than_a_batch_is_loaded_wholly_or_not_at_all() {
 fn commands_of_a_file_are_repeated_a_slice_of_time_each() {
     let many: String = (0..5000).map(|n| format!("*3 $5 RPUSH $1 l $4 {} ", 1000 + n)).collect();
     let (mut node, host) = crate::node::new_on(put_incremental(&format!("*1 $5 MULTI {many}*1 $4 EXEC ")), &[YES]);
-    // Each look at the clock takes a hundred microseconds.
+    // Each clock reading takes 100 microseconds.
     host.tick_us.set(100);
     node.load_at_start();
     let mut turns = 0;
@@ -1246,7 +1247,7 @@ fn replies_of_the_commands_about_the_file() {
     );
 }
 
-/// A process that is killed while clients write: what they were told is there when it starts again.
+/// Kills a process while clients write. Every acknowledged write must survive the restart.
 #[test]
 fn a_killed_server_has_everything_it_acknowledged() {
     use std::io::{BufRead, BufReader, Write};
@@ -1278,13 +1279,13 @@ fn a_killed_server_has_everything_it_acknowledged() {
             connection.write_all(&batch).expect("a server that reads");
             last += 20;
         }
-        // The rest is not waited for.
+        // The remaining replies are not awaited.
         let mut known = 0;
         while known < 100 {
             assert_eq!(acknowledged.recv().expect("a reply"), "+OK");
             known += 1;
         }
-        // Its end is a kill.
+        // Dropping the server kills it.
         drop(server);
         reading.join().expect("a thread that ended");
         known += acknowledged.iter().count() as u64;
@@ -1304,7 +1305,7 @@ fn a_killed_server_has_everything_it_acknowledged() {
     std::fs::remove_dir_all(&dir).expect("the folder is there");
 }
 
-/// What a command that Redis 7.0 knows leaves behind, its replicas and its files must know as well.
+/// A command that Redis 7.0 supports must be propagated to replicas and files in a form that Redis 7.0 supports too.
 #[test]
 fn what_commands_of_old_leave_behind_is_known_of_old() {
     let table = CommandTable::new(FAMILIES);

@@ -1,4 +1,4 @@
-//! BACKUP: what a backup consists of, what it holds, and what ends it.
+//! BACKUP: its files, their content, and the events that abort it.
 
 use std::path::Path;
 
@@ -195,7 +195,7 @@ fn what_ends_a_backup_leaves_nothing_of_it() {
             let mut node = start(lines);
             run(&mut node, "> SET a 1\nOK\n> BACKUP START\nOK\n> SET b 2\nOK");
             if end.starts_with("CONFIG") {
-                // Who wants it on, and then off, ends what was turned on for the backup too.
+                // Enabling and then disabling the AOF also stops the one that was started for the backup.
                 assert_eq!(node.ask("CONFIG SET appendonly yes"), "OK");
             }
             assert_eq!(node.ask(end), "OK");
@@ -278,7 +278,7 @@ fn nobody_waits_for_the_disk_but_who_seals() {
     assert_eq!((node.read("s").as_deref(), state(&mut node).as_str()), (Some("OK"), "sealed"));
     let mut again = restored(&node.host.disk);
     assert_eq!((again.ask("GET b"), again.ask("GET c")), ("2".to_owned(), "(nil)".to_owned()));
-    // Who gives it up while it is sealed leaves nothing, and whoever waits is told.
+    // An abort during sealing leaves no files, and the waiting client gets a reply.
     run(&mut node, "> BACKUP CLEANUP\nOK\n> BACKUP START\nOK");
     node.host.holds_jobs.set(true);
     node.send("s", &request("BACKUP SEAL"));

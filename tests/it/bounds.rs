@@ -1,5 +1,5 @@
-//! Scripts that want more than there is, or go on without end inside of one function: each ends in an error, in bounded memory,
-//! and the next script finds all as before.
+//! Scripts that exceed a resource limit, or loop forever inside one function. Each must fail with an error, in bounded
+//! memory, without affecting the next script.
 
 use russet::base::texts::Texts;
 use russet::resp::Proto;
@@ -9,7 +9,7 @@ use crate::runner::check;
 
 /// What the Lua state may use here, so that trying costs little.
 const MEMORY_MAX: usize = 4 << 20;
-/// Ticks that a script gets until it is killed: one that is to come to its own end, and one that has none.
+/// The ticks after which a script is killed: for one that should finish, and for an endless one.
 const TICKS_MAX: u32 = 10_000;
 const TICKS_WITHOUT_END: u32 = 500;
 
@@ -50,7 +50,7 @@ fn run_for(engine: &mut Engine, script: &str, ticks_max: u32) -> Result<Vec<u8>,
     unreachable!("the loop ends with the script")
 }
 
-/// Runs scripts that must end with an error in which this stands.
+/// Runs scripts that must fail with an error that contains `why`.
 fn fail(scripts: &[&str], why: &str) {
     let mut engine = engine();
     let ticks_max = if why == "killed" { TICKS_WITHOUT_END } else { TICKS_MAX };
@@ -294,7 +294,7 @@ fn joining_a_table_says_what_cannot_be_joined() {
     );
 }
 
-/// Runs a script that ends well. Returns how often it stood still.
+/// Runs a script that succeeds. Returns how often it yielded.
 fn ticks_of(engine: &mut Engine, script: &str) -> usize {
     let slot = engine.compile(script.as_bytes()).expect("a script");
     let run = Run {
@@ -325,10 +325,10 @@ fn large_engine() -> Engine {
 #[test]
 fn who_does_much_in_few_instructions_stands_still_the_more_often() {
     let cases = [
-        // Joining, which makes garbage only: more than a gigabyte passes in less than the instructions of one tick.
+        // Concatenation only produces garbage: more than a gigabyte within the instructions of one tick.
         ("local s=('x'):rep(1e6) for i=1,1500 do local t=s..i end", 3),
         ("local s=('x'):rep(1e6) for i=1,1500 do local t=s:upper() end", 3),
-        // Instructions that walk all of what is there: a string of 32 MB, and a table of a million.
+        // Single instructions that traverse a whole value: a string of 32 MB, and a table of a million elements.
         ("local s=('x'):rep(2^24) local t=s..'y' for i=1,300 do local less=s<t end", 4),
         ("local t={} for i=1,1e5 do t[i]=i end for i=1,50 do table.insert(t,1,i) table.remove(t,1) end", 30),
         // Joined by an instruction, and walked by the next ones. Zero bytes are the slowest to compare.
@@ -342,7 +342,7 @@ fn who_does_much_in_few_instructions_stands_still_the_more_often() {
         ("local s=('x'):rep(2^24) s=s..s s=s..s for i=1,100 do pcall(function() return s..'y' end) end", 30),
         ("local t={} for i=1,1e6 do t[i]=i end for i=1,20 do table.insert(t,1,i) end", 1000),
         ("local t={} for i=1,1e6 do t[i]=i end for i=1,20 do table.remove(t,1) end", 1000),
-        // What Lua alone would do without an instruction.
+        // Library functions in which stock Lua executes no VM instruction.
         ("local t={} for i=1,1e5 do t[i]=i*7919%100003 end table.sort(t) for i=2,1e5 do assert(t[i-1]<=t[i]) end", 500),
         (
             "local t={} for i=1,1e5 do t[i]=i*7919%100003 end table.sort(t,function(a,b) return a>b end) for i=2,1e5 do assert(t[i-1]>=t[i]) end",
@@ -358,7 +358,7 @@ fn who_does_much_in_few_instructions_stands_still_the_more_often() {
         let mut engine = large_engine();
         let ticks = ticks_of(&mut engine, script);
         assert!(ticks >= ticks_min, "{script}: {ticks} ticks");
-        // The next one is watched as ever.
+        // The next script ticks at the normal rate.
         assert!(ticks_of(&mut engine, "for i=1,1e4 do end") <= 2, "after {script}");
     }
 }
@@ -457,7 +457,7 @@ fn a_kill_that_comes_late_does_not_end_the_next_script() {
             args: Texts::default(),
             proto: Default::default(),
         };
-        // Whatever tick comes, also while the state is made ready for the next script, is answered by a kill.
+        // Kills the script at every tick, including those while the state is reset for the next script.
         let mut step = engine.start(run_again);
         while let Step::Tick = step {
             step = engine.kill("ERR killed");

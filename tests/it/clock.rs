@@ -1,4 +1,4 @@
-//! The wall clock of a machine is set forwards and back; the clock of what passes goes on.
+//! The wall clock jumps forwards and backwards, while the monotonic clock continues.
 
 use crate::runner::{TestNode, encode, run};
 
@@ -129,8 +129,8 @@ fn keys_in_use_are_not_evicted_because_the_clock_was_set_back() {
     assert_eq!(node.ask("OBJECT FREQ f"), "(int) 5");
 }
 
-/// Runs a node that nobody asks anything, waking it when it wants to be and in full milliseconds, as a poll does, until
-/// `is_over`. Returns the milliseconds that passed.
+/// Runs an idle node until `is_over`, waking it at its requested time in whole milliseconds, as a poll does. Returns
+/// the elapsed milliseconds.
 fn idle_until(node: &mut TestNode, mut is_over: impl FnMut(&mut TestNode) -> bool) -> u64 {
     let start = *node.host.clock_us.borrow();
     while !is_over(node) {
@@ -148,7 +148,7 @@ fn an_idle_server_with_keys_that_expire_sleeps_and_wakes_in_time() {
     for (key, holds) in keys.iter().flat_map(|key| held_back.map(|holds| (key, holds))) {
         let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
         assert!(!node.ask(key).starts_with("(error)"));
-        // Others come later, and one that came sooner is gone.
+        // Other keys expire later, and one that would have expired sooner is removed.
         assert_eq!(node.ask("SET later v PX 40000"), "OK");
         assert_eq!(node.ask("SET sooner v PX 20000"), "OK");
         assert_eq!(node.ask("DEL sooner"), "(int) 1");
@@ -157,7 +157,7 @@ fn an_idle_server_with_keys_that_expire_sleeps_and_wakes_in_time() {
         assert!((30_501..=30_502).contains(&passed), "{key}: gone after {passed} ms");
         let cycles = told(&mut node, "stats", "eventloop_cycles") - before;
         assert!(cycles < 31 * 15, "{key}: {cycles} cycles");
-        // What is due and must stay keeps nobody awake.
+        // An expired key that may not be deleted yet must not keep the event loop awake.
         assert_eq!(node.ask(holds), "OK");
         let start = node.now().mono;
         let before = told(&mut node, "stats", "eventloop_cycles");

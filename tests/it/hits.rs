@@ -1,4 +1,5 @@
-//! What `keyspace_hits` and `keyspace_misses` count, request by request, as the real servers do: dashboards compare the two.
+//! `keyspace_hits` and `keyspace_misses` must count each request as the reference servers do, since dashboards compare
+//! them.
 
 use std::collections::BTreeSet;
 

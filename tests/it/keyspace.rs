@@ -1,5 +1,5 @@
-//! The keyspace as a whole: a cut that is taken slice by slice while random commands change everything, compared with the
-//! state at the instant it began. `RUSSET_CUT_ROUNDS` runs it for longer.
+//! Takes a snapshot in slices while random commands change the keyspace, and compares it with the state at its start.
+//! `RUSSET_CUT_ROUNDS` runs more rounds.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ fn generate(rng: &mut Rng, keys: u64) -> Vec<Vec<u8>> {
             "ttl" => (1 + rng.below(60)).to_string(),
             "m" => format!("member:{}", rng.below(3000)),
             "v" => "v".repeat(rng.below(40) as usize),
-            // The longest that lie in their entries, and some beyond.
+            // Up to the longest values that are stored inline in their entries, and some longer ones.
             "huge" => "h".repeat(rng.below(17 << 10) as usize),
             "big" => "large".repeat(rng.below(400) as usize),
             other => panic!("an unknown kind {other}"),
@@ -137,8 +137,8 @@ fn rounds() -> u64 {
     crate::environment::count("RUSSET_CUT_ROUNDS", 6)
 }
 
-/// Takes cuts one after the other while commands change everything, and compares them with what there was when they began. With
-/// `moves` active defragmentation moves all that it can meanwhile, and eviction takes keys.
+/// Takes successive snapshots while commands change the data, and compares each with the state at its start. With
+/// `moves`, active defragmentation relocates all it can meanwhile, and keys are evicted.
 fn check_cuts(round: u64, moves: bool) {
     let mut rng = Rng::new(round);
     let small = [("hash-max-listpack-entries", "64"), ("set-max-intset-entries", "64"), ("save", "")];
@@ -168,7 +168,8 @@ fn check_cuts(round: u64, moves: bool) {
             }
             steps = node.node.server.keyspace.snapshot_step();
             waiting.extend(node.node.server.keyspace.take_snapshot_pieces());
-            // Whoever writes them is late now and then: what they share with their keys must stay as it was.
+            // The writer of the pieces sometimes lags, and the data that they share with their keys must not change
+            // meanwhile.
             if rng.below(4) == 0 || steps == SnapshotStep::Done {
                 let pieces: Vec<SnapshotPiece> = std::mem::take(&mut waiting);
                 pieces.iter().flat_map(SnapshotPiece::iter).for_each(|(db, entry)| note(&mut seen, db, entry));

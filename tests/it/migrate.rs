@@ -1,4 +1,4 @@
-//! Keys on their way to another server, whose part the tests play.
+//! MIGRATE, with the tests acting as the target server.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -36,7 +36,7 @@ fn connect(node: &mut TestNode, link: LinkId) {
     node.turn();
 }
 
-/// What was sent since the last look, without what does not print.
+/// The bytes sent since the last call, without unprintable ones.
 fn sent(node: &mut TestNode) -> String {
     let actions = node.links.as_mut().expect("links are played").drain(..);
     let bytes = actions.filter_map(|action| match action {
@@ -82,7 +82,7 @@ fn a_key_in_flight_is_read_and_not_changed() {
          (int) 1",
     );
     reply(&mut node, link, "+OK");
-    // The key is gone, and whoever waited goes on in the order of connecting.
+    // The key is gone, and the blocked clients resume in the order in which they connected.
     run(&mut node, "< m OK\n< b OK\n< c [(int) 4]\n< d (int) 1\n< e OK\n> DBSIZE\n(int) 0");
 }
 
@@ -104,7 +104,7 @@ fn a_connection_is_kept_and_made_anew_where_the_other_end_has_closed_it() {
     reply(&mut node, link, "+OK");
     reply(&mut node, link, "+OK");
     run(&mut node, "< a OK\n> EXISTS b\n(int) 0\n> MIGRATE host 7 c 5 1000\n(none)\n~ 900\n> GET c\n(none)");
-    // A server that says nothing keeps no key.
+    // If the target does not reply, the key stays at the source.
     node.advance_ms(200);
     run(&mut node, "< a (error) IOERR error or timeout reading to target instance\n< a 3");
     let closes = |action: &Action| matches!(action, Action::CloseLink { .. });
@@ -131,7 +131,7 @@ fn errors_of_the_other_server_leave_the_keys_here() {
 fn a_key_moves_once_and_who_waits_for_another_key_leaves_it_alone() {
     let mut node = started(&[]);
     run(&mut node, "> RPUSH list 1\nOK\nw> BLMOVE source list LEFT LEFT 0\n(none)".replace("OK", "(int) 1").as_str());
-    // Both begin before a connection is there.
+    // Both start before the connection is established.
     run(&mut node, "m> MIGRATE host 7 '' 0 1000 KEYS list list\n(none)");
     let link = asked_for(&mut node);
     run(&mut node, "n> MIGRATE other 7 list 0 1000\n(none)");

@@ -10,7 +10,7 @@ use russet::resp::Proto;
 use crate::runner::{Target, Where, encode, kinds, render};
 use crate::server::Server;
 
-/// How long a reply may take before the test says that there is none.
+/// How long the test waits before it reports a missing reply.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A reply that a transcript has seen.
@@ -24,7 +24,7 @@ pub struct Remote {
     place: Where,
     server: Server,
     proto: Proto,
-    /// Answers once what others sent before has been executed.
+    /// A connection whose reply proves that earlier requests of other clients have executed.
     witness: Connection,
     clients: BTreeMap<String, Connection>,
     /// Was the last request one that may close connections?
@@ -58,7 +58,7 @@ impl Remote {
 
     /// Waits until the server has executed what was sent so far. The first answer may leave in the turn that executes
     /// it, the second is a turn later. A new connection needs up to two more to reach its I/O thread.
-    /// A witness that was killed has a successor.
+    /// If the witness connection was killed, it is replaced.
     fn settle(&mut self) {
         let mut answers = 0;
         while answers < 4 {
@@ -148,7 +148,7 @@ impl Connection {
         Some(Seen { text, kinds })
     }
 
-    /// Reads what has come; no bytes at all means that the other side closed, or too long a wait.
+    /// Reads the available bytes. No bytes means that the peer closed the connection, or a timeout.
     fn fill(&mut self) -> usize {
         let mut buffer = [0; 16 * 1024];
         let count = self.stream.read(&mut buffer).unwrap_or(0);
@@ -156,7 +156,7 @@ impl Connection {
         count
     }
 
-    /// Has the server closed the connection? Takes in what has come meanwhile.
+    /// Has the server closed the connection? Buffers any input that has arrived.
     fn is_closed(&mut self) -> bool {
         self.stream.set_nonblocking(true).expect("a socket option");
         let mut buffer = [0; 16 * 1024];

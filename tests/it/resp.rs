@@ -1,9 +1,9 @@
-//! What is no request, or pretends to be one: the answers of Redis, and the end of the connection where Redis ends it.
+//! Malformed requests get the same errors as in Redis, and close the connection where Redis does.
 
 use crate::runner::{TestNode, check};
 
-/// Sends bytes at once, then byte by byte to a fresh server: the same comes back. Returns it, with `closed` at its end if the
-/// connection is.
+/// Sends bytes at once, and then byte by byte to a new server; the output must be equal. Returns it, followed by
+/// `closed` if the connection was closed.
 fn answer(config: &[(&str, &str)], bytes: &[u8]) -> String {
     let whole = answer_to_parts(config, &[bytes]);
     if bytes.len() < 1000 {
@@ -105,7 +105,7 @@ fn strangers_may_ask_for_little() {
     let error = |reason| format!("(error) ERR Protocol error: {reason}, closed");
     assert_eq!(answer(&password, b"*11\r\n"), error("unauthenticated multibulk length"));
     assert_eq!(answer(&password, b"*2\r\n$4\r\nAUTH\r\n$16385\r\n"), error("unauthenticated bulk length"));
-    // Whoever has said who he is may ask for more at once.
+    // The higher limits of an authenticated client apply immediately.
     let pipeline = b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n*12\r\n$3\r\nDEL\r\n".to_vec();
     let keys = b"$1\r\nk\r\n".repeat(11);
     assert_eq!(answer(&password, &[pipeline, keys].concat()), "OK, (int) 0");

@@ -1,4 +1,4 @@
-//! Transcripts: one text, run in-process against a `Node`, over TCP against our program, or against a reference server.
+//! Transcripts: one text, run in-process against a `Node`, over TCP against Russet, or against a reference server.
 //!
 //! ```text
 //! > SET k v            a request, split as redis-cli splits it
@@ -38,7 +38,7 @@ use crate::environment;
 use crate::node::{self, EPOCH_US, TestHost};
 use crate::remote::Remote;
 
-/// How often a client's output is written in a turn, so that a reply without end does not keep the test.
+/// The limit on writes of a client's output per turn, so that an endless reply cannot hang the test.
 const WRITES_MAX: usize = 100;
 
 /// A node with clients, without sockets.
@@ -49,9 +49,9 @@ pub struct TestNode {
     inboxes: BTreeMap<String, Vec<u8>>,
     /// By how much the wall clock was set forwards or back, in microseconds.
     pub wall_us: i64,
-    /// Set when the server ends.
+    /// Set when the server shuts down.
     pub exit_code: Option<u8>,
-    /// What the node does with its links, where a test plays the other end. Otherwise nobody is there.
+    /// The node's link actions, if a test plays the peer. Otherwise links have no peer.
     pub links: Option<Vec<Action>>,
 }
 
@@ -66,10 +66,10 @@ impl TestNode {
         TestNode::started(node::new_on(disk, lines))
     }
 
-    /// A node that has loaded a part of what a disk holds, and goes on with it at each turn.
+    /// A node that has loaded part of a disk's data, and continues loading in each turn.
     pub fn start_loading(disk: MemoryDisk, lines: &[(&str, &str)]) -> TestNode {
         let mut this = TestNode::of(node::new_on(disk, lines));
-        // A slice ends at the second look at the clock.
+        // A slice ends at the second clock reading.
         this.host.tick_us.set(1000);
         this.node.begin_turn(this.now());
         this.node.load_at_start();
@@ -139,7 +139,7 @@ impl TestNode {
         Now { mono: MonoTime(mono), unix_us: EPOCH_US + mono as i64 - 1_000_000 + self.wall_us }
     }
 
-    /// The place of a client, which is connected if it was not.
+    /// The index of a client, which is connected first if necessary.
     pub fn client(&mut self, name: &str) -> ClientIndex {
         if let Some(&(_, index)) = self.clients.get(name) {
             return index;
@@ -160,7 +160,7 @@ impl TestNode {
         added.1
     }
 
-    /// Lets nobody read any more what a client is sent. Returns what the node knows it by.
+    /// Stops reading a client's output. Returns the client's ID and index.
     pub fn stop_reading(&mut self, client: &str) -> (ClientId, ClientIndex) {
         self.client(client);
         self.clients.remove(client).expect("it was just there")
@@ -217,12 +217,12 @@ impl TestNode {
     }
 
     fn end_turn(&mut self) {
-        // What the turn leaves to be written and done is looked at when nothing goes on any more.
+        // The turn's output and actions are handled once the node is idle.
         let mut turn = Turn::default();
         while turn.next(&mut self.node).is_some() {}
     }
 
-    /// Runs turns until nothing goes on.
+    /// Runs turns until the node is idle.
     pub fn settle(&mut self) {
         self.end_turn();
         self.host.run_jobs();
@@ -251,7 +251,7 @@ impl TestNode {
             self.node.begin_turn(self.now());
             self.end_turn();
         }
-        // As the reactor asks after each turn: whatever clients set, the answer must be a time.
+        // The reactor asks this after each turn. The timeout must be bounded, whatever clients have configured.
         assert!(self.node.sleep_us(self.now().mono) <= 10_000_000);
         let done = self.node.server.keyspace.garbage.counter();
         self.node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
@@ -286,7 +286,7 @@ impl TestNode {
                 }
                 Action::Exit { code } => self.exit_code = Some(code),
                 action if self.links.is_some() => self.links.iter_mut().for_each(|links| links.push(action.clone())),
-                // Nobody is at the other end.
+                // The link has no peer.
                 Action::Connect { link, .. } => self.node.link_closed(link, LinkEnd::Refused),
                 Action::Send { .. } | Action::CloseLink { .. } => {}
             }
@@ -379,7 +379,7 @@ fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
             run(&mut theirs, transcript);
             theirs
         };
-        // A real server that ends by itself, or is held up for long, says nothing of ours: a second one decides.
+        // A reference server that exits or stalls proves nothing about Russet, so retry with a second one.
         let theirs = std::panic::catch_unwind(std::panic::AssertUnwindSafe(judge)).unwrap_or_else(|why| {
             if !why.downcast_ref::<String>().is_some_and(|text| text.contains("got: (none)")) {
                 std::panic::resume_unwind(why);
@@ -401,15 +401,15 @@ pub enum Where {
     Process,
     /// On the proxy port of a cluster of such nodes.
     Proxy,
-    /// On our program.
+    /// On a Russet process.
     Sockets,
     /// On a real server.
     Reference,
 }
 
 impl Where {
-    /// Does `!sockets ...` or `!reference ...` speak of this place? What our own program does not do over TCP, the
-    /// reference does not do either.
+    /// Does the mark `!sockets ...` or `!reference ...` apply here? A mark for Russet over TCP also applies to the
+    /// reference server.
     fn is_meant(self, mark: &str) -> bool {
         match mark {
             "sockets" => self >= Where::Sockets,
@@ -506,13 +506,13 @@ fn lines(transcript: &str) -> impl Iterator<Item = Line<'_>> {
     })
 }
 
-/// Is there anything to run in this place before the transcript ends there?
+/// Does the transcript have anything to run on this target before its end mark?
 fn has_replies(transcript: &str, place: Where) -> bool {
     lines_for(transcript, place).iter().any(|line| matches!(line, Line::Reply(_)))
 }
 
-/// The lines that run in this place: those before its end there. Only the clock of a node without sockets can be moved, so the
-/// others end where it moves on, and before the requests that wait for this: a busy machine is not in time to see them wait.
+/// The lines that run on this target. Only a node without sockets has a virtual clock. Other targets stop where the
+/// clock advances, and before the requests that wait for it, because a busy machine may not observe them waiting.
 fn lines_for(transcript: &str, place: Where) -> Vec<Line<'_>> {
     let is_end = |line: &Line<'_>| match line {
         Line::Mark { place: mark, word: "ends" } => place.is_meant(mark),
@@ -571,8 +571,8 @@ pub fn run(target: &mut dyn Target, transcript: &str) {
     }
 }
 
-/// Commands that a reference server may be too old for, or of another house, and where they are known. A transcript
-/// ends there at the first of them.
+/// Commands that a reference server may lack because of its version or vendor, and the servers that have them. On other
+/// servers, a transcript ends at the first such command.
 const NEWER: [(&str, &str); 15] = [
     ("MSETEX", "Redis 8.4"),
     ("DIGEST", "Redis 8.4"),

@@ -1,5 +1,5 @@
-//! What SCAN, HSCAN, SSCAN and ZSCAN promise, over a socket: whatever comes and goes meanwhile, and however the table grows and
-//! shrinks, every element that is there from the first call to the last is shown, and none that never was.
+//! The guarantees of SCAN, HSCAN, SSCAN and ZSCAN, over a socket. Despite insertions, deletions and resizing, a scan
+//! returns every element that exists from its first call to its last, and none that never existed.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};

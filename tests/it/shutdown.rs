@@ -1,4 +1,4 @@
-//! How a server ends: what its files hold afterwards, and who is answered until then.
+//! Shutdown: what the files hold afterwards, and which clients get replies until then.
 
 use std::path::Path;
 
@@ -109,7 +109,7 @@ fn after_the_last_save_nobody_is_served() {
         node.settle();
         assert!(node.node.server.shutdown.is_some());
         assert_eq!((node.read("a").as_deref(), node.read("a")), (Some("OK"), None));
-        // Whoever comes yet, or waits, is not answered either.
+        // New and waiting clients get no reply either.
         node.send("b", &request("GET k"));
         node.send("e", &request("GET k"));
         node.advance_ms(1000);
@@ -185,7 +185,7 @@ fn what_cannot_be_loaded_to_its_end_is_served_to_nobody() {
             node.host.run_jobs();
             node.node.work_on_files();
         }
-        // The turn that carries out the end has requests of those who were there, and of those who came.
+        // The turn that executes the shutdown has requests from both existing and new clients.
         for client in ["a", "b"] {
             let index = node.client(client);
             node.node.begin_turn(node.now());

@@ -160,7 +160,7 @@ fn eviction_of_what_is_left_over_is_shared_by_the_commands_of_a_turn() {
         before += slice;
     }
     assert!(node.node.server.eviction.over_since.is_some());
-    // A server at rest goes on until there is room.
+    // An idle server keeps evicting until it is below the limit.
     let mut turns = 0;
     while node.node.sleep_us(node.now().mono) == 0 {
         node.turn();
@@ -168,7 +168,7 @@ fn eviction_of_what_is_left_over_is_shared_by_the_commands_of_a_turn() {
     }
     assert_eq!(answered + replies(&mut node, "a").len(), 150);
     assert!(turns > 5 && node.node.server.memory_usage().data <= used - 1_000_000);
-    // INFO tells how long that took.
+    // INFO reports how long that took.
     node.send("a", b"INFO stats\r\n");
     let stats = String::from_utf8(node.take_bulk("a")).expect("text");
     assert!(stats.contains("current_eviction_exceeded_time:0\r\n"), "{stats}");
@@ -203,12 +203,12 @@ fn writers_do_not_outrun_eviction() {
     let (limit, own) = (node.node.server.used_memory(), thread_balance());
     node.ask(&format!("CONFIG SET maxmemory {limit}"));
     node.host.tick_us.set(2);
-    // Each of these takes the place of many of the keys that are there.
+    // Each of these writes evicts many existing keys.
     for n in 0..300 {
         let argv = [b"SET".to_vec(), format!("new:{n}").into_bytes(), vec![b'y'; 4000]];
         node.send("a", &encode(&argv));
         assert_eq!(node.read("a").as_deref(), Some("OK"));
-        // Tests on other threads add to the memory in use, and take from it, at any moment.
+        // Tests on other threads can change the used memory at any moment.
         let own = usize::try_from(thread_balance() - own).unwrap_or(0);
         let over = node.node.server.used_memory().saturating_sub(limit).min(own);
         assert!(over < 200_000, "{over} bytes above the limit after {n} writes");
@@ -334,7 +334,7 @@ fn a_reply_without_end_takes_no_more_than_slices() {
     node.send("d", &requests(&["MULTI", "ZRANDMEMBER bigz -4611686018427387903 WITHSCORES", "EXEC"]));
     let mut bytes = 0;
     for n in 0..50 {
-        // Who comes in between is served, and may take away what the reply is about.
+        // Other clients are served meanwhile, and may delete the data of the reply.
         assert_eq!(node.ask(&format!("SET k {n}")), "OK");
         if n == 20 {
             assert_eq!(node.ask("DEL s bigh bigz"), "(int) 3");

@@ -1,4 +1,4 @@
-//! Appendfsync `always`: which replies wait for the disk, and what is answered while it takes nothing.
+//! `appendfsync always`: which replies wait for the disk, and which are sent while it accepts no writes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ const MISCONF: &str = "(error) MISCONF Errors writing to the AOF file: no storag
 const LIBRARY: &str = "\"#!lua name=lib\\nserver.register_function{function_name='f', callback=function() return 1 end, \
                        flags={'no-writes'}}\"";
 
-/// Requests that name no keys and tell of the server, or of the client: none waits for the disk.
+/// Requests without keys that report on the server or the client. None waits for the disk.
 const OF_THE_SERVER: &[&str] = &[
     "ASKING",
     "CLUSTER ADDSLOTS 1",
@@ -184,7 +184,7 @@ const OF_THE_SERVER: &[&str] = &[
     "XINFO HELP",
 ];
 
-/// Requests that name no keys and tell of data.
+/// Requests without keys that reveal data.
 const OF_DATA: &[&str] = &[
     "DBSIZE",
     "DEBUG DIGEST",
@@ -211,7 +211,7 @@ const OF_DATA: &[&str] = &[
     "SCAN 0",
 ];
 
-/// Requests that name the key whose change is not on the disk, or come to it by another.
+/// Requests that access the key with the unsynced change, directly or through another key.
 const OF_THE_KEY: &[&str] = &[
     "GET k",
     "EXISTS old k",
@@ -230,7 +230,7 @@ const OF_THE_KEY: &[&str] = &[
     "EVAL \"return redis.call('GET', 'k')\" 0",
 ];
 
-/// Requests that change data and name no keys: none is let in while nothing can be written.
+/// Writes without keys. All are refused while the disk is unwritable.
 const CHANGES: &[&str] = &[
     "CACHE.PURGE old",
     "CACHE.PURGE missing",
@@ -250,8 +250,8 @@ const CHANGES: &[&str] = &[
     "SWAPDB 0 1",
 ];
 
-/// Requests that name no keys and are looked at elsewhere: they end the server, wait for their files, end a transaction, are of
-/// replicas and masters, or tell of data in a cluster only.
+/// Requests without keys that are tested elsewhere: they shut down the server, wait for their files, end a transaction,
+/// belong to replication, or reveal data only in a cluster.
 const OTHERS: &[&str] = &[
     "CLUSTER COUNTKEYSINSLOT 1",
     "CLUSTER FLUSHSLOT 1",
@@ -304,7 +304,7 @@ fn start() -> TestNode {
     node
 }
 
-/// A write of a key and of a library that does not reach the disk, since that stands still.
+/// A node whose writes of a key and a library are unsynced, because its disk has stalled.
 fn waiting() -> TestNode {
     let mut node = start();
     node.host.holds_jobs.set(true);
@@ -313,7 +313,7 @@ fn waiting() -> TestNode {
     node
 }
 
-/// The same, since the disk is full: who waited for it is disconnected, and MONITOR, which would have shown the writes.
+/// The same with a full disk. The waiting client is disconnected, as is the monitor that would have seen the writes.
 fn full() -> TestNode {
     let mut node = start();
     node.host.disk.set_full(true);
@@ -561,7 +561,7 @@ fn a_script_that_takes_long_does_not_show_what_it_saw_before_others_were_served(
     assert_eq!(node.read("b").as_deref(), Some("after"));
 }
 
-/// From here on a script is slow after a hundred looks at the clock.
+/// From here on, a script counts as slow after a hundred clock readings.
 fn let_scripts_be_slow(node: &mut TestNode) {
     node.node.server.config.busy_reply_threshold = 10;
     node.host.tick_us.set(100);
@@ -576,7 +576,8 @@ fn nothing_that_is_not_written_is_let_go_of_while_a_script_takes_long() {
     node.advance_ms(500);
     node.host.holds_jobs.set(true);
     node.host.quick_jobs.set(true);
-    // In one turn: a sync of what was written so far is asked for, somebody writes, and a script begins that keeps it from being written.
+    // In one turn: an fsync of earlier writes is requested, a client writes, and a script starts that delays the flush
+    // of that write.
     node.node.begin_turn(node.now());
     for (client, request) in [("w", "SET other 1"), ("a", "BGREWRITEAOF"), ("b", "SET k after")] {
         let index = node.client(client);

@@ -1,10 +1,10 @@
-//! What must always be so among masters and replicas. Each check has a test that breaks what it looks at.
+//! Invariants of masters and replicas. Each check has a test that violates it.
 
 use crate::world::World;
 use crate::{ask, exchange};
 use russet::base::commit::ReplOffset;
 
-/// A node's process, how many links to masters it made and whether the last is up; its history; and how far that goes.
+/// A node's process, its number of links to masters and whether the last is up; its replication ID; and its offset.
 type Seen = ((String, u64, bool), String, u64);
 
 fn look(world: &mut World, node: usize) -> Option<Seen> {
@@ -15,8 +15,8 @@ fn look(world: &mut World, node: usize) -> Option<Seen> {
     Some((run, replid.to_owned(), offset.0))
 }
 
-/// Within one history no offset goes back, unless a replica asked anew and got the snapshot of a server that is behind. No replica is
-/// ahead of the master.
+/// Within one replication history, no offset decreases, unless a replica resynced from the snapshot of a server that is
+/// behind. No replica is ahead of its master.
 #[derive(Default)]
 pub struct Offsets(Vec<Option<Seen>>);
 
@@ -45,7 +45,7 @@ impl Offsets {
     }
 }
 
-/// Nodes that are equally far in one history have the same data.
+/// Nodes with the same replication ID and offset have the same data.
 pub fn equal_data(world: &mut World) -> Result<(), String> {
     let look_at_all =
         |world: &mut World| -> Vec<Option<Seen>> { (0..world.nodes()).map(|node| look(world, node)).collect() };
@@ -69,7 +69,7 @@ pub fn last_of(world: &mut World, node: usize) -> Option<u64> {
     Some(answer.parse().unwrap_or(0))
 }
 
-/// As many replicas have a write as WAIT says. `meanwhile` may do something between the answer and the look at the replicas.
+/// At least as many replicas have a write as WAIT reports. `meanwhile` runs between the reply and the check.
 pub fn wait(world: &mut World, master: usize, number: u64, meanwhile: impl FnOnce(&mut World)) -> Result<(), String> {
     let lines = exchange(world, master, &[&["SET", "last", &number.to_string()], &["WAIT", "3", "300"]]);
     meanwhile(world);
@@ -81,8 +81,8 @@ pub fn wait(world: &mut World, master: usize, number: u64, meanwhile: impl FnOnc
     is_so.then_some(()).ok_or_else(|| format!("WAIT says {told} replicas have {number}, and {others} do"))
 }
 
-/// As many nodes still have a write after all machines lost power as WAITAOF says. All are masters afterwards. `before_loss` may
-/// do something while the answer is there and the power is on.
+/// After all machines lose power, at least as many nodes have a write as WAITAOF reported. All are masters afterwards.
+/// `before_loss` runs between the reply and the power loss.
 pub fn wait_aof(
     world: &mut World,
     master: usize,
@@ -128,7 +128,7 @@ mod tests {
         world
     }
 
-    /// Puts an old value into the replica's place, also on its disk.
+    /// Overwrites the replica's value with an old one, also on its disk.
     fn lose_write(world: &mut World) {
         let requests: [&[&str]; 3] = [
             &["CONFIG", "SET", "replica-read-only", "no"],

@@ -1,6 +1,6 @@
-//! A master with chained replicas: links break, nodes crash, replicas change their master, and masters hand over, all by chance. No
-//! write that a master answered is lost, and in the end all data are equal. All the time the checks of `checks` hold. In every second
-//! history files are synced once a second only: there a crash may lose what WAITAOF does not count.
+//! A master with chained replicas, under random link failures, crashes, changes of master and graceful failovers. No
+//! acknowledged write is lost, the invariants of `checks` always hold, and finally all data are equal. Every second
+//! history syncs its files only once a second, so a crash may lose writes that WAITAOF has not counted.
 
 use crate::checks::{self, Offsets};
 use crate::world::World;
@@ -17,16 +17,16 @@ const CONFIG: &[(&str, &str)] = &[
 
 struct History {
     world: World,
-    /// Whom each node follows; None for the master.
+    /// Each node's master; None for the master itself.
     follows: [Option<usize>; NODES],
-    /// The last number that a master said to have written.
+    /// The last number whose write a master acknowledged.
     written: u64,
-    /// Is a write that was answered on the disk?
+    /// Are acknowledged writes on disk?
     syncs_always: bool,
     offsets: Offsets,
 }
 
-/// Ends the test with the seed, so that the history can be run again.
+/// Fails the test and prints the seed, so that the history can be reproduced.
 fn must(seed: u64, result: Result<(), String>) {
     result.unwrap_or_else(|why| panic!("seed {seed}: {why}"));
 }
@@ -45,7 +45,7 @@ impl History {
         self.follows[replica] = Some(other);
     }
 
-    /// Does `node` get its data by way of `other`?
+    /// Does `node` replicate through `other`?
     fn descends(&self, node: usize, other: usize) -> bool {
         node == other || self.follows[node].is_some_and(|next| self.descends(next, other))
     }
@@ -71,7 +71,7 @@ impl History {
         if answer.as_deref() != Some("+OK") {
             return;
         }
-        // Somebody writes while it goes on.
+        // A client writes during the failover.
         self.write();
         let is_over = |world: &mut World| {
             ask(world, master, &["INFO", "replication"]).is_some_and(|info| info.contains("no-failover"))
@@ -121,7 +121,7 @@ impl History {
         }
     }
 
-    /// Asks WAIT or WAITAOF about a write, and looks whether the answer is true.
+    /// Sends WAIT or WAITAOF after a write, and verifies the reply.
     fn wait(&mut self) -> Result<(), String> {
         let (master, number) = (self.master(), self.written + 1);
         if self.world.rng.below(8) > 0 {
@@ -162,7 +162,7 @@ fn run(seed: u64) {
     config.push(("dual-channel-replication-enabled", if seed.is_multiple_of(3) { "yes" } else { "no" }));
     let world = World::new(seed, NODES, &config);
     let mut history = History { world, follows: [None; NODES], written: 0, syncs_always, offsets: Offsets::default() };
-    // While they are all masters, the first one is the one that counts.
+    // All nodes are masters now; the first is authoritative.
     history.follows = [None, Some(0), Some(0), Some(1)];
     for node in 1..NODES {
         history.follow(node, history.follows[node].expect("a master"));

@@ -11,7 +11,7 @@ use crate::{find, request};
 /// One key in the slots of each of the three masters that `make_cluster` creates.
 pub const KEYS: [&str; 3] = ["b", "c", "a"];
 const CLIENTS_PER_KEY: usize = 2;
-/// Microseconds after which a client gives up on a reply.
+/// A client's reply timeout, in microseconds.
 const TIMEOUT_US: u64 = 1_500_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl History {
         History { clients: (0..3 * CLIENTS_PER_KEY).map(client).collect(), operations: Vec::new() }
     }
 
-    /// Lets so much time pass under load.
+    /// Runs under load for the given time.
     pub fn run_for(&mut self, world: &mut World, ms: u64) {
         self.run_until(world, ms, |_| false);
     }

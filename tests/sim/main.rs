@@ -1,5 +1,5 @@
 //! Whole servers in one process. Here: three masters and three replicas under writes, while machines crash and the network breaks.
-//! `RUSSET_SIM_SEEDS` says how many histories are run, `RUSSET_SIM_SEED` with which the first begins.
+//! `RUSSET_SIM_SEEDS` sets the number of histories, and `RUSSET_SIM_SEED` the first seed.
 
 mod cache_stats;
 mod checks;
@@ -53,13 +53,12 @@ fn request(words: &[&str]) -> Vec<u8> {
     bytes
 }
 
-/// The lines that a node answers to requests of a client that comes for them alone. None if they are not all there within five
-/// seconds.
+/// Sends requests on a new connection, and returns the reply lines. None if they are incomplete after five seconds.
 fn exchange(world: &mut World, index: usize, requests: &[&[&str]]) -> Option<Vec<String>> {
     const END: &[u8] = b"+RESET\r\n";
     let client = world.connect(index)?;
     let mut bytes: Vec<u8> = requests.iter().flat_map(|words| request(words)).collect();
-    // It is answered also while a file is loaded.
+    // This request is answered even during loading.
     bytes.extend(request(&["RESET"]));
     world.send(client, &bytes);
     let is_over = |world: &mut World| {
@@ -69,7 +68,7 @@ fn exchange(world: &mut World, index: usize, requests: &[&[&str]]) -> Option<Vec
     world.leave(client);
     let answer = world.inboxes.remove(&client)?;
     let text = String::from_utf8_lossy(answer.strip_suffix(END)?).into_owned();
-    // Lengths of texts are of no use to whoever reads lines.
+    // Drops the length lines of bulk strings.
     Some(text.lines().filter(|line| !line.starts_with('$') || *line == "$-1").map(str::to_owned).collect())
 }
 
@@ -86,8 +85,8 @@ fn run_closely_until(world: &mut World, is_so: impl Fn(&mut World) -> bool) -> b
     })
 }
 
-/// Lets time pass until a replica has loaded the first keys of its master, but not the last: there have to be some 10,000. Its
-/// loading stands still then.
+/// Runs until a replica has loaded some but not all of its master's keys, and then pauses its loading. The master needs
+/// about 10,000 keys.
 fn stop_amid_full_sync(world: &mut World, index: usize) {
     // With long turns there is time between the first keys and the last.
     world.slow(index, 5000);
@@ -127,7 +126,7 @@ fn known_nodes(world: &mut World, index: usize) -> usize {
         .map_or(0, |cluster| cluster.nodes().iter().filter(|(_, node)| !node.flags.has(NodeFlags::HANDSHAKE)).count())
 }
 
-/// Does every node see a cluster that serves, is every replica in step with its master, and has every slot one master?
+/// Does every node report a working cluster, is every replica in sync, and has every slot exactly one master?
 ///
 /// There may be more masters than in the beginning: one that took slots over just before its replica replaced it keeps those.
 fn is_whole(world: &mut World) -> bool {
@@ -146,7 +145,7 @@ fn is_whole(world: &mut World) -> bool {
     }) && served == Slot::all().len()
 }
 
-/// What each node thinks, for whoever reads a failure.
+/// Each node's view of the cluster, for failure messages.
 fn describe(world: &mut World) -> String {
     let line = |world: &mut World, index: usize| {
         let Some(node) = world.node(index) else { return format!("{index}: down\n") };
@@ -180,22 +179,22 @@ fn check_owners(world: &World) {
     }
 }
 
-/// What clients know of the data: what masters and a replica each have acknowledged must be there in the end.
+/// The clients' model of the data. Writes that both a master and a replica acknowledged must survive.
 #[derive(Default)]
 struct Acknowledged {
-    /// Strings and fields of hashes, by the requests that read them. What came after the last acknowledged write may have taken
-    /// its place: such a value is forgotten.
+    /// Strings and hash fields, by the requests that read them. A value is forgotten if a later, unacknowledged write
+    /// may have replaced it.
     values: BTreeMap<Vec<String>, String>,
     /// Members of lists and sets, by the requests that read them all.
     members: BTreeMap<Vec<String>, Vec<String>>,
-    /// Counters: how often they surely and how often they possibly went up.
+    /// Counters: the minimum and maximum possible number of increments.
     counts: BTreeMap<String, (i64, i64)>,
     /// Pairs of keys that only transactions write, with the same value.
     pairs: Vec<[String; 2]>,
 }
 
 impl Acknowledged {
-    /// Writes something by chance, wherever its slot is served, and waits for a replica.
+    /// Sends a random write to the master of its slot, and waits for a replica.
     fn write(&mut self, world: &mut World, number: i64) {
         let (place, value) = (world.rng.below(8).to_string(), number.to_string());
         let words = |words: &[&str]| -> Vec<String> { words.iter().map(|word| word.to_string()).collect() };
@@ -280,7 +279,7 @@ fn find(world: &mut World, words: &[String]) -> Vec<String> {
 fn write(world: &mut World, requests: &[&[&str]]) -> bool {
     let requests = [requests, &[&["WAIT", "1", "1000"]]].concat();
     for index in 0..world.nodes() {
-        // Whoever does not answer may have done it.
+        // A node that does not reply may still have executed the requests.
         let is_down = world.node(index).is_none();
         let Some(lines) = exchange(world, index, &requests) else {
             if is_down {
@@ -295,24 +294,24 @@ fn write(world: &mut World, requests: &[&[&str]]) -> bool {
     false
 }
 
-/// What goes wrong with one node.
+/// A fault of one node.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     /// Its machine loses power.
     Crash,
-    /// Nobody reaches it, and it reaches nobody.
+    /// It is partitioned in both directions.
     Cut,
-    /// It reaches nobody, and hears all.
+    /// Only its outbound packets are blocked.
     Mute,
-    /// It reaches all, and hears nobody.
+    /// Only its inbound packets are blocked.
     Deaf,
-    /// It stands still for some seconds.
+    /// It is paused for a few seconds.
     Pause,
-    /// It takes its time for everything.
+    /// Each of its turns is slow.
     Slow,
-    /// Its date is set.
+    /// Its wall clock jumps.
     Skew,
-    /// It is told to take over from its master.
+    /// It receives CLUSTER FAILOVER.
     Failover,
 }
 
@@ -351,13 +350,13 @@ fn put_in(world: &mut World, fault: Fault, victim: usize) {
     }
 }
 
-/// Ends a fault, and waits until the cluster is whole.
+/// Removes a fault, and waits until the cluster is healthy.
 fn heal(world: &mut World, fault: Fault, victim: usize, seed: u64) {
     if world.node(victim).is_none() {
         world.start(victim);
     }
     world.heal();
-    // A node that stands still is missed after a while only.
+    // The failure of a paused node is detected only after a delay.
     for _ in 0..2 {
         let heals = world.run_until(120_000, is_whole);
         assert!(heals, "seed {seed}: the cluster heals after {fault:?} of node {victim}\n{}", describe(world));

@@ -10,7 +10,7 @@ fn id_of(world: &mut World, index: usize) -> String {
     ask(world, index, &["CLUSTER", "MYID"]).expect("an id")
 }
 
-/// Does the node say of itself that the slot is open so?
+/// Does the node's own line in CLUSTER NODES have this mark of an open slot?
 fn notes(world: &mut World, index: usize, note: &str) -> bool {
     let nodes = ask(world, index, &["CLUSTER", "NODES"]).unwrap_or_default();
     nodes.lines().any(|line| line.contains("myself") && line.ends_with(note))
@@ -24,7 +24,7 @@ fn a_move_goes_on_with_the_replicas_of_both_masters() {
     assert_eq!(ask(&mut world, 0, &["SET", "{aga}1", "one"]).as_deref(), Some("+OK"));
     assert_eq!(ask(&mut world, 1, &["CLUSTER", "SETSLOT", SLOT, "IMPORTING", &ids[0]]).as_deref(), Some("+OK"));
     assert_eq!(ask(&mut world, 0, &["CLUSTER", "SETSLOT", SLOT, "MIGRATING", &ids[1]]).as_deref(), Some("+OK"));
-    // The answer says that the replicas know.
+    // The reply implies that the replicas know of the open slot.
     assert!(
         notes(&mut world, 3, &format!("[{SLOT}->-{}]", ids[1]))
             && notes(&mut world, 4, &format!("[{SLOT}-<-{}]", ids[0]))

@@ -50,7 +50,7 @@ fn a_replica_keeps_its_old_data_until_the_new_ones_are_loaded() {
     assert!(answers(&mut world, 1, &["GET", "key"], "new"));
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
 
-    // Data of another history are no later state of these: nobody is served meanwhile.
+    // Data of another replication history do not continue the current data, so no client is served during the load.
     world.hold_job(1, Some("load"));
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.3", "6379"]);
     assert!(answers(&mut world, 1, &["GET", "key"], "-LOADING"));
@@ -59,7 +59,7 @@ fn a_replica_keeps_its_old_data_until_the_new_ones_are_loaded() {
     assert_eq!(ask(&mut world, 1, &["FCALL_RO", "word", "0"]).as_deref(), Some("other"));
 }
 
-/// The stream of a master says SELECT once: what it selected must come along wherever a replica joins it.
+/// A master's stream has SELECT only once, so a replica must learn the selected database wherever it joins the stream.
 #[test]
 fn a_replica_of_a_replica_writes_into_the_database_that_the_stream_has_selected() {
     let mut world = World::new(7, 3, CONFIG);
@@ -126,7 +126,7 @@ fn killing_the_masters_client_while_its_data_are_loaded_loses_none() {
     assert!(answers(&mut world, 1, &["GET", "key"], "new"));
 }
 
-/// Data that are loaded take the place of those that a save has begun to write.
+/// Loaded data replace the data that a save has begun to write.
 #[test]
 fn a_save_of_old_data_does_not_take_the_place_of_the_masters_snapshot() {
     let config = [("repl-diskless-sync-delay", "0"), ("save", "3600 1")];
@@ -218,7 +218,7 @@ fn a_snapshot_that_breaks_off_before_its_first_key_changes_nothing() {
         ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
         assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
 
-        // The replica misses more than the backlog holds, and the next snapshot stands still at its beginning.
+        // The replica misses more than the backlog holds, and the next snapshot stalls at its start.
         world.cut(1, 0);
         ask(&mut world, 0, &["CLIENT", "KILL", "TYPE", "replica"]);
         for word in ["a", "b"] {
@@ -296,7 +296,7 @@ fn a_master_that_comes_back_without_data_takes_none_from_its_replicas() {
     world.run_for(15_000);
     assert_eq!(ask(&mut world, 1, &["GET", "key"]).as_deref(), Some("1"));
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:down"));
-    // Who says so again means it.
+    // Repeating REPLICAOF confirms that the replica should sync from this master.
     assert_eq!(ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]).as_deref(), Some("+OK"));
     assert!(answers(&mut world, 1, &["GET", "other"], "2"));
     assert_eq!(ask(&mut world, 1, &["GET", "key"]).as_deref(), Some("$-1"));
@@ -309,7 +309,7 @@ fn a_master_that_dies_while_its_data_are_loaded_takes_none_when_it_comes_back_em
     world.hold_job(1, Some("load"));
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
     assert!(answers(&mut world, 1, &["INFO", "persistence"], "loading:1"));
-    // All has come by then.
+    // Everything has arrived by then.
     world.run_for(1000);
     world.crash(0);
     world.run_for(100);
@@ -342,7 +342,8 @@ fn a_server_that_ends_leaves_no_part_of_a_snapshot() {
     }
 }
 
-/// A master that began without a file, as every first one does, goes on under a new name when its replicas are gone for long.
+/// A master that started without a file, as every first master does, continues with a new replication ID after its
+/// replicas have been gone for long.
 #[test]
 fn a_replica_that_comes_back_late_follows_a_master_that_never_lost_anything() {
     let config = "repl-diskless-sync-delay 0\nrepl-backlog-ttl 1\n";
@@ -412,7 +413,7 @@ fn a_change_of_users_leaves_the_link_to_the_master_alone() {
     assert!(answers(&mut world, 1, &["GET", "key"], "1"));
 }
 
-/// The offsets of a node: how far its history goes, and what its replicas say.
+/// A node's replication offset, and the offsets that its replicas report.
 fn role(world: &mut World, index: usize) -> String {
     let info = ask(world, index, &["INFO", "replication"]).unwrap_or_default();
     info.lines().find_map(|line| line.strip_prefix("role:")).unwrap_or_default().to_owned()
@@ -428,7 +429,7 @@ fn a_failover_loses_no_write_and_ends_without_a_full_sync() {
     let writer = world.connect(0).expect("a client");
     world.send(writer, b"SET before 1\r\n");
     assert!(world.run_until(1000, |world| world.inboxes.get(&writer).is_some_and(|answer| answer == b"+OK\r\n")));
-    // What comes after the request waits until it is clear who executes writes.
+    // Later requests wait until it is decided which node is the master.
     let target = ["FAILOVER", "TO", "10.0.0.2", "6379", "TIMEOUT", "5000"];
     assert_eq!(ask(&mut world, 0, &target).as_deref(), Some("+OK"));
     world.send(writer, b"SET after 1\r\n");
@@ -469,7 +470,7 @@ fn a_failover_whose_answer_is_lost_ends_with_one_master() {
     assert!(run_closely_until(&mut world, |world| !is_replica(world, 1)));
     world.cut(1, 0);
     assert!(answers(&mut world, 0, &["INFO", "replication"], "failover-in-progress"));
-    // The link is given up, and with it the answer.
+    // The link times out, and the reply is lost with it.
     world.run_for(4000);
     world.heal();
     assert!(answers(&mut world, 0, &["INFO", "replication"], "no-failover"));
@@ -510,7 +511,7 @@ fn a_failover_that_cannot_be_leaves_the_master_as_it_was() {
     assert!(answers(&mut world, 1, &["GET", "key"], "2"));
 }
 
-/// Lets the link of a replica break, and nothing come to it from its master until `World::heal`.
+/// Breaks a replica's link, and blocks all traffic from its master until `World::heal`.
 fn cut_off(world: &mut World, master: usize, replica: usize) {
     world.cut(master, replica);
     world.cut(replica, master);
@@ -617,7 +618,7 @@ fn a_snapshot_comes_on_a_connection_of_its_own_while_the_stream_goes_on() {
     let digest = ask(&mut world, 0, &["DEBUG", "DIGEST"]).expect("a digest");
     assert!(answers(&mut world, 1, &["DEBUG", "DIGEST"], &digest));
 
-    // The next full sync does with two connections again, and nothing is applied twice.
+    // The next full sync uses two connections again, and nothing is applied twice.
     ask(&mut world, 1, &["REPLICAOF", "NO", "ONE"]);
     ask(&mut world, 1, &["SET", "own", "1"]);
     world.hold_job(0, Some("snapshot"));
@@ -675,7 +676,7 @@ fn a_restart_from_the_append_only_file_costs_no_full_sync() {
     }
 }
 
-/// Nothing of a command can be applied before its end is there.
+/// A command can be applied only once it has arrived completely.
 #[test]
 fn a_command_longer_than_what_a_replica_is_sent_ahead_reaches_it() {
     let mut world = World::new(32, 3, &[("repl-diskless-sync-delay", "0")]);
@@ -689,7 +690,8 @@ fn a_command_longer_than_what_a_replica_is_sent_ahead_reaches_it() {
     }
 }
 
-/// A server that begins as a master goes on with the history of its files under a new name, until it is told whom to follow.
+/// A server that starts as a master continues the history of its files with a new replication ID, until it gets
+/// REPLICAOF.
 #[test]
 fn a_replica_that_is_told_its_master_after_its_restart_goes_on_where_it_was() {
     let config = [("repl-diskless-sync-delay", "0"), ("appendonly", "yes"), ("appendfsync", "always")];

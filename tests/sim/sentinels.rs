@@ -1,5 +1,6 @@
-//! Sentinels over a master and three replicas, all whole nodes, while machines crash, sleep and slow down, dates jump and the
-//! network breaks. `RUSSET_SIM_SENTINEL_SEEDS` says how many histories are run, `RUSSET_SIM_SEED` with which the first begins.
+//! Sentinels that monitor a master and three replicas, all complete nodes, under crashes, pauses, slowdowns, clock
+//! jumps and partitions. `RUSSET_SIM_SENTINEL_SEEDS` sets the number of histories, and `RUSSET_SIM_SEED` the first
+//! seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +13,8 @@ use crate::{Fault, ask, environment, put_in};
 const SERVERS: usize = 4;
 const DOWN_AFTER_MS: u64 = 2000;
 const FAILOVER_TIMEOUT_MS: u64 = 10_000;
-/// Within this time after the last fault all is as it should be: an attempt that nobody ends, the pause that follows, another
-/// attempt, and the correction of servers that came late.
+/// The time allowed for recovery after the last fault: an abandoned failover attempt, the pause after it, another
+/// attempt, and the reconfiguration of servers that return late.
 const HEALING_MS: u64 = 120_000;
 
 const FAULTS: [Fault; 8] =
@@ -108,7 +109,7 @@ impl Group {
         assert_eq!(is_settled(&mut self.world), Some(newest), "seed {seed}: the newest wins\n{}", self.describe());
     }
 
-    /// What happened and what each sentinel thinks, for whoever reads a failure.
+    /// The events and each sentinel's view, for failure messages.
     fn describe(&mut self) -> String {
         let mut text: String =
             self.world.said.iter().map(|(us, node, text)| format!("{us:>12} {node}: {text}\n")).collect();
@@ -131,7 +132,7 @@ fn id(world: &mut World, index: usize) -> String {
     sentinel.map(|sentinel| sentinel.id().to_owned()).unwrap_or_default()
 }
 
-/// The master, if all servers and sentinels run and agree on it and nobody wants another.
+/// The master, if all servers and sentinels are running and agree on it, and no failover is pending.
 fn is_settled(world: &mut World) -> Option<usize> {
     let mut told = BTreeSet::new();
     let sentinels = world.nodes() - SERVERS;
@@ -166,7 +167,7 @@ fn server_at(host: &str) -> Option<usize> {
     host.rsplit('.').next()?.parse::<usize>().ok()?.checked_sub(1)
 }
 
-/// May no failover come of these faults? The master is well, and too few sentinels are unwell to take it for dead.
+/// Must these faults cause no failover? The master is healthy, and too few sentinels are impaired to declare it down.
 fn stays(master: usize, faults: &[(usize, Fault)], sentinels: usize) -> bool {
     let is_harmless = |fault: &Fault| matches!(fault, Fault::Slow | Fault::Skew);
     let unwell: BTreeSet<usize> =

@@ -1,4 +1,4 @@
-//! Slots that move as a whole between masters, under writes, while machines crash and masters change.
+//! Atomic slot migration under writes, crashes and failovers.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ fn slots_move_with_their_keys_and_nothing_is_seen_before() {
         assert_eq!(ask(&mut world, node, &["DBSIZE"]).as_deref(), Some(":0"));
         assert_eq!(ask(&mut world, node, &["RANDOMKEY"]).as_deref(), Some("$-1"));
     }
-    // What happens meanwhile goes the same way.
+    // Concurrent writes are migrated too.
     exchange(
         &mut world,
         2,
@@ -173,7 +173,7 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
         export.is_some_and(|export| export.about.state == MoveState::Granted)
     };
     assert!(run_closely_until(&mut world, is_granted));
-    // The target gets the slots, saves its claim, and can tell nobody.
+    // The target gets the slots and saves its claim, but cannot announce it.
     (1..6).for_each(|other| world.cut(0, other));
     let owns = |world: &mut World, index: usize| {
         let cluster = world.node(index).and_then(|node| node.server.cluster.as_ref());
@@ -186,7 +186,7 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
     world.crash(0);
     world.heal();
     assert!(world.run_until(60_000, |world| last_end(world, 2) == Some(MoveState::Failed)), "{}", describe(&mut world));
-    // The failed target has no successor, so the cluster serves no key but on request.
+    // The failed target has no successor, so the cluster serves keys only if it does not require full coverage.
     for node in [1, 2] {
         ask(&mut world, node, &["CONFIG", "SET", "cluster-require-full-coverage", "no"]);
     }
@@ -213,7 +213,7 @@ fn no_write_waits_while_the_targets_replica_catches_up() {
     assert!(world.run_until(5000, |world| last_end(world, 2) == Some(MoveState::Success)));
 }
 
-/// Waits until a node tells this state of a task.
+/// Waits until a node reports this state for a task.
 fn reaches(world: &mut World, index: usize, task: &str, state: &str) -> bool {
     let words = ["CLUSTER", "MIGRATION", "STATUS", "ID", task];
     world.run_until(10_000, |world| {
@@ -307,7 +307,7 @@ fn plan_fault(world: &mut World, ends: [usize; 2]) -> (Fault, usize) {
     (fault, victim)
 }
 
-/// Slots move to and fro under writes, faults and failovers. Returns how the moves ended.
+/// Migrates slots back and forth under writes, faults and failovers. Returns the outcomes of the migrations.
 fn live(seed: u64) -> Vec<&'static str> {
     let mut world = World::new(seed, 6, CONFIG);
     make_cluster(&mut world);

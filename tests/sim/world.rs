@@ -36,11 +36,11 @@ use crate::node::{self, EPOCH_US, TestHost};
 /// The port of clients; that of the bus is 10,000 more.
 pub const PORT: u16 = 6379;
 pub const PROXY_PORT: u16 = 7379;
-/// Microseconds after which an attempt to connect that nobody answers is given up.
+/// The timeout of a connection attempt, in microseconds.
 const CONNECT_US: u64 = 5_000_000;
 /// Microseconds between two SYNs of such an attempt.
 const SYN_RETRY_US: u64 = 1_000_000;
-/// Microseconds until a node looks at what its jobs did.
+/// Microseconds until a node handles the results of its jobs.
 const JOB_US: u64 = 200;
 
 /// The configuration that a node is started with.
@@ -49,7 +49,7 @@ pub const FILE: &str = "/node.conf";
 /// What happens to a node at the beginning of a turn.
 type Input<'a> = Box<dyn FnOnce(&mut Node) + 'a>;
 
-/// Looks at the world after each event, and may act on it. False: it is not to be called again.
+/// A hook that runs after each event, and may change the world. It returns false to be removed.
 pub type Watcher = Box<dyn FnMut(&mut World) -> bool>;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,10 +95,10 @@ struct Machine {
     starts: u64,
     /// Bytes of memory that the node uses.
     memory: i64,
-    /// How far its date is off, and how many microseconds in a million its clock is too fast.
+    /// The offset of its wall clock, and the drift of its clock in parts per million.
     skew_us: i64,
     drift: i64,
-    /// What a turn costs, and until when it does nothing.
+    /// The duration of a turn, and the time until which the node is busy.
     turn_us: u64,
     busy_until: u64,
 }
@@ -106,7 +106,7 @@ struct Machine {
 thread_local! {
     /// The node that has its turn and the time, for the log.
     static SPEAKER: Cell<(usize, u64)> = const { Cell::new((0, 0)) };
-    /// What sentinels said of the world since somebody looked.
+    /// Sentinel events that have been logged and not yet collected.
     static SAID: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -159,7 +159,7 @@ pub struct World {
     pub dns_us: u64,
     /// Every event with its time, and every byte that was delivered.
     trace: DefaultHasher,
-    /// What came for those outside, and who was hung up on.
+    /// The bytes received by external clients, and the clients that were disconnected.
     pub inboxes: BTreeMap<u64, Vec<u8>>,
     pub hung_up: BTreeSet<u64>,
     /// The events of sentinels: when, by which node, name and text.
@@ -374,14 +374,14 @@ impl World {
         (machine.disk_latency_us, machine.jobs_done_us) = (us, self.now_us + us);
     }
 
-    /// Lets jobs of this name stand still on a node's machine.
+    /// Suspends the jobs with this name on a node's machine.
     pub fn hold_job(&mut self, index: usize, name: Option<&'static str>) {
         if let Some((_, host)) = &self.machines[index].running {
             host.held_job.set(name);
         }
     }
 
-    /// Lets a node's disk take nothing more, or something again.
+    /// Makes a node's disk full, or writable again.
     pub fn fill_disk(&mut self, index: usize, is_full: bool) {
         self.machines[index].disk.set_full(is_full);
     }
@@ -391,33 +391,33 @@ impl World {
         self.machines[index].disk.clone()
     }
 
-    /// Lets nothing come from one node to another.
+    /// Blocks all traffic from one node to another.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.network.add_rule(Rule { from, to, port: None, verdict: Verdict::Drop });
     }
 
-    /// Stops a node for so long, as a machine that sleeps.
+    /// Pauses a node for the given time, like a suspended machine.
     pub fn pause(&mut self, index: usize, ms: u64) {
         self.machines[index].busy_until = self.now_us + ms * 1000;
     }
 
-    /// Lets each turn of a node take so long; at zero it is as quick as others.
+    /// Sets the duration of a node's turns; zero restores the normal speed.
     pub fn slow(&mut self, index: usize, us: u64) {
         self.machines[index].turn_us = us;
     }
 
-    /// Puts a node's date off by so much.
+    /// Sets the offset of a node's wall clock.
     pub fn skew(&mut self, index: usize, us: i64) {
         self.machines[index].skew_us = us;
     }
 
-    /// Joins all nodes again, and lets them be as quick as before: what waited arrives.
+    /// Removes all partitions and slowdowns. Delayed packets then arrive.
     pub fn heal(&mut self) {
         self.network.remove_rules(self.now_us, None);
         self.machines.iter_mut().for_each(|machine| machine.turn_us = 0);
     }
 
-    /// Connects somebody outside to a node's port for clients. None if it is down.
+    /// Connects an external client to a node's client port. None if the node is down.
     pub fn connect(&mut self, index: usize) -> Option<u64> {
         self.connect_to(index, PORT)
     }
@@ -451,12 +451,12 @@ impl World {
         self.with_node(index, |node| node.disconnect(client));
     }
 
-    /// Somebody outside hangs up.
+    /// Closes an external client's connection.
     pub fn leave(&mut self, outside: u64) {
         self.network.close(self.now_us, End::Outside(outside));
     }
 
-    /// Sends bytes from outside.
+    /// Sends bytes as an external client.
     pub fn send(&mut self, outside: u64, bytes: &[u8]) {
         self.network.send(self.now_us, End::Outside(outside), bytes.to_vec());
     }
@@ -477,7 +477,7 @@ impl World {
         self.events.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Lets so much time pass.
+    /// Runs for the given time.
     pub fn run_for(&mut self, ms: u64) {
         let until = self.now_us + ms * 1000;
         while self.next_event_us().is_some_and(|at| at <= until) {
@@ -489,7 +489,7 @@ impl World {
         self.now_us = until;
     }
 
-    /// Lets time pass until something is so, at most so long. False if it never was.
+    /// Runs until the condition holds. False if the timeout expires first.
     pub fn run_until(&mut self, ms: u64, mut is_so: impl FnMut(&mut World) -> bool) -> bool {
         let until = self.now_us + ms * 1000;
         while self.now_us < until {
@@ -800,7 +800,7 @@ fn is_tracked(node: &Node, client: ClientId) -> bool {
     (0..).map_while(|index| in_sync::tracked(&node.server, index)).any(|id| id == client)
 }
 
-/// Takes a node's actions. The network has room for all that is sent.
+/// Handles a node's actions. The network buffers everything that is sent.
 fn take_actions(node: &mut Node, actions: &mut Vec<Action>) {
     for action in node.take_actions() {
         if let Action::Send { link, bytes } = &action {

@@ -1,4 +1,4 @@
-//! A node on a machine of nothing but memory: no sockets, no files, a clock that stands still until it is moved.
+//! A node on an in-memory machine: no sockets, no real files, and a clock that only the test advances.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -24,22 +24,22 @@ pub const EPOCH_US: i64 = 1_700_000_000_000_000;
 
 type NamedJob = (&'static str, Box<dyn Job>);
 
-/// A machine of nothing but memory.
+/// An in-memory machine.
 #[derive(Clone, Default)]
 pub struct TestHost {
     pub disk: MemoryDisk,
     pub clock_us: Rc<RefCell<u64>>,
     /// Microseconds that pass with each reading of the clock while something runs.
     pub tick_us: Rc<Cell<u64>>,
-    /// Those that go on.
+    /// The running jobs.
     pub jobs: Rc<RefCell<Vec<NamedJob>>>,
-    /// Do jobs stand still, as on a machine that is busy elsewhere?
+    /// Are all jobs suspended, as on an overloaded machine?
     pub holds_jobs: Rc<Cell<bool>>,
-    /// Jobs of this name stand still, whatever others do.
+    /// Jobs with this name are suspended, regardless of the others.
     pub held_job: Rc<Cell<Option<&'static str>>>,
     /// The numbers of programs that were started.
     pub programs: Rc<RefCell<Vec<u64>>>,
-    /// Do jobs get done what there is to do while a turn waits for them for a moment, even where they stand still otherwise?
+    /// Do jobs complete their pending work when a turn briefly waits for them, even if they are otherwise suspended?
     pub quick_jobs: Rc<Cell<bool>>,
     /// Has a job asked for a turn?
     pub is_woken: Arc<AtomicBool>,
@@ -51,7 +51,7 @@ pub struct TestHost {
 }
 
 impl TestHost {
-    /// Lets every job do what there is to do.
+    /// Lets every job complete its pending work.
     pub fn run_jobs(&self) {
         if self.holds_jobs.get() {
             return;
@@ -145,7 +145,7 @@ impl Host for TestHost {
 
     fn kill_program(&mut self, _number: u64) {}
 
-    /// Programs do what they should at once.
+    /// Programs exit successfully at once.
     fn ended_programs(&mut self) -> Vec<(u64, ProgramEnd)> {
         self.programs.borrow_mut().drain(..).map(|number| (number, ProgramEnd::Exit(0))).collect()
     }

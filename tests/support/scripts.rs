@@ -9,7 +9,7 @@ pub fn python(path: &str, interpreter: &str) -> Command {
     command
 }
 
-/// A script in JavaScript, with the packages in the folder that a variable names.
+/// A JavaScript script, with the packages in the directory that a variable names.
 pub fn node(path: &str, packages: &str) -> Command {
     let packages =
         std::env::var(packages).unwrap_or_else(|_| format!("{}/target/test-node", env!("CARGO_MANIFEST_DIR")));

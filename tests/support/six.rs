@@ -1,4 +1,4 @@
-//! Three masters and three replicas, each a process with ports and a folder of its own. All end when this goes out of scope.
+//! Three masters and three replicas, each a process with its own ports and directory. All are killed on drop.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ pub struct Six {
 pub const RUSSET: &str = env!("CARGO_BIN_EXE_russet");
 
 impl Six {
-    /// Makes a cluster that serves all slots and whose replicas are in step.
+    /// Creates a cluster that serves all slots and whose replicas are in sync.
     pub fn start() -> Six {
         Six::start_with(&[])
     }
@@ -53,7 +53,7 @@ impl Six {
         six
     }
 
-    /// Starts a further node, which knows nobody. Returns its index.
+    /// Starts another node, outside the cluster. Returns its index.
     pub fn add(&mut self, program: &str) -> usize {
         self.nodes.push(Node::start(program, self.options));
         self.nodes.len() - 1
@@ -73,7 +73,7 @@ impl Six {
         });
     }
 
-    /// Makes a node a replica, and waits until it is in step.
+    /// Makes a node a replica, and waits until it is in sync.
     pub fn replicate(&mut self, index: usize, master: usize) {
         let id: String = self.ask(master, "CLUSTER MYID");
         self.until("a replica finds its master", |six| {
@@ -89,7 +89,7 @@ impl Six {
         let mut asked_at = Instant::now();
         let what = format!("node {replica} takes over from node {master}");
         self.until(&what, |six| {
-            // A failover that finds no majority in time is given up.
+            // A failover is aborted if it gets no majority in time.
             if asked_at.elapsed() > FAILOVER_LIMIT && !six.is_master(replica) {
                 six.ask::<()>(replica, "CLUSTER FAILOVER");
                 asked_at = Instant::now();
@@ -99,7 +99,7 @@ impl Six {
         self.until_all_know(master, replica);
     }
 
-    /// Waits until each node that knows this replica knows whose it is: masters vote for a replica only.
+    /// Waits until each node that knows this replica also knows its master, because masters vote only for replicas.
     pub fn until_all_know(&mut self, replica: usize, master: usize) {
         let [replica, master]: [String; 2] = [replica, master].map(|index| self.ask(index, "CLUSTER MYID"));
         self.until("all nodes know a replica", |six| {
@@ -111,7 +111,7 @@ impl Six {
         });
     }
 
-    /// Ends a node for good, and has the others forget it.
+    /// Stops a node permanently, and makes the others forget it.
     pub fn let_go(&mut self, index: usize, others: &[usize]) {
         let id: String = self.ask(index, "CLUSTER MYID");
         self.kill(index);
@@ -132,7 +132,7 @@ impl Six {
         self.nodes.iter().map(|node| node.server.port()).collect()
     }
 
-    /// Ends a node without giving it a chance to say so.
+    /// Kills a node, so that it cannot announce its shutdown.
     pub fn kill(&mut self, index: usize) {
         self.nodes[index].conn = None;
         self.nodes[index].server.process.kill();
@@ -148,7 +148,7 @@ impl Six {
         signal(name, self.nodes[index].server.process.id());
     }
 
-    /// Ends a node as an operator does, and waits until its process is gone.
+    /// Shuts a node down gracefully, and waits for its process to exit.
     pub fn terminate(&mut self, index: usize) {
         self.signal(index, "TERM");
         self.nodes[index].conn = None;
@@ -214,7 +214,7 @@ impl Six {
         assert_eq!(ended.0, "completed", "{}", ended.1);
     }
 
-    /// Moves slots with their keys to another master in one step.
+    /// Moves slots to another master by atomic slot migration.
     pub fn move_slots(&mut self, (first, last): (u16, u16), from: usize, to: usize) {
         let target: String = self.ask(to, "CLUSTER MYID");
         self.ask::<()>(from, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE {target}"));
@@ -232,7 +232,7 @@ impl Six {
         self.ask(index, &format!("GET {key}"))
     }
 
-    /// Waits until something is so.
+    /// Waits until the condition holds.
     #[track_caller]
     pub fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Six) -> bool) {
         wait_until(what, || is_so(self));

@@ -1,11 +1,11 @@
-//! Suites in other languages: a script that is told our server's port, and ends with a count of its checks.
+//! Suites in other languages: a script that is given the server's port, and finally prints the number of its checks.
 
 use std::io::{Read, Write};
 use std::process::Command;
 
 use super::server::Server;
 
-/// Runs a script against a server of its own; it ends with a status of zero if all is well, and the server goes on.
+/// Runs a script against its own server. The script must exit with status 0, and the server must still be running.
 pub fn run(command: Command, what: &str) {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[]);
     run_against(server.port(), command, what);

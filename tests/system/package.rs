@@ -13,7 +13,7 @@ use crate::server::Server;
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PROGRAM: &str = env!("CARGO_BIN_EXE_russet");
 
-/// A folder that is gone when it goes out of scope.
+/// A directory that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -26,7 +26,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed is in the folder for such things.
+        // A failure only leaves files in the temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -53,7 +53,7 @@ fn pid_of(server: &Server) -> String {
     info.lines().find_map(|line| line.strip_prefix("process_id:")).expect("its process").to_owned()
 }
 
-/// Tries what stands under this folder as it would stand in a system.
+/// Tests the files under `root` as if they were installed on a system.
 fn check_installed(root: &Path) {
     for (name, state) in [("russet", "russet"), ("russet@", "russet-%i"), ("russet-sentinel", "russet-sentinel")] {
         let unit =
@@ -111,7 +111,7 @@ fn the_package_configures_without_its_configuration_file() {
 /// What the image's first process would execute for these arguments.
 fn started_for(arguments: &[&str]) -> String {
     let folder = Folder::new("start");
-    // In place of the program stands one that prints its arguments.
+    // A stub that prints its arguments replaces the program.
     let program = folder.0.join("russet");
     std::fs::write(&program, "#!/bin/sh\necho russet \"$@\"\n").expect("a program");
     run(Command::new("chmod").arg("+x").arg(&program));
@@ -208,7 +208,7 @@ fn a_container_is_healthy_while_its_server_answers() {
     let server = Server::start(PROGRAM, &[]);
     let pid = pid_of(&server);
     assert!(is_healthy(&pid));
-    // A stopped process still has its port, and says nothing.
+    // A stopped process keeps its port open, but does not reply.
     signal("STOP", &pid);
     assert!(!is_healthy(&pid));
     signal("CONT", &pid);
@@ -219,7 +219,7 @@ fn a_container_is_healthy_while_its_server_answers() {
     let socket = folder.0.join("socket");
     let server = Server::start(PROGRAM, &["--unixsocket", &socket.display().to_string()]);
     let pid = pid_of(&server);
-    // The title is written anew when its template changes.
+    // The title is rewritten when its template changes.
     let template = "{title} {listen-addr}";
     assert_eq!(ask(&server, &format!("CONFIG SET port 0 proc-title-template \"{template}\"")), "+OK\r\n");
     assert!(is_healthy(&pid), "a server without a port has its socket");
@@ -227,7 +227,7 @@ fn a_container_is_healthy_while_its_server_answers() {
     assert!(!is_healthy(&pid));
 }
 
-/// The packages that `cargo install --git` finds: it looks into all folders but hidden ones.
+/// The packages that `cargo install --git` finds. It searches all directories except hidden ones.
 fn manifests(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a folder of the repository") {
         let path = entry.expect("an entry").path();

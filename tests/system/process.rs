@@ -1,4 +1,4 @@
-//! The program as a process among others: sockets that close, what `ps` shows, what it says of its memory.
+//! The server as an operating system process: closing sockets, its title in `ps`, and its reported memory.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -23,7 +23,7 @@ fn ask(conn: &mut BufReader<TcpStream>, request: &str) -> String {
     String::from_utf8(content).expect("text")
 }
 
-/// What INFO or CLIENT INFO tells under a name.
+/// The value of a field in INFO or CLIENT INFO.
 fn told(text: &str, name: &str) -> u64 {
     let field = text.split_whitespace().find_map(|field| field.strip_prefix(name)?.strip_prefix([':', '=']));
     field.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {text}"))
@@ -39,8 +39,8 @@ fn a_peer_that_closes_right_after_its_last_bytes_is_forgotten() {
     let mut conn = BufReader::new(server.connect());
     let mut leaving = server.connect();
     wait_until("both are connected", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
-    // What it sends and the end of the connection arrive while the server sleeps: one event tells of both, and no reply
-    // makes another.
+    // The request and the EOF arrive while the server sleeps. One event reports both, and no reply causes another
+    // event.
     conn.get_mut().write_all(b"DEBUG SLEEP 0.2\r\n").expect("the server reads");
     leaving.write_all(b"PIN").expect("the server reads");
     drop(leaving);
@@ -60,7 +60,7 @@ fn a_file_that_redis_rewrote_names_the_default_user() {
     assert_eq!(ask(&mut conn, "AUTH secret"), "+OK");
 }
 
-/// What the program says, on standard error and in its log, when it refuses to start with these options.
+/// The program's standard error and log when it refuses to start with these options.
 fn refusal(options: &[&str]) -> (String, String) {
     refusal_of("", options)
 }
@@ -132,7 +132,7 @@ fn a_server_that_cannot_keep_strangers_out_or_load_a_module_does_not_start() {
     assert!(log.ends_with("no ApplyConfig call: aborting\n"), "{log}");
 }
 
-/// A folder of this name for a test's files, which removes it at its end.
+/// A directory with this name for a test's files, which the test removes at its end.
 fn folder(name: &str) -> std::path::PathBuf {
     let folder = std::env::temp_dir().join(format!("russet-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
@@ -233,7 +233,7 @@ fn the_program_answers_as_the_name_says_that_it_was_called_by() {
         (output.status.code(), text(&output.stdout), text(&output.stderr))
     };
     let (code, version, _) = said("redis-server", "--version");
-    // What programs look for that start a Redis.
+    // Programs that launch Redis parse these fields.
     let words: Vec<&str> = version.trim_end().split(' ').collect();
     let [redis, server, number, sha, malloc, bits, build] = words[..] else { panic!("{version}") };
     assert_eq!((code, redis, server, number, sha), (Some(0), "Redis", "server", "v=8.10.0", "sha=00000000:0"));
@@ -263,7 +263,7 @@ fn the_title_follows_its_template() {
     };
     let port = server.port();
     assert_eq!(title(), format!("{} *:{port}", env!("CARGO_BIN_EXE_russet")));
-    // Longer than the arguments were: the title goes on where the environment was.
+    // The title is longer than the original arguments, so it extends into the memory of the environment.
     let long = "x".repeat(600);
     assert_eq!(ask(&mut conn, &format!("CONFIG SET proc-title-template \"{long} {{port}}\"")), "+OK");
     assert_eq!(title(), format!("{long} {port}"));
@@ -310,7 +310,7 @@ fn a_client_that_sends_too_much_is_gone_for_whoever_asks_next() {
     }
 }
 
-/// The server's folder.
+/// The server's directory.
 fn dir(conn: &mut BufReader<TcpStream>) -> std::path::PathBuf {
     conn.get_mut().write_all(b"CONFIG GET dir\r\n").expect("the server reads");
     let lines: Vec<String> = conn.lines().take(5).map(|line| line.expect("a line")).collect();
@@ -328,7 +328,7 @@ fn shutdown_abort_takes_a_signal_back() {
     wait_until("the signal comes", || ask(&mut conn, "SHUTDOWN ABORT") == "+OK");
     assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 0"), "+OK");
     assert_eq!(ask(&mut conn, "PING"), "+PONG");
-    // The next one is no second one: it is obeyed in order.
+    // The next signal does not count as a second one, so it causes an orderly shutdown.
     signal("INT", pid);
     let mut rest = String::new();
     assert_eq!(conn.read_to_string(&mut rest).expect("the connection ends"), 0);
@@ -374,7 +374,7 @@ fn a_save_waits_for_what_a_cancelled_one_leaves() {
     let mut conn = BufReader::new(server.connect());
     assert_eq!(ask(&mut conn, "DEBUG POPULATE 5 key 200000"), "+OK");
     assert_eq!(ask(&mut conn, "CONFIG SET rdbcompression no rdb-key-save-delay 50000"), "+OK");
-    // The first one has written to its file and goes on with it when the second begins, and would take its file away.
+    // The first save is still writing its file when the second begins, and would remove the second's file.
     assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
     wait_until("a key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") > 0);
     assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
@@ -392,7 +392,7 @@ fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
     assert_eq!(ask(&mut conn, "SET key value"), "+OK");
     let pid = told(&ask(&mut conn, "INFO server"), "process_id");
     assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    // A thread has its name before it has its processors.
+    // A thread gets its name before its CPU affinity.
     wait_until("the thread is bound", || {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process goes on").flatten();
         let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
@@ -450,7 +450,7 @@ fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
 fn signals_that_ask_for_no_end_do_not_end_it() {
     let server = ours();
     let mut conn = BufReader::new(server.connect());
-    // A terminal that is closed, and the signals that make a real server tell where it is.
+    // The signal of a closed terminal, and those that make Redis log a stack trace.
     for name in ["HUP", "ALRM", "USR2"] {
         signal(name, told(&ask(&mut conn, "INFO server"), "process_id"));
         assert_eq!(ask(&mut conn, "PING"), "+PONG", "{name}");
@@ -458,15 +458,15 @@ fn signals_that_ask_for_no_end_do_not_end_it() {
     assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
 }
 
-/// A folder of a server's own that nobody can write to, not even root.
+/// A private directory that nobody can write to, not even root.
 #[cfg(target_os = "linux")]
 const UNWRITABLE: &str = "/sys";
 
 const MISCONF: &str =
     "-MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk.";
 
-/// What holds of a server whose folder takes no files: readers are served, savers are told, writers too where a save point asks
-/// for files, and what is in memory stays.
+/// Checks a server whose directory is unwritable. Reads succeed and saves fail. Writes fail too if a save point is set.
+/// The data in memory are kept.
 fn check_without_a_folder(conn: &mut BufReader<TcpStream>) {
     assert_eq!(ask(conn, "SET k v"), "+OK");
     assert_eq!(ask(conn, "SAVE"), "-ERR");
@@ -475,7 +475,7 @@ fn check_without_a_folder(conn: &mut BufReader<TcpStream>) {
         let told = ask(conn, "INFO persistence");
         told.contains("rdb_bgsave_in_progress:0") && told.contains("rdb_last_bgsave_status:err")
     });
-    // Without save points nobody counts on files.
+    // Without save points, writes do not depend on files.
     assert_eq!(ask(conn, "SET k v2"), "+OK");
     assert_eq!(
         ask(conn, "CONFIG SET appendonly yes"),
@@ -548,7 +548,7 @@ fn a_server_without_a_place_for_its_files_does_not_start() {
     let folder = std::env::temp_dir().join(format!("russet-place-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let path = folder.display().to_string();
-    // Neither takes the place of what is there: the operator may need it.
+    // Neither replaces the existing file, which the operator may need.
     std::fs::write(folder.join("appendonlydir"), "a file").expect("a file");
     let (_, log) = refusal(&["--dir", &path, "--appendonly", "yes"]);
     assert!(log.contains("Not a directory"), "{log}");
@@ -685,7 +685,7 @@ fn a_group_is_found_behind_one_with_many_members() {
         let server = Server::start(&program, &["--unixsocket", &socket, "--unixsocketgroup", "few"]);
         assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
     } else {
-        // Not by a macro, whose text nobody would see.
+        // The test harness would capture the output of `eprintln!`.
         let _ = writeln!(std::io::stderr(), "the test of long groups is left out: no file can be mounted");
     }
     std::fs::remove_dir_all(&folder).expect("the folder goes");
@@ -780,7 +780,7 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
     assert_eq!(ask(&mut conn, "CLIENT PAUSE 600000 WRITE"), "+OK");
     assert_eq!(told("PING\r\nSET list v\r\nPING\r\n"), b"+PONG\r\n");
     assert_eq!(ask(&mut conn, "CLIENT UNPAUSE"), "+OK");
-    // An element would reach nobody if the client were gone.
+    // If the client were gone, the popped element would be lost.
     assert_eq!(told("PING\r\nBLPOP list 0\r\n"), b"+PONG\r\n");
     assert_eq!(ask(&mut conn, "RPUSH list element"), ":1");
     assert_eq!(ask(&mut conn, "LLEN list"), ":1");
@@ -793,7 +793,7 @@ fn a_reply_without_end_neither_fills_memory_nor_keeps_others_waiting() {
     let mut conn = BufReader::new(server.connect());
     assert_eq!(ask(&mut conn, "SADD s a b c"), ":3");
     let used = told(&ask(&mut conn, "INFO memory"), "used_memory");
-    // One takes what it gets, the other nothing.
+    // One client reads its output, and the other reads nothing.
     let mut taking = BufReader::new(server.connect());
     let mut waiting = server.connect();
     for asking in [taking.get_mut(), &mut waiting] {
@@ -840,7 +840,7 @@ fn the_folder_is_told_as_an_absolute_path() {
     std::fs::remove_dir_all(&folder).expect("the folder goes");
 }
 
-/// A server on this folder that saves after a change, and one that keeps an append-only file there.
+/// A server in this directory that saves after a change, and one that keeps an AOF there.
 const SAVING: [&str; 2] = ["--save", "3600 1"];
 const APPENDING: [&str; 4] = ["--save", "", "--appendonly", "yes"];
 
@@ -856,7 +856,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
         let why = format!("{} is written by another server (process {pid})", folder.join(file).display());
         assert!(log.contains(&why), "{why}: {log}");
-        // Who writes no files may share the folder, and reads what is there.
+        // A server that writes no files may share the directory, and loads the existing files.
         let second =
             Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--enable-protected-configs", "yes"]);
         let mut other = BufReader::new(second.connect());
@@ -877,7 +877,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
             assert!(ask(&mut other, "BGREWRITEAOF").starts_with("-ERR "));
             assert_eq!(ask(&mut other, "SAVE"), "+OK");
         }
-        // Whoever comes after the first one has ended has the files to itself.
+        // A server that starts after the first has exited gets exclusive use of the files.
         assert_eq!(ask(&mut conn, "SHUTDOWN"), "");
         first.process.wait_for_exit();
         assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\" appendonly yes"), "+OK");

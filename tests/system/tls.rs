@@ -20,7 +20,7 @@ use russet::reactor::{TlsSettings, TlsStream};
 
 use crate::wait::wait_until;
 
-/// One who signs certificates, and the folder that they are in.
+/// A certificate authority, and the directory of its certificates.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -66,7 +66,7 @@ impl Authority {
         self.dir.join(file).display().to_string()
     }
 
-    /// A server that speaks TLS only, with a certificate of this authority.
+    /// A TLS-only server with a certificate of this authority.
     fn start(&self, options: &[&str]) -> Server {
         self.sign("server", "server");
         let files = [self.path("server.crt"), self.path("server.key"), self.path("ca.crt")];
@@ -216,7 +216,7 @@ fn a_server_that_speaks_tls_only_serves_pipelines_and_long_values() {
         }
         conn.send(b"QUIT\r\n");
         assert_eq!(conn.line().expect("a reply"), "+OK");
-        // The end is said, not only made: without that, reading fails.
+        // The server sends close_notify before it closes; otherwise this read would fail.
         assert_eq!(conn.0.read(&mut [0; 8]).expect("a proper end"), 0);
     }
 }
@@ -239,7 +239,7 @@ fn clients_show_a_certificate_where_they_must() {
     let stranger = Authority::new();
     stranger.sign("client", "somebody");
     let server = authority.start(&[]);
-    // One who trusts the server, but is signed by somebody else.
+    // A client that trusts the server, but whose certificate is from another authority.
     std::fs::copy(stranger.path("client.crt"), authority.path("stranger.crt")).expect("a copy");
     std::fs::copy(stranger.path("client.key"), authority.path("stranger.key")).expect("a copy");
     let mut conn = authority.client().with("client").connect(&server);
@@ -253,7 +253,7 @@ fn clients_show_a_certificate_where_they_must() {
     assert_eq!(asks(Some("stranger")), None);
     assert_eq!(conn.ask("CONFIG SET tls-auth-clients no"), "+OK");
     assert_eq!(asks(None).as_deref(), Some("+PONG"));
-    // Nobody who was refused is left.
+    // No rejected client remains connected.
     wait_until("only one is connected", || conn.ask("INFO clients").contains("connected_clients:1\r\n"));
 }
 
@@ -280,7 +280,7 @@ fn a_certificate_logs_its_user_in() {
         let at = entry.iter().position(|field| field == name).expect("a field");
         assert_eq!(entry[at + 1], value, "{name}");
     }
-    // Who shows a certificate that names nobody has not tried to be anybody.
+    // A certificate without a name is not an attempt to authenticate as a user.
     authority.sign("nobody", "");
     for field in ["CN", "URI"] {
         assert_eq!(alice.ask(&format!("CONFIG SET tls-auth-clients-user {field}")), "+OK");
@@ -293,7 +293,7 @@ fn a_certificate_logs_its_user_in() {
     assert_eq!(bob.ask("PING"), "-NOPERM User urn:bob has no permissions to run the 'ping' command");
 }
 
-/// Writes a certificate that this authority, or whoever it is, signs for an administrator.
+/// Writes an administrator's certificate that `issuer` signs.
 fn forge(authority: &Authority, file: &str, issuer: &Issuer<'_, KeyPair>) {
     let mut params = CertificateParams::default();
     params.distinguished_name = named("admin");
@@ -317,8 +317,8 @@ fn only_valid_authorities_sign_for_others() {
     std::fs::create_dir(&trusted).expect("a folder");
     let put = |name: &str, pem: &str| std::fs::write(format!("{trusted}/{name}"), pem).expect("a file");
     put("ca.pem", &std::fs::read_to_string(authority.path("ca.crt")).expect("the authority"));
-    // A client of the authority, one that signed itself, an authority whose time is over, one whose time is to come, and one
-    // that may sign lists of revoked certificates only.
+    // The issuers: a client of the authority, a self-signed certificate, an expired authority, one that is not yet
+    // valid, and one that may sign only revocation lists.
     let key = || KeyPair::generate().expect("a key");
     let made = |name: &str, change: &dyn Fn(&mut CertificateParams)| {
         let mut params = CertificateParams::default();
@@ -453,9 +453,9 @@ fn one_who_does_not_speak_tls_is_closed() {
         plain.write_all(bytes).expect("the server reads");
         plain.shutdown(std::net::Shutdown::Write).expect("a socket");
         let mut reply = Vec::new();
-        // It may be reset, as bytes of ours may not have been read.
+        // The connection may be reset, because the server may close it with unread input.
         let _ = plain.read_to_end(&mut reply);
-        // One who began as TLS does is told what was wrong with it.
+        // Only a client that began with a TLS handshake record gets an alert.
         assert!(reply.is_empty() || bytes[0] == 22, "{bytes:?}: {reply:?}");
     }
     let mut conn = authority.client().connect(&server);
@@ -538,7 +538,7 @@ fn a_renewed_certificate_is_taken_while_old_connections_go_on() {
     assert_eq!(old.ask(&format!("CONFIG SET tls-cert-file {path}")), "+OK");
     let second = shown();
     assert!(second != first);
-    // What does not fit together is refused, and the old stays.
+    // A certificate and key that do not match are rejected, and the old pair stays in use.
     authority.sign("other", "other");
     let (certificate, key) = (authority.path("other.crt"), authority.path("other.key"));
     assert_eq!(old.ask(&format!("CONFIG SET tls-cert-file {certificate}")), refusal("tls-cert-file"));
@@ -612,7 +612,7 @@ fn a_key_may_be_encrypted() {
             format!("tls-cert-file {} tls-key-file {}", authority.path("server.crt"), authority.path("server.key"));
         assert_eq!(conn.ask(&format!("CONFIG SET {own}")), "+OK");
     }
-    // The key of the other side has a pass phrase of its own.
+    // The client key has its own passphrase.
     let files = format!("tls-client-cert-file {certificate} tls-client-key-file {}", key_file("aes"));
     assert_eq!(conn.ask(&format!("CONFIG SET {files}")), refusal("tls-client-cert-file"));
     assert_eq!(conn.ask("CONFIG SET tls-client-key-file-pass open"), "+OK");
@@ -634,7 +634,7 @@ fn info_tells_of_certificates() {
         found.unwrap_or_else(|| panic!("{name}: {info}")).to_owned()
     };
     assert_eq!(line("tls_server_cert_serial"), "8A0100FF");
-    // Without one of its own the other side shows the server's.
+    // Without a client certificate, outgoing connections use the server certificate.
     assert_eq!(line("tls_client_cert_serial"), "8A0100FF");
     assert_ne!(line("tls_ca_cert_serial"), "none");
     for name in ["server", "client", "ca"] {
@@ -646,7 +646,7 @@ fn info_tells_of_certificates() {
     assert!(conn.ask("INFO everything").contains("# TLS"));
 }
 
-/// A connection that we make to a server, as the server itself makes them. What is said ends the handshake on both sides.
+/// Connects to a server as Russet's outgoing connections do. The request completes the handshake on both sides.
 fn connect_out(config: &Config, server: &Server, request: &str) -> std::io::Result<String> {
     let settings = TlsSettings::read(config).expect("settings");
     let address = SocketAddr::from(([127, 0, 0, 1], server.port()));
@@ -702,13 +702,13 @@ fn connections_that_we_make_show_who_we_are_and_look_at_who_is_there() {
         Config { tls_client_cert_file: file("node.crt"), tls_client_key_file: file("node.key"), ..nobody.clone() };
     let whoami = "$5\r\nalice\r\n";
     assert_eq!(connect_out(&alice, &server, "ACL WHOAMI").expect("a reply"), whoami);
-    // Without a certificate for this side the other one serves.
+    // Without a client certificate, the server certificate is used.
     let by_default = Config { tls_cert_file: file("node.crt"), tls_key_file: file("node.key"), ..nobody.clone() };
     assert_eq!(connect_out(&by_default, &server, "ACL WHOAMI").expect("a reply"), whoami);
     assert!(connect_out(&nobody, &server, "PING").is_err());
     let without_key = Config { tls_client_cert_file: file("node.crt"), ..by_default.clone() };
     assert!(connect_out(&without_key, &server, "PING").is_err());
-    // Who is there must be signed by one whom we trust, and bear one of the names, where there are any.
+    // The peer's certificate must be from a trusted authority, and have one of the expected names if any are set.
     let of_stranger = Config { tls_ca_cert_file: Text::from(&*stranger.path("ca.crt")), ..alice.clone() };
     let error = connect_out(&of_stranger, &server, "PING").expect_err("nobody knows the server");
     assert!(error.to_string().contains("UnknownIssuer"), "{error}");
@@ -729,7 +729,7 @@ fn one_read_takes_a_part_of_what_has_come() {
     let config = Config { tls_ca_cert_file: Text::from(&*authority.path("ca.crt")), ..Config::default() };
     let settings = TlsSettings::read(&config).expect("settings");
     let stream = server.connect();
-    // So much may come that is not read.
+    // The buffer must hold this much unread input.
     socket2::SockRef::from(&stream).set_recv_buffer_size(400_000).expect("a longer buffer");
     stream.set_nonblocking(true).expect("a socket that does not wait");
     let stream = mio::net::TcpStream::from_std(stream);
@@ -743,7 +743,7 @@ fn one_read_takes_a_part_of_what_has_come() {
     assert!((1..160_000).contains(&count), "{count}");
 }
 
-/// What the program says when it refuses to start with these options.
+/// The program's output when it refuses to start with these options.
 fn refusal_to_start(options: &[&str]) -> String {
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_russet"))
         .args(["--port", "0", "--tls-port", "1"])

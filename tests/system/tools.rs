@@ -1,5 +1,5 @@
-//! What the program does beside serving, run as a user would: `check-rdb` and `convert`. Where `RUSSET_TEST_REDIS_7` names a
-//! server, the redis-check-rdb beside it must say the same as ours.
+//! Runs `check-rdb` and `convert` as a user would. If `RUSSET_TEST_REDIS_7` names a server, the redis-check-rdb beside
+//! it must print the same as Russet.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use russet::base::crc::crc64;
 
 use crate::wait::wait_until;
 
-/// A folder that is gone when it goes out of scope.
+/// A directory that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -43,7 +43,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed is in the folder for such things.
+        // A failure only leaves files in the temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -105,7 +105,7 @@ fn check_rdb_says_what_the_real_one_says() {
         let (wanted_code, wanted) = folder.run(&real, &["t.rdb"]);
         // Newer ones count expiring fields too.
         let ours: Vec<&str> = text.lines().filter(|line| !line.ends_with("subexpires")).collect();
-        // Which of its layers met the end differs.
+        // The tools differ in which layer reports the unexpected EOF.
         let same = |line: &&str| !line.contains("Internal error") && !line.contains("Unexpected EOF");
         let theirs: Vec<&str> = wanted.lines().filter(same).collect();
         let ours: Vec<&str> = ours.into_iter().filter(same).collect();
@@ -144,7 +144,8 @@ fn check_aof_tells_of_an_rdb_file_what_check_rdb_tells() {
         for name in ["t.aof", "m"] {
             let (code, text) = folder.russet(&["check-aof", name]);
             let (wanted_code, wanted) = folder.run(&real, &[name]);
-            // Newer ones count expiring fields too; which of its layers met the end differs.
+            // Newer versions also count expiring fields, and the tools differ in which layer reports the unexpected
+            // EOF.
             let same = |line: &&str| {
                 !line.ends_with("subexpires") && !line.contains("Internal error") && !line.contains("Unexpected EOF")
             };
@@ -158,7 +159,7 @@ fn check_aof_tells_of_an_rdb_file_what_check_rdb_tells() {
 #[test]
 fn convert_keeps_what_the_other_dialect_can_hold() {
     let folder = Folder::new("convert");
-    // A hash with an expiring field, as Redis 7.4 writes it, and keys with notes of their use.
+    // A hash with an expiring field, as Redis 7.4 writes it, and keys with LRU or LFU metadata.
     let hash = b"\x18\x00\x10\x00\x00\x00\x02\x00\x00\x01h\x02\x01\x01f\x01v\x00\x01g\x01w";
     let hash = [&b"\x18\x01h"[..], &hash[1..9], &hash[11..]].concat();
     let noted = b"\xf8\x05\x00\x01n\x01v";
@@ -189,7 +190,7 @@ fn convert_keeps_what_the_other_dialect_can_hold() {
     assert!(!folder.0.join("x.rdb").exists() && !folder.0.join("x.rdb.temp").exists());
 }
 
-/// What a server that starts on this folder says of its data, and of what a digest leaves out.
+/// What a server that starts in this directory reports about its data, including what a digest omits.
 fn found_in(folder: &Folder, options: &[&str]) -> [String; 4] {
     let dir = folder.0.display().to_string();
     let options = [["--dir", &dir, "--enable-debug-command", "yes"].as_slice(), options].concat();

@@ -1,4 +1,4 @@
-//! Real clients against our server: redis-py, ioredis, node-redis and the `redis` crate, each with its own small suite.
+//! Real clients against Russet: redis-py, ioredis, node-redis and the `redis` crate, each with its own small suite.
 
 mod crate_redis;
 mod recipes;

@@ -1,4 +1,4 @@
-//! Random commands: a small grammar for each, over few keys and few values, so that they meet often.
+//! Random commands from a small grammar each. They use few keys and values, so that they often interact.
 //!
 //! A grammar is a line of words: literal words, `{kind}` for random ones, `[a|b]` for one of several (an empty choice is
 //! left out), `(words)?` for words that come half the time, `(words)*` for one to four repetitions.
@@ -15,7 +15,7 @@ pub enum Compare {
     Unordered,
     /// The order of pairs is not defined.
     UnorderedPairs,
-    /// The content depends on chance.
+    /// The content is random.
     Shape,
     /// Numbers may differ by rounding.
     Near,
@@ -158,7 +158,7 @@ const ZSETS: &[Line] = &[
     (Exact, "OBJECT ENCODING {zset}"),
 ];
 
-/// Sorted sets of one score: only there are ranges of members defined.
+/// Sorted sets whose scores are all equal, because lexicographic ranges are defined only for those.
 const LEX: &[Line] = &[
     (Exact, "ZADD {lexset} (0 {member})*"),
     (Exact, "ZREM {lexset} ({member})*"),
@@ -189,8 +189,8 @@ const HLLS: &[Line] = &[
     (Exact, "STRLEN {hll}"),
 ];
 
-/// No group is destroyed: Redis 8.2 goes on as if ACKED had to wait for it. Nor are references minded where trimming is
-/// approximate, which is another thing since 8.10.
+/// No group is destroyed, because Redis 8.2 behaves as if ACKED still had to wait for it. Approximate trimming is not
+/// combined with the options for references, whose behavior differs in Redis 8.10.
 const STREAMS: &[Line] = &[
     (Exact, "XADD {stream} {nextid} ({member} {val})*"),
     (Exact, "XADD {stream} {nextid} f {val} g {val}"),
@@ -254,7 +254,7 @@ const GENERIC: &[Line] = &[
     (Exact, "[GET|SET|ZADD|HSET|LPUSH|EXPIRE]"),
 ];
 
-/// Numbers at the ends of what fits, and texts that are hardly numbers.
+/// Numbers at the limits of their types, and strings that are borderline numbers.
 const EDGES: &[Line] = &[
     (Exact, "[INCRBY|DECRBY] {str} {edge}"),
     (Exact, "HINCRBY {hash} {member} {edge}"),
@@ -304,7 +304,7 @@ const FAMILIES: &[&[Line]] =
 pub struct Generator {
     rng: Rng,
     families: Vec<Vec<Line>>,
-    /// What the IDs of entries are made of: it only grows.
+    /// The counter for stream entry IDs; it only increases.
     next_id: u64,
 }
 
@@ -412,7 +412,7 @@ impl Generator {
             "hll" => key("p", 4),
             "stream" => key("m", 4),
             "array" => key("a", 4),
-            // Near each other, at the borders of slices, and far out.
+            // Indexes that are close together: near zero, at slice boundaries, and near the maximum.
             "place" => (self.pick(&[0, 0, 0, 4080, 8_388_590, u64::MAX - 39]) + n % 40).to_string().into_bytes(),
             "component" => format!("{:.4}", (n % 200_001) as f64 / 10_000.0 - 10.0).into_bytes(),
             "attributes" => format!(r#"{{"n":{},"s":"m{}","l":[1,{}]}}"#, n % 6, n % 7, n % 5).into_bytes(),

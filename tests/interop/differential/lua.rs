@@ -1,4 +1,4 @@
-//! Random Lua: values, and scripts of every kind that say what they found in a form that does not depend on addresses.
+//! Random Lua values and scripts. The scripts report their results in a form that does not depend on addresses.
 
 use russet::base::rng::Rng;
 
@@ -35,7 +35,7 @@ pub fn quoted(bytes: &[u8]) -> String {
     text
 }
 
-/// A request as it is shown, without what many have in common.
+/// A request for display, without the `SHOW` prelude that many scripts share.
 pub fn shortened(shown: &str) -> String {
     shown.replace(&SHOW.as_bytes().escape_ascii().to_string(), "<show>")
 }
@@ -225,12 +225,12 @@ impl Lua {
         args.join(",")
     }
 
-    /// Returns what an expression comes to, shown.
+    /// A script that returns the formatted value of an expression.
     pub fn showing(&self, expression: &str) -> String {
         format!("{SHOW} return all({expression})")
     }
 
-    /// Returns what a function comes to, shown, with errors caught now and then.
+    /// A script that returns the formatted result of a function, and sometimes catches its errors.
     fn shown(&mut self, function: &str, args: &str) -> String {
         match self.rng.below(4) {
             0 => format!("{SHOW} return all({function}({args}))"),
@@ -283,7 +283,7 @@ impl Lua {
             format!("local ok, e = pcall(function() error({value}) end) return {{tostring(ok), e}}"),
             format!("{SHOW} return all(pcall(function() error({value}) end))"),
             format!("{SHOW} return all(xpcall(function() error({value}) end, function(e) return show(e) end))"),
-            // Our pcall is a function of Lua, so that higher levels mean other ones.
+            // Russet's pcall is a Lua function, so higher error levels refer to different stack frames.
             format!("{SHOW} return all(pcall(error, {value}, {}))", self.pick(&["0", "1", "-1"])),
             format!("assert({value})"),
             format!("assert(false, {value})"),

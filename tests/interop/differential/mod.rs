@@ -1,7 +1,7 @@
-//! The same random commands go to our server and to a real one; every reply and the final state must agree.
+//! Sends the same random commands to Russet and to a reference server. Every reply and the final state must agree.
 //!
 //! `RUSSET_TEST_ORACLE` names the real server's program (scripts/test --extended sets it); `RUSSET_DIFF_COMMANDS` and
-//! `RUSSET_DIFF_SEED` choose how many commands and which. A difference that is meant stands in `ALLOWED` with its reason.
+//! `RUSSET_DIFF_SEED` set the number of commands and the seed. `ALLOWED` lists intentional differences, with reasons.
 
 mod commands;
 mod divergence;
@@ -19,7 +19,7 @@ use wire::{Conn, Reply};
 
 use crate::environment;
 
-/// A difference that is meant: which commands, when it is one (request, our reply, theirs), and why.
+/// An intentional difference: its commands, a predicate (request, Russet's reply, reference reply), and the reason.
 type Allowance = (&'static str, fn(&[Vec<u8>], &Reply, &Reply) -> bool, &'static str);
 
 const ALLOWED: &[Allowance] = &[
@@ -78,7 +78,7 @@ fn random_commands_are_answered_alike() {
     compare_state(&mut us, &mut them, seed);
 }
 
-/// Sends so many commands to both servers.
+/// Sends the given number of commands to both servers.
 fn compare_replies(generator: &mut Generator, [us, them]: [&mut Conn; 2], total: u64, seed: u64) {
     let (mut differences, mut history) = (Vec::new(), Vec::new());
     let mut done = 0;

@@ -1,5 +1,5 @@
-//! Arrays, vector sets and HIMPORT beside Redis 8.10 (`RUSSET_TEST_REDIS_8_10`): replies to random commands, and the data that they
-//! leave on their way through DUMP payloads, RDB files and append-only files, in both directions.
+//! Compares arrays, vector sets and HIMPORT with Redis 8.10 (`RUSSET_TEST_REDIS_8_10`): replies to random commands, and
+//! the resulting data after a transfer by DUMP payloads, RDB files and append-only files, in both directions.
 
 use russet::base::rng::Rng;
 
@@ -33,7 +33,7 @@ pub const ARRAYS: &[Line] = &[
     (Exact, "COPY [{array}|ring{small}] {array} REPLACE"),
 ];
 
-/// The sets are so small that a search of the graph finds all that there is.
+/// The sets are small enough that a graph search finds every element.
 pub const VECTORS: &[Line] = &[
     (Exact, "VADD floats VALUES 3 {component} {component} {component} {member} NOQUANT [|SETATTR {attributes}]"),
     (Exact, "VADD bytes VALUES 3 {component} {component} {component} {member} [|Q8] [|SETATTR {attributes}]"),
@@ -85,16 +85,16 @@ fn arrays_vector_sets_and_imported_hashes_are_answered_and_kept_alike() {
     compare_replies(&mut generator, [&mut us, &mut them], total, seed);
     compare_state(&mut us, &mut them, seed);
 
-    // Each server goes on with the values of the other.
+    // Each server continues with the other's values.
     let (ours, theirs) = (restoring(&mut us), restoring(&mut them));
     let replies = [us.pipeline(&theirs), them.pipeline(&ours)].concat();
     assert!(replies.iter().all(|reply| reply.show() == "+OK"), "seed {seed}: {replies:?}");
     compare_state(&mut us, &mut them, seed);
     compare_replies(&mut generator, [&mut us, &mut them], total / 10, seed);
 
-    // Redis leaves a VADD out of its file that gives an element another vector: what counts is what it finds there itself.
+    // Redis omits from its AOF a VADD that replaces an element's vector, so compare with what Redis itself reloads.
     assert_eq!(them.ask(&["DEBUG", "LOADAOF"]).show(), "+OK");
-    // Redis ends its process at a CAS in an append-only file, also in its own.
+    // Redis exits when it loads a CAS option from an AOF, even from its own.
     assert_eq!(us.ask(&["VADD", "bytes", "VALUES", "3", "1", "2", "3", "CAS", "CAS", "SETATTR", "CAS"]), Reply::Int(1));
     for (writer, reader) in [(&mut us, programs[1]), (&mut them, programs[0])] {
         assert_eq!(writer.ask(&["SAVE"]).show(), "+OK");
@@ -146,7 +146,8 @@ pub fn is_near(a: &Reply, b: &Reply) -> bool {
     }
 }
 
-/// Have two replies of VSIM WITHSCORES the same scores, and the same elements with each score but the last, where COUNT cuts?
+/// Do two VSIM WITHSCORES replies have the same scores, and the same elements for each score? The last score's elements
+/// may differ, because COUNT truncates them.
 pub fn is_ranked_alike(a: &Reply, b: &Reply) -> bool {
     let (Reply::Array(Some(a)), Reply::Array(Some(b))) = (a, b) else { return a == b };
     let (a, b) = (a.as_chunks::<2>().0, b.as_chunks::<2>().0);

@@ -1,4 +1,4 @@
-//! Scripts and functions: the same random ones run on our server and on a real one; every reply must agree, in both protocols.
+//! Runs the same random scripts and functions on Russet and a reference server. Replies must agree in both protocols.
 //! `RUSSET_DIFF_SCRIPTS` chooses how many.
 
 use russet::base::rng::Rng;
@@ -19,7 +19,7 @@ const DIFFERENCES_MAX: usize = 400;
 /// Commands whose replies `commands` compares in some way of its own.
 const LEFT_OUT: [&[u8]; 6] = [b"SORT", b"OBJECT", b"EXPIRETIME", b"ZDIFFSTORE", b"DEBUG", b"GEORADIUSBYMEMBER"];
 
-/// A difference that is meant: when it is one (request, our reply, theirs), and why.
+/// An intentional difference: a predicate (request, Russet's reply, reference reply), and the reason.
 type Allowance = (fn(&[Vec<u8>], &str, &str) -> bool, &'static str);
 
 const ALLOWED: &[Allowance] = &[
@@ -154,7 +154,7 @@ impl Scripts {
             _ => "#!lua name=Lib1\n",
         });
         for _ in 0..self.lua.below(4) {
-            // Redis 8.2 ends when names differ in case only.
+            // Redis 8.2 exits if two names differ only in case.
             let name = self.lua.pick(&["f1", "f2", "f3", "g", "f_4", "f1", "f2", "bad name", "", "f-5"]);
             let body = if self.lua.one_in(3) { self.calling() } else { self.lua.script() };
             let callback = format!("function(keys, args) {body} end");
@@ -216,7 +216,7 @@ impl Scripts {
                 argv
             }
             78 => {
-                // Not one that EVAL brought: Redis 8.2 does not keep that for good.
+                // The script differs from those sent by EVAL, which Redis 8.2 may evict.
                 let script = [self.script(), b" -- loaded".to_vec()].concat();
                 self.sent.push(script.clone());
                 vec![b"SCRIPT".to_vec(), b"LOAD".to_vec(), script]

@@ -1,5 +1,5 @@
-//! What connections keep and share: transactions, databases, protocols, channels, tracked keys. Two connections send random
-//! commands in turns and a third one subscribes and reads, on our server and on a real one; all frames must agree.
+//! Connection state: transactions, databases, protocols, channels and tracked keys. Two connections alternately send
+//! random commands, and a third subscribes and reads. All frames must agree between Russet and the reference server.
 
 use russet::base::rng::Rng;
 
@@ -65,7 +65,7 @@ const CHANNELS: &[Line] = &[
     (Exact, "PUBSUB [NUMPAT|NUMSUB c d|SHARDNUMSUB c d|NOSUCH]"),
 ];
 
-/// For the connection that listens: how many frames answer is not known before.
+/// Commands for the subscriber, whose number of reply frames is not known in advance.
 const LISTENING: &[Line] = &[
     (Exact, "[SUBSCRIBE|SSUBSCRIBE] ([c|d|e])*"),
     (Exact, "PSUBSCRIBE ([c*|?|*|x])*"),
@@ -89,7 +89,7 @@ const LISTENING: &[Line] = &[
 
 const BATCH: usize = 25;
 
-/// A connection that asks, and what it has queued.
+/// A connection that sends commands, and its queued transaction.
 struct Asking {
     us: Conn,
     them: Conn,
@@ -101,7 +101,7 @@ impl Asking {
         Asking { us: Conn::new(ours.connect()), them: Conn::new(theirs.connect()), queued: Vec::new() }
     }
 
-    /// Are these the replies that may stand for each other? The elements of EXEC's are compared as the commands queued ask.
+    /// Are the replies equivalent? Each element of an EXEC reply is compared by the rule of its queued command.
     fn agree(&mut self, argv: &[Vec<u8>], compare: Compare, got: &Reply, wanted: &Reply) -> bool {
         if *got == Reply::Simple("QUEUED".to_owned()) {
             self.queued.push((argv.to_vec(), compare));
@@ -121,7 +121,7 @@ impl Asking {
     }
 }
 
-/// Frames in an order that is defined: of invalidated keys that follow each other, and of matching patterns, it is not.
+/// Sorts the frames whose order is unspecified: consecutive invalidations, and messages for matching patterns.
 fn in_order(frames: Vec<Reply>) -> Vec<Reply> {
     let kind = |frame: &Reply| match frame {
         Reply::Aggregate('>', items) | Reply::Array(Some(items)) => match items.first() {

@@ -1,4 +1,4 @@
-//! Rules of users: the same random ones go to our server and to a real one; what they say of themselves and what they allow
+//! Applies the same random ACL rules on Russet and a reference server. The reported rules and the resulting permissions
 //! must agree.
 
 use russet::base::rng::Rng;
@@ -7,7 +7,7 @@ use super::wire::Conn;
 use crate::environment;
 use crate::server::Server;
 
-/// A rule of a user, of any kind, often one that cannot be.
+/// A random ACL rule, often an invalid one.
 fn random_rule(rng: &mut Rng, commands: &[String]) -> String {
     const CATEGORIES: [&str; 8] = ["read", "write", "string", "fast", "dangerous", "keyspace", "pubsub", "all"];
     const OTHERS: [&str; 30] = [

@@ -76,7 +76,7 @@ pub fn show_request(argv: &[Vec<u8>]) -> String {
     argv.iter().map(|arg| format!("\"{}\"", arg.escape_ascii())).collect::<Vec<_>>().join(" ")
 }
 
-/// How long a reply may take: what has none is to be told, not waited for.
+/// The reply timeout, so that a missing reply fails the test instead of hanging it.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(60);
 
 pub struct Conn {
@@ -117,7 +117,8 @@ impl Conn {
     /// Sends requests that may be answered by any number of frames, and returns all frames up to now, messages included.
     pub fn frames(&mut self, requests: &[Vec<Vec<u8>>], token: &str) -> Vec<Reply> {
         self.send(requests);
-        // What the requests themselves cause may be told at the end of their turn, and then comes before the second one's reply.
+        // Pushes that the requests cause may be sent at the end of their turn, but precede the reply to the second
+        // PING.
         [format!("{token} 1"), format!("{token} 2")].iter().flat_map(|token| self.frames_until(token)).collect()
     }
 

@@ -1,4 +1,4 @@
-//! The data that travel: a hundred thousand keys of every type and encoding, always the same.
+//! The deterministic dataset to exchange: a hundred thousand keys of every type and encoding.
 
 use redis::{Connection, Pipeline};
 use russet::base::rng::Rng;
@@ -129,7 +129,7 @@ fn size(rng: &mut Rng, n: u64) -> u64 {
     }
 }
 
-/// Everything whose content DEBUG DIGEST tells.
+/// All data that DEBUG DIGEST covers.
 pub fn requests() -> Requests {
     let mut rng = Rng::new(20);
     let mut to = Requests::default();
@@ -179,7 +179,7 @@ pub fn requests() -> Requests {
     to
 }
 
-/// Streams of few and many entries, some with groups. DEBUG DIGEST tells their entries; `check_groups` looks at the rest.
+/// Short and long streams, some with groups. DEBUG DIGEST covers their entries, and `check_groups` the rest.
 fn streams(rng: &mut Rng, to: &mut Requests) {
     to.say("SELECT 0");
     for n in 0..STREAMS {
@@ -206,7 +206,7 @@ fn streams(rng: &mut Rng, to: &mut Requests) {
     to.say("XADD stream:empty MAXLEN 0 7-7 a b");
 }
 
-/// What is told of the groups of streams, without what depends on when it was.
+/// The reported state of the consumer groups, without time-dependent fields.
 pub fn groups(conn: &mut Connection) -> Result<Vec<String>, String> {
     let mut told = Vec::new();
     for n in (0..STREAMS).step_by(4) {
@@ -225,7 +225,7 @@ pub fn groups(conn: &mut Connection) -> Result<Vec<String>, String> {
 /// Sends these and makes a key whose last access was a while ago.
 pub fn fill(conn: &mut Connection, requests: &Requests) {
     requests.send(conn);
-    // Only RESTORE can say so.
+    // Only RESTORE can set the idle time.
     let payload: Vec<u8> = redis::cmd("DUMP").arg("idle").query(conn).expect("DUMP");
     let restore =
         redis::cmd("RESTORE").arg("idle").arg(0).arg(payload).arg("REPLACE").arg("IDLETIME").arg(5000).clone();
@@ -255,7 +255,7 @@ pub fn fill_field_ttls(conn: &mut Connection) {
     to.send(conn);
 }
 
-/// Keys whose time comes before they are saved.
+/// Creates keys that expire before they are saved.
 pub fn fill_expired(conn: &mut Connection) {
     let mut to = Requests::default();
     (0..EXPIRED).for_each(|n| to.say(&format!("SET due:{n} v PX 1")));
@@ -264,7 +264,7 @@ pub fn fill_expired(conn: &mut Connection) {
     wait_until("the keys expire", || redis::cmd("EXISTS").arg(&last).query::<i64>(conn).expect("EXISTS") == 0);
 }
 
-/// How many of those are there, by a count of all keys of database 0 that begin so.
+/// Counts the keys of `fill_expired` by scanning database 0 for their prefix.
 pub fn count_expired(conn: &mut Connection) -> usize {
     let (mut cursor, mut found) = (0u64, 0);
     loop {
@@ -278,7 +278,7 @@ pub fn count_expired(conn: &mut Connection) -> usize {
     }
 }
 
-/// In place of all data: keys with a known frequency.
+/// Replaces all data with keys of a known access frequency.
 pub fn fill_frequencies(conn: &mut Connection) {
     redis::cmd("FLUSHALL").query::<()>(conn).expect("FLUSHALL");
     let policy = redis::cmd("CONFIG").arg(&["SET", "maxmemory-policy", "allkeys-lfu"]).clone();

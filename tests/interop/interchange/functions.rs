@@ -1,5 +1,5 @@
-//! Libraries of functions between real servers and ours, in RDB files, in append-only files of both kinds, and as the payload of
-//! FUNCTION DUMP.
+//! Exchanges function libraries between Russet and reference servers: in RDB files, in append-only files of both kinds,
+//! and as FUNCTION DUMP payloads.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use super::process::Process;
 use super::{Kind, OPTIONS, kinds, text};
 use crate::wait::wait_until;
 
-/// How the libraries travel.
+/// The format in which the libraries are transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rdb,
@@ -26,13 +26,13 @@ const LIBRARIES: [&str; 3] = [
      redis.register_function{function_name='get', callback=function(keys) return redis.call('GET', keys[1]) end, \
      flags={'no-writes', 'allow-stale'}, description='what it is by now'}",
     "#!lua name=bytes\nredis.register_function('bytes', function() return '\u{e9}\u{1F600}\\0\\255\\r\\n' end)",
-    // Long, and much the same all over, so that it is compressed.
+    // Long and repetitive, so that it is compressed.
     "#!lua name=table\nlocal t = {'aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa', \
      'aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}\n\
      redis.register_function('length', function() return #t[1] + #t[2] end)",
 ];
 
-/// What FUNCTION LIST tells, whatever its order.
+/// The reply to FUNCTION LIST, independent of its order.
 fn sorted(value: &Value) -> String {
     let Value::Array(items) = value else { return format!("{value:?}") };
     let mut texts: Vec<String> = items.iter().map(sorted).collect();
@@ -97,7 +97,8 @@ fn write(kind: &Kind, by: By, root: &Path) -> Written {
     let dump = redis::cmd("FUNCTION").arg("DUMP").query(&mut conn).expect("FUNCTION DUMP answers");
     let list = list(&mut conn);
     assert_eq!(list.matches("library_name").count(), LIBRARIES.len(), "{}", kind.name);
-    // One that is killed while it syncs its append-only file loses what it has not written to it. The connection ends before the reply.
+    // A server that is killed during an AOF fsync loses its buffered writes. SHUTDOWN closes the connection without a
+    // reply.
     text(&mut conn, &["SHUTDOWN", "NOSAVE"]);
     server.wait_for_end();
     let file = match by {
@@ -118,7 +119,7 @@ fn rewrite(conn: &mut Connection) {
     });
 }
 
-/// Reads what another server wrote. What is wrong, or how it went.
+/// Loads what another server wrote. Returns the outcome, or a description of the mismatch.
 fn read(kind: &Kind, by: By, written: &Written, root: &Path) -> Result<&'static str, String> {
     let folder = root.join(format!("read_{}_{by:?}", kind.name).replace(' ', "_"));
     std::fs::create_dir_all(&folder).expect("a folder");
@@ -129,7 +130,7 @@ fn read(kind: &Kind, by: By, written: &Written, root: &Path) -> Result<&'static 
     };
     for file in files {
         let to = folder.join(file);
-        // There is none from an earlier file to begin with.
+        // Removes the files of an earlier run, if any.
         let _ = std::fs::remove_dir_all(&to);
         copy(&written.folder.join(file), &to);
     }
@@ -143,7 +144,7 @@ fn read(kind: &Kind, by: By, written: &Written, root: &Path) -> Result<&'static 
     }
     if by == By::Dump {
         let restored = redis::cmd("FUNCTION").arg("RESTORE").arg(&written.dump).query::<String>(&mut conn);
-        // The payload tells the version of the files that its writer writes.
+        // The payload includes its writer's RDB version.
         let version = written.dump.len().checked_sub(10).and_then(|at| written.dump.get(at)).copied().unwrap_or(0);
         let signature = if version == 80 { "VALKEY080".to_owned() } else { format!("REDIS{version:04}") };
         let is_readable = (kind.reads)(&signature);
@@ -197,7 +198,7 @@ fn libraries_of_functions_go_between_all_servers() {
             println!("| {} | {by:?} | {} | {} |", kind.name, written.signature, cells.join(" | "));
         }
     }
-    // What cannot be removed is in the folder for such things.
+    // A failure only leaves files in the temporary directory.
     let _ = std::fs::remove_dir_all(&root);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -29,7 +29,7 @@ fn migrate(from: &Kind, to: &Kind, requests: &data::Requests) {
     }
     assert_eq!(text(&mut there, &["DEBUG", "DIGEST"]), digest, "{name}");
     drop((source, target));
-    // What stays of it does no harm.
+    // Leftover files are harmless.
     let _ = std::fs::remove_dir_all(&root);
 }
 

@@ -1,5 +1,5 @@
-//! RDB files, append-only directories and users between real servers and ours: each writes the same data, each reads every file that
-//! its version allows, and what it then holds is compared. Prints who reads whose files.
+//! Exchanges RDB files, AOF directories and users between Russet and reference servers. Each server writes the same
+//! data and loads every file that its version supports, and the results are compared. Prints a compatibility matrix.
 //!
 //! `RUSSET_TEST_REDIS_7`, `RUSSET_TEST_ORACLE`, `RUSSET_TEST_REDIS_8_10` and `RUSSET_TEST_VALKEY` name programs
 //! (scripts/test --extended sets them); those that are not set are reported as skipped.
@@ -58,11 +58,11 @@ fn kinds() -> Option<Vec<Kind>> {
 /// A file, and what its reader must hold.
 struct Written {
     by: String,
-    /// Its folder holds `dump.rdb`, and `lfu.rdb` of a few keys with their frequencies.
+    /// Its directory holds `dump.rdb`, and `lfu.rdb` with a few keys and their frequencies.
     folder: PathBuf,
     signature: String,
     digest: String,
-    /// What was told of groups of streams.
+    /// The consumer groups as the writer reported them.
     groups: Vec<String>,
     /// Did fields of hashes have an expiry when it was written?
     field_ttls: bool,
@@ -113,7 +113,7 @@ fn write(kind: &Kind, requests: &data::Requests, field_ttls: bool, root: &Path) 
     Written { by, folder, signature, digest, groups, field_ttls, keeps_field_ttls }
 }
 
-/// Loads a file and compares. What is wrong, or how it went.
+/// Loads a file and compares the data. Returns the outcome, or a description of the mismatch.
 fn read(kind: &Kind, file: &Written, root: &Path) -> Result<&'static str, String> {
     let folder = root.join(format!("read_{}", kind.name.replace(' ', "_")));
     std::fs::create_dir_all(&folder).expect("a folder");
@@ -179,12 +179,12 @@ fn files_go_between_all_servers() {
         }
         println!("| {} | {} | {} |", file.by, file.signature, cells.join(" | "));
     }
-    // What cannot be removed is in the folder for such things.
+    // A failure only leaves files in the temporary directory.
     let _ = std::fs::remove_dir_all(&root);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Options for an append-only file that is rewritten when it is told to.
+/// Options for an AOF that is rewritten only on request.
 const APPENDING: [&str; 4] = ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
 
 /// Lets a server write half of the data, rewrite its file, and write the rest behind that.
@@ -208,11 +208,11 @@ fn append(kind: &Kind, requests: &data::Requests, preamble: &'static str, root: 
     assert!(is(&mut conn, "aof_last_bgrewrite_status:ok"), "{by}: {}", server.log());
     requests.send_half(&mut conn, 1);
     let mut groups = data::groups(&mut conn).expect("streams have groups");
-    // The connection ends before the reply.
+    // SHUTDOWN closes the connection without a reply.
     text(&mut conn, &["SHUTDOWN", "NOSAVE"]);
     server.wait_for_end();
     if !kind.name.starts_with("Russet") {
-        // What some leave out of the file they do not find in it either.
+        // Some servers omit state from the file, so the expected state is what the writer itself reloads.
         let server = Process::start(&kind.program, &folder, &options);
         groups = data::groups(&mut server.connect().expect("it reads its own files")).expect("streams have groups");
     }
@@ -225,7 +225,7 @@ fn append(kind: &Kind, requests: &data::Requests, preamble: &'static str, root: 
     Written { by, folder, signature, digest: String::new(), groups, field_ttls, keeps_field_ttls: field_ttls }
 }
 
-/// The digest of all requests' data in a server that got them one by one.
+/// The digest of a server that has executed all the requests directly.
 fn digest_of(kind: &Kind, requests: &data::Requests, root: &Path) -> String {
     let server = Process::start(&kind.program, root, &OPTIONS);
     let mut conn = server.connect().expect("an empty server starts");
@@ -243,7 +243,7 @@ fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// Loads an append-only directory and compares, goes on writing to it, and loads it again.
+/// Loads an AOF directory and compares the data, then appends to it and loads it again.
 fn read_appended(kind: &Kind, files: &Written, digest: &str, root: &Path) -> Result<&'static str, String> {
     let folder = root.join(format!("load_{}", kind.name.replace(' ', "_")));
     copy_folder(&files.folder.join("appendonlydir"), &folder.join("appendonlydir"));
@@ -297,7 +297,7 @@ fn append_only_directories_go_between_all_servers() {
         .collect();
     let readers: Vec<&Kind> =
         kinds.iter().filter(|kind| kind.name == "Russet" || !kind.name.starts_with("Russet")).collect();
-    // What a server calls the same data: versions print scores differently.
+    // Each server has its own digest of the same data, because versions format scores differently.
     let digests: Vec<String> = readers.iter().map(|kind| digest_of(kind, &requests, &root)).collect();
     println!("| appended by | {} |", readers.iter().map(|kind| kind.name).collect::<Vec<_>>().join(" | "));
     let mut wrong = Vec::new();
@@ -315,7 +315,7 @@ fn append_only_directories_go_between_all_servers() {
         }
         println!("| {} | {} |", file.by, cells.join(" | "));
     }
-    // What cannot be removed is in the folder for such things.
+    // A failure only leaves files in the temporary directory.
     let _ = std::fs::remove_dir_all(&root);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! A server process in a folder that the test prepared, which may refuse what it finds there.
+//! A server process in a directory that the test prepared. The server may refuse to load its files.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ impl Process {
     pub fn start(program: &Program, folder: &Path, options: &[&str]) -> Process {
         let port = free_port();
         let log = folder.join("log");
-        // Logs are appended to: the one of an earlier process is of no use.
+        // Logs are appended to, so remove that of an earlier process.
         let _ = std::fs::remove_file(&log);
         let is_file = options.first().is_some_and(|first| !first.starts_with("--"));
         let (file, options) = options.split_at(usize::from(is_file));
@@ -52,7 +52,7 @@ impl Process {
         self.port
     }
 
-    /// A connection once everything is loaded. None if the process ends before.
+    /// Connects once loading is complete. None if the process exits first.
     pub fn connect(&self) -> Option<Connection> {
         let client = redis::Client::open(("127.0.0.1", self.port)).expect("an address");
         wait_for(TIMEOUT, || {
@@ -64,7 +64,7 @@ impl Process {
         })
     }
 
-    /// Returns when the process has ended, as it was asked to.
+    /// Waits for the process to exit after a shutdown request.
     pub fn wait_for_end(&self) {
         self.child.borrow_mut().wait_for_exit();
     }

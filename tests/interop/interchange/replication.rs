@@ -70,7 +70,7 @@ fn replicate(master: &Kind, replica: &Kind) {
     assert_eq!(text(&mut from, &["DEBUG", "DIGEST"]), digest, "{name}: after the failover");
     assert_eq!(full_syncs(&mut to).as_deref(), Some("sync_full:0"), "{name}: the old master goes on where it was");
     drop((first, second));
-    // What stays of it does no harm.
+    // Leftover files are harmless.
     let _ = std::fs::remove_dir_all(&root);
 }
 

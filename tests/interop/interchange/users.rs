@@ -1,5 +1,5 @@
-//! Users between real servers and ours: in `user` lines that CONFIG REWRITE leaves, and in files of users that ACL SAVE does. Each server
-//! reads its own again as well.
+//! Exchanges ACL users between Russet and reference servers, in the `user` lines of CONFIG REWRITE and in the files of
+//! ACL SAVE. Each server also reloads its own.
 
 use std::path::Path;
 
@@ -39,7 +39,7 @@ const WITH_DATABASES: [&[&str]; 3] = [
     &["many", "on", "nopass", "+get", "~x", "alldbs", "(+set ~y db=2)"],
 ];
 
-/// What Redis and Valkey write so that they do not read it again.
+/// Users that Redis and Valkey write in a form that they cannot load again.
 const WITH_QUOTES: [&[&str]; 1] = [&["q\"uo'te", "on", "nopass", "~sp\"ace", "~'", "+get"]];
 
 fn knows_databases(kind: &Kind) -> bool {
@@ -93,7 +93,7 @@ fn exchange(writer: &Kind, reader: &Kind, in_file: bool, channels: &str, folder:
     let server = start(reader, folder);
     let mut conn = server.connect().ok_or_else(|| format!("does not start with it: {}", server.log()))?;
     let read = list(&mut conn);
-    // Redis 7.0 puts rules of its own finding in the place of those that were given.
+    // Redis 7.0 replaces the given rules with rules that it computes itself.
     let name = |line: &String| line.split(' ').nth(1).map(str::to_owned);
     let is_same = match reader.name {
         "Redis 7.0" => read.iter().map(name).eq(written.iter().map(name)),

@@ -10,7 +10,7 @@ use russet::cluster::wire::{Body, Packet};
 
 use super::network::Place;
 
-/// Looks at every message and at every machine after each of its steps.
+/// Checks every message, and every machine after each of its steps.
 #[derive(Default)]
 pub struct Checks {
     /// In which epochs each node gave a vote, and how often.
@@ -21,7 +21,7 @@ pub struct Checks {
 }
 
 impl Checks {
-    /// Looks at a message that leaves.
+    /// Checks an outgoing message.
     pub fn sent(&mut self, place: Place, bytes: &[u8]) {
         let packet = Packet::parse(bytes).expect("a machine sends sound packets");
         let Some(header) = packet.header else { return };
@@ -48,7 +48,7 @@ impl Checks {
         claims.insert(master, slots.clone());
     }
 
-    /// Looks at a machine.
+    /// Checks a machine.
     pub fn look_at(&mut self, place: Place, cluster: &Cluster) {
         let epoch = cluster.current_epoch();
         let id = cluster.nodes().myself().id;

@@ -1,4 +1,4 @@
-//! Processes that die, links that are cut, and what comes after.
+//! Process crashes, network partitions, and the recovery from them.
 
 use russet::base::rng::Rng;
 use russet::base::slot::Slot;
@@ -33,7 +33,7 @@ fn silence_is_no_failure_before_the_node_timeout() {
     network.cut(&[0], &[1, 2, 3, 4, 5]);
     let took_ms = network.run_until(20_000, "a replica serves", |network| network.cluster(3).serves(slot(0)));
     assert!((5000..12_000).contains(&took_ms), "{took_ms} ms");
-    // The master that was cut off refuses its clients by then, so that no write is taken that would be lost.
+    // The partitioned master refuses its clients by then, so it accepts no write that would be lost.
     network.run(2000);
     assert!(!network.cluster(0).is_ok());
     network.heal();
@@ -120,7 +120,7 @@ fn masters_that_die_together_are_all_replaced() {
 fn an_orphaned_master_gets_a_replica_of_another() {
     let mut network = Network::create(3, 1, 9, |_| {});
     network.run(1000);
-    // A seventh node makes node 1 rich.
+    // Node 0's replica moves to node 1, which then has a spare one.
     let id = network.cluster(1).nodes().myself().id;
     network.ask(3, |cluster, now| cluster.replicate(now, id.as_bytes(), false)).expect("a replica may move");
     network.run_until(30_000, "node 0 has a replica again", |network| {
@@ -151,7 +151,7 @@ fn seeds_are_a_count_or_a_range() {
     }
 }
 
-/// Kills, restarts, cuts and heals by chance. The checks look at every step; in the end all must be well.
+/// Random kills, restarts, partitions and heals. The checks run at every step, and the cluster must finally be healthy.
 #[test]
 fn whatever_happens_the_cluster_heals() {
     for seed in seeds() {

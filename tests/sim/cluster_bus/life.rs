@@ -1,4 +1,4 @@
-//! The usual life of a cluster: it is made, resized, and handed over.
+//! The normal life cycle of a cluster: creation, resizing and graceful failover.
 
 use russet::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet::base::slot::Slot;
@@ -83,7 +83,7 @@ fn a_replica_takes_over_without_losing_a_write() {
     assert!(events(0).contains(&&Event::ResumeWrites));
     assert!(events(0).iter().any(|event| matches!(event, Event::Replicate { port: 7003, .. })));
     assert!(events(3).contains(&&Event::Promoted));
-    // Nothing was lost to this shard, so no key goes and no subscriber is told.
+    // This shard lost no slot, so no key is deleted and no subscriber is notified.
     assert!(!events(0).iter().any(|event| matches!(event, Event::SlotsLost { .. })));
 }
 

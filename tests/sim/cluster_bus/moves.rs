@@ -1,4 +1,4 @@
-//! Nodes that come back under other addresses, and a master that hands its slots over before it ends.
+//! Nodes that restart at other addresses, and a master that fails over before it shuts down.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -17,7 +17,7 @@ fn in_containers(settings: &mut Settings) {
     (settings.port, settings.bus_port) = (7000, 17000);
 }
 
-/// Ends all nodes, and starts them where `ip` says.
+/// Stops all nodes, and restarts them at the addresses that `ip` returns.
 fn move_all(network: &mut Network, ip: impl Fn(usize) -> IpAddr) {
     let count = network.machines.len();
     network.run(3000);
@@ -124,7 +124,7 @@ fn a_master_that_ends_hands_its_slots_to_its_best_replica() {
     assert!(network.cluster(0).nodes().myself().is_replica());
     network.run_until(2000, "all agree", Network::is_well);
     network.run(1000);
-    // The other replica is asked where the first one is gone, and nobody where no majority could vote.
+    // If the first replica is gone, the other is chosen. Without a majority of voters, none is.
     let heir = network.server_of(Slot::new(0).expect("a slot")).expect("a master");
     network.kill(if heir == 3 { 6 } else { 3 });
     assert!(network.ask(heir, |cluster, now| cluster.hand_over(now)), "the former master is a replica");

@@ -13,14 +13,14 @@ use russet::config::Config;
 
 use super::checks::Checks;
 
-/// The place of a node in the network.
+/// The index of a node in the network.
 pub type Place = usize;
 
 /// Wall clock at the beginning.
 const START_UNIX_US: i64 = 1_797_500_000_000_000;
-/// How long a connection is tried when nobody answers.
+/// The timeout of a connection attempt.
 const CONNECT_TIMEOUT_US: u64 = 5_000_000;
-/// From one look at a cut link to the next.
+/// The retry interval of a partitioned link.
 const CUT_RETRY_US: u64 = 50_000;
 
 /// One process with its disk.
@@ -30,14 +30,14 @@ pub struct Machine {
     pub settings: Settings,
     /// The machine's address, which may change while the process is down.
     pub ip: IpAddr,
-    /// What is on disk, and what will be if the process lives on until then.
+    /// The content of the disk, and the pending saves, which complete only if the process is still running.
     disk: Option<String>,
     saves: VecDeque<(MonoTime, String)>,
     /// The other ends of links.
     peers: BTreeMap<LinkId, (Place, LinkId)>,
-    /// Bytes on their way to this machine, by the link that they come on.
+    /// Bytes in flight to this machine, by link.
     incoming: BTreeMap<LinkId, VecDeque<Vec<u8>>>,
-    /// Whom it replicates.
+    /// Its master.
     master: Option<Place>,
     pub offset: u64,
     link_down_since: Option<MonoTime>,
@@ -47,7 +47,7 @@ pub struct Machine {
     /// Did its link go down by its master's death, and not by a partition?
     has_complete_stream: bool,
     paused_until: Option<MonoTime>,
-    /// What the rest of the server was told, with the time.
+    /// The events emitted to the rest of the server, with their times.
     pub events: Vec<(MonoTime, Event)>,
 }
 
@@ -67,7 +67,7 @@ pub struct Network {
     pub now: MonoTime,
     sequence: u64,
     rng: Rng,
-    /// Longest time of a packet on its way, in microseconds.
+    /// The maximum delay of a packet, in microseconds.
     pub latency_us: u64,
     /// Longest time of a save, in microseconds.
     pub save_us: u64,
@@ -79,7 +79,7 @@ pub struct Network {
     is_logging: bool,
 }
 
-/// The settings that a default configuration gives, at this place.
+/// The default settings for the node with this index.
 pub fn settings(place: Place) -> Settings {
     let mut settings = Settings::of(&Config::default());
     settings.port = 7000 + place as u16;
@@ -92,7 +92,7 @@ pub fn ip_of(place: Place) -> IpAddr {
 }
 
 impl Network {
-    /// So many fresh nodes that do not know each other.
+    /// Creates new nodes that do not know each other.
     pub fn new(count: usize, seed: u64, change: impl Fn(&mut Settings)) -> Network {
         let mut network = Network {
             machines: Vec::new(),
@@ -194,12 +194,12 @@ impl Network {
         self.call(place, act).expect("the process runs")
     }
 
-    /// Ends a process without a warning. Others see its links close.
+    /// Kills a process. Its peers see their links close.
     pub fn kill(&mut self, place: Place) {
         let now = self.now;
         let machine = &mut self.machines[place];
         machine.cluster = None;
-        // What the disk had not taken yet is lost.
+        // Pending saves are lost.
         machine.saves.retain(|(done, _)| *done <= now);
         if let Some((_, text)) = machine.saves.drain(..).next_back() {
             machine.disk = Some(text);
@@ -235,19 +235,19 @@ impl Network {
         }
     }
 
-    /// Lets everybody reach everybody.
+    /// Removes all partitions.
     pub fn heal(&mut self) {
         self.cuts.clear();
     }
 
-    /// Lets so many milliseconds pass.
+    /// Advances the time by the given milliseconds.
     pub fn run(&mut self, ms: u64) {
         let end = self.now.plus_us(ms * 1000);
         while self.step(end) {}
         self.now = end;
     }
 
-    /// Lets time pass until this holds, for so many milliseconds at most; answers how many it took.
+    /// Runs until the condition holds or the timeout expires. Returns the elapsed milliseconds.
     pub fn run_until(&mut self, ms: u64, what: &str, mut holds: impl FnMut(&Network) -> bool) -> u64 {
         let start = self.now;
         for elapsed in 0..ms / 5 {
@@ -301,7 +301,7 @@ impl Network {
                 }
                 let bytes = self.machines[to].incoming.get_mut(&link).and_then(VecDeque::pop_front);
                 let Some(bytes) = bytes else { return };
-                // The stream may be cut anywhere.
+                // The stream may be split at any byte.
                 let (first, second) = bytes.split_at(self.rng.below(bytes.len() as u64 + 1) as usize);
                 self.call(to, |cluster, now| cluster.handle_received(now, link, first));
                 self.call(to, |cluster, now| cluster.handle_received(now, link, second));

@@ -10,7 +10,7 @@ use russet::resp::client::Reply;
 use crate::request;
 use crate::world::{PORT, PROXY_PORT, World};
 
-/// Microseconds after which a client gives up on a reply.
+/// A client's reply timeout, in microseconds.
 const TIMEOUT_US: u64 = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,10 @@
-//! A node that works is not taken for a dead one, and a node that hangs is.
+//! A busy node is not considered failed, but a hung node is.
 
 use std::io::{BufRead, BufReader};
 
 use crate::six::Six;
 
-/// A node is silent for so long at most, which every command here exceeds.
+/// The longest silence that a node is allowed. Every command here runs longer.
 const QUICK: &[&str] = &["--cluster-node-timeout", "1000", "--cluster-busy-timeout", "5000"];
 
 #[test]

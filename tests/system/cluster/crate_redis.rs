@@ -69,7 +69,7 @@ fn run(urls: Vec<String>, is_writing: &Sender<()>, has_failed_over: &AtomicBool)
             }
         }
         if !is_after && before.iter().all(|count| *count >= ROUNDS) {
-            // Nobody listens after the first time.
+            // The receiver is gone after the first message.
             let _ = is_writing.send(());
         }
     }
@@ -89,7 +89,7 @@ fn write(conn: &mut ClusterConnection, tag: &str, number: usize) -> RedisResult<
     conn.hset::<_, _, _, ()>(format!("{{{tag}}}:rs:hash"), number % 100, number)?;
     conn.incr::<_, _, ()>(format!("{{{tag}}}:rs:count"), 1)?;
     conn.mget::<_, Vec<Option<usize>>>(&[format!("{{{tag}}}:rs:count"), format!("{{{tag}}}:rs:none")])?;
-    // WAIT speaks of its own connection's writes: they count if one node was asked all the time.
+    // WAIT covers only its own connection's writes, so the result counts only if the owner did not change meanwhile.
     let node: String = ask_owner(conn, tag, cmd("CLUSTER").arg("MYID"))?;
     conn.set::<_, _, ()>(&key, number)?;
     let replicas: usize = ask_owner(conn, tag, cmd("WAIT").arg(1).arg(100))?;

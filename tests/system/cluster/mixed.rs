@@ -1,5 +1,5 @@
-//! Clusters in which Redis, Valkey and this server stand side by side, under writes. Their programs are those that the environment
-//! names; a test whose program is missing is reported as skipped.
+//! Mixed clusters of Redis, Valkey and Russet, under writes. Environment variables name the reference servers; a test
+//! whose server is missing is reported as skipped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use super::moves::{SLOTS, TAGS, Writer, start_writer};
 use crate::environment;
 use crate::six::{RUSSET, Six};
 
-/// Carries out `act` while clients write, and checks that each write is there once. The keys are at `at(six)` in the end.
+/// Runs `act` while clients write, and checks that each write was applied once. The keys end up at `at(six)`.
 fn under_writes(six: &mut Six, act: impl FnOnce(&mut Six) -> usize) {
     let (stop, all) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let ports = six.ports();
@@ -42,8 +42,8 @@ fn slots_move_to_a_redis_8_and_back_in_one_step() {
     }
 }
 
-/// Three masters of another server take three nodes of ours in as replicas, hand over to them one by one, and leave. Then three of
-/// theirs come back in the same way.
+/// Three reference masters get three Russet replicas, fail over to them one by one, and leave. Then three reference
+/// nodes return in the same way.
 fn exchange_all(other: &str) {
     let mut six = Six::start_of([other, other, other, RUSSET, RUSSET, RUSSET], &[]);
     let back: Vec<usize> = (0..3).map(|_| six.add(other)).collect();

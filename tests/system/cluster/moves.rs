@@ -1,4 +1,4 @@
-//! Slots that move to and fro as a whole while clients write to them as fast as they can. `RUSSET_MOVES` says how often.
+//! Atomic slot migrations back and forth, while clients write at full speed. `RUSSET_MOVES` sets their number.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

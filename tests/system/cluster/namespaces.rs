@@ -1,5 +1,5 @@
-//! Six nodes on a network of their own: each has a network namespace with a cable to a bridge. Cables are moved to another bridge, so
-//! that a part of the nodes is cut off, and nodes come back under new addresses. The test needs root and `ip`; it removes all it made.
+//! Six nodes, each in a network namespace that is linked to a bridge. Moving links to another bridge partitions the
+//! cluster, and nodes restart with new addresses. The test needs root and `ip`, and removes everything that it creates.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -38,7 +38,7 @@ struct Node {
 
 /// Nodes 0 to 2 begin as masters, node `n + 3` as the replica of node `n`.
 struct Net {
-    /// Tells this network from that of another run.
+    /// Distinguishes this network from that of another run.
     number: u32,
     nodes: Vec<Node>,
 }
@@ -142,7 +142,7 @@ impl Net {
             let address = self.address(self.nodes[index].host);
             let route = format!("{address}/32 dev {} src {}", self.bridge(1), self.address(253));
             ip(&format!("route {} {route}", if side == 1 { "add" } else { "del" }));
-            // Where the others were is not known any more.
+            // Flushes the outdated neighbor entries.
             ip(&format!("neigh flush to {address}"));
         }
     }
@@ -174,7 +174,7 @@ impl Net {
         (0..6).all(|index| self.says(index, "CLUSTER INFO", "cluster_state:ok"))
     }
 
-    /// Waits until something is so, and tells how long that took.
+    /// Waits until the condition holds, and reports how long that took.
     fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Net) -> bool) -> Duration {
         let begun = Instant::now();
         wait_until(what, || is_so(self));
@@ -214,7 +214,7 @@ impl Drop for Net {
     fn drop(&mut self) {
         for index in 0..self.nodes.len() {
             self.kill(index);
-            // What was not made cannot be removed.
+            // These fail if the setup did not get this far.
             let _ = run("ip", &format!("link del {}", self.cable(index)));
             let _ = run("ip", &format!("netns del {}", self.space(index)));
             let _ = std::fs::remove_dir_all(PathBuf::from("/etc/netns").join(self.space(index)));

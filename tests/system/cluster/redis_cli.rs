@@ -1,5 +1,5 @@
-//! `redis-cli --cluster` grows, mends and shrinks a cluster while three client libraries count keys up and bear no error.
-//! `RUSSET_RESHARDED_SLOTS` says how many slots move each way.
+//! `redis-cli --cluster` grows, fixes and shrinks a cluster while three client libraries increment keys and tolerate no
+//! error. `RUSSET_RESHARDED_SLOTS` sets how many slots move in each direction.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

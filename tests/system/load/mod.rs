@@ -1,4 +1,4 @@
-//! Many clients, slow clients and hostile ones against our program, over real sockets.
+//! Many clients, slow clients and hostile ones against Russet, over real sockets.
 
 mod full_cache;
 mod io_threads;
@@ -120,7 +120,7 @@ fn a_slow_reader_is_cut_off_at_its_limit() {
         }
         assert!(most < 3 * limit, "{kind}: {most} bytes for one slow reader");
         slow.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-        // What the kernel had taken may still come, then the end.
+        // Bytes in the kernel's buffers may still arrive before EOF.
         let mut rest = vec![0; 1 << 20];
         while slow.read(&mut rest).is_ok_and(|count| count > 0) {}
         assert_eq!(other.ask("PING"), "+PONG");
@@ -162,7 +162,7 @@ fn strangers_with_half_requests_are_bounded() {
     wait_until("all input is read", || watcher.info("total_net_input_bytes") >= (count * half.len()) as u64);
     let each = (watcher.info("used_memory") - before) / count as u64;
     assert!(each < 24 * 1024, "{each} bytes for each stranger");
-    // One who asks for more is sent away.
+    // A client that exceeds the limit is disconnected.
     let mut greedy = Client::new(&server);
     greedy.0.write_all(b"*1000\r\n").expect("a request");
     assert_eq!(greedy.line(), "-ERR Protocol error: unauthenticated multibulk length");
@@ -179,7 +179,7 @@ fn clients_together_stay_below_their_limit() {
     let before = watcher.info("used_memory");
     let mut hogs: Vec<TcpStream> = (0..60).map(|_| server.connect()).collect();
     for hog in &mut hogs {
-        // Whoever is evicted meanwhile cannot be written to.
+        // The write fails if the client has been evicted meanwhile.
         let _ = hog.write_all(b"*2\r\n$3\r\nGET\r\n$10000000\r\n").and_then(|()| hog.write_all(&[b'x'; 1_000_000]));
     }
     wait_until("clients are evicted", || watcher.info("evicted_clients") >= 30);

@@ -1,6 +1,6 @@
-//! Masters and replicas over real sockets that break: a replica must go on where it was. `RUSSET_REPLICATION_CUTS` says how often the
-//! link breaks, `RUSSET_REPLICATION_CUT_MS` for how long at most, and `RUSSET_REPLICATION_STOPPED_MB` how much is written while a
-//! replica stands still.
+//! Replication over real sockets that break: a replica must resume from its offset. `RUSSET_REPLICATION_CUTS` sets how
+//! often the link breaks, `RUSSET_REPLICATION_CUT_MS` for how long at most, and `RUSSET_REPLICATION_STOPPED_MB` how
+//! much is written while a replica is suspended.
 
 mod divergence;
 mod resources;
@@ -45,7 +45,7 @@ fn dir_of(client: &mut Connection) -> std::path::PathBuf {
     dir.into()
 }
 
-/// Is the replica where its master is, with equal data?
+/// Does the replica have its master's offset and data?
 fn is_in_step(master: &mut Connection, replica: &mut Connection) -> bool {
     info(replica, "master_link_status") == "up"
         && info(replica, "slave_repl_offset") == info(master, "master_repl_offset")
@@ -70,7 +70,7 @@ fn client_list_of_a_replica_describes_the_link_to_its_master() {
     }
 }
 
-/// A way to a server that can be cut.
+/// A relay to a server whose connections can be broken.
 #[derive(Clone)]
 struct Wire {
     port: u16,
@@ -173,7 +173,7 @@ fn resident_mb(process: &str) -> u64 {
 #[test]
 fn a_replica_that_stood_still_goes_on_where_it_was() {
     let written_mb = environment::count("RUSSET_REPLICATION_STOPPED_MB", 60);
-    // The master gives the link up meanwhile.
+    // The master closes the link on timeout meanwhile.
     let timeouts = ["--repl-timeout", "2", "--repl-ping-replica-period", "1"];
     let (first, second) = (ours(&timeouts), ours(&timeouts));
     let (mut master, mut replica) = (client(&first), client(&second));
@@ -204,7 +204,7 @@ fn a_replica_that_stood_still_goes_on_where_it_was() {
     assert!(most <= before + 64, "the master grew from {before} to {most} MB");
 }
 
-/// Nobody else may have these writes.
+/// The replica may have the only copy of these writes.
 #[test]
 fn a_replica_applies_all_that_its_master_sent_before_it_died() {
     let (first, second) = (ours(&[]), ours(&[]));
@@ -216,7 +216,7 @@ fn a_replica_applies_all_that_its_master_sent_before_it_died() {
     for number in 0..300 {
         text(&mut master, &["SET", &format!("key:{number}"), "1"]);
     }
-    // It ends without an answer, after the turn that has sent the last write.
+    // WAIT times out without an acknowledgement, after the turn that has sent the last write.
     assert_eq!(text(&mut master, &["WAIT", "1", "10"]), "0");
     signal("KILL", &process);
     signal("CONT", &stopped);

@@ -1,5 +1,5 @@
-//! Sentinels, a master and two replicas, each a process: the master is killed, and clients find another one. Where
-//! `RUSSET_TEST_REDIS_7` names a Redis 7.0, its sentinels and ours agree with each other, over its servers and over ours.
+//! Sentinels, a master and two replicas as processes: the master is killed, and clients find its successor. If
+//! `RUSSET_TEST_REDIS_7` names Redis 7.0, sentinels of Redis and Russet must agree, whichever servers they monitor.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -18,7 +18,7 @@ use crate::wait::{TIMEOUT, wait_for, wait_until};
 
 const OURS: &str = env!("CARGO_BIN_EXE_russet");
 
-/// A process with a port and a folder of its own, ended when it goes out of scope.
+/// A process with its own port and directory, killed on drop.
 struct Process {
     program: String,
     port: u16,
@@ -164,7 +164,7 @@ impl Group {
 fn a_killed_master_is_replaced_and_comes_back_as_a_replica() {
     let mut group = Group::start(OURS, &[OURS; 3], 2);
     group.survive_the_master();
-    // What a sentinel has learnt outlives it.
+    // A sentinel's state survives its restart.
     let (master, id) = (group.agreed_master(), group.sentinels[0].ask::<String>("SENTINEL MYID").expect("a name"));
     group.sentinels[0].kill();
     group.sentinels[0].restart();
@@ -205,12 +205,12 @@ fn sentinels_that_cannot_replace_their_files_still_fail_over() {
 #[test]
 fn sentinels_of_redis_and_ours_agree() {
     let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
-    // All three must hold the master for down, and a majority needs one of each kind.
+    // All three must consider the master down, and a majority needs a sentinel of each kind.
     let mut group = Group::start(&redis, &[OURS, &redis, &redis], 3);
     group.survive_the_master();
     let mut group = Group::start(OURS, &[OURS, OURS, &redis], 3);
     group.survive_the_master();
-    // The configuration of whoever leads a failover reaches the others.
+    // The failover leader's configuration reaches the other sentinels.
     let old = group.agreed_master();
     group.sentinels[0].until("it can fail over", |ours| ours.ask::<String>("SENTINEL FAILOVER mymaster").is_ok());
     for sentinel in &group.sentinels {

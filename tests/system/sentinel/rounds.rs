@@ -1,22 +1,22 @@
-//! Failover after failover: how long clients wait for a master, and whether writes outlive it that a replica has acknowledged.
-//! `RUSSET_SENTINEL_ROUNDS` says how often each kind of group loses its master in each way, `RUSSET_SENTINEL_FAILOVERS` how many
+//! Repeated failovers: how long clients wait for a master, and whether writes that a replica acknowledged survive.
+//! `RUSSET_SENTINEL_ROUNDS` sets the failovers per kind of group and fault, and `RUSSET_SENTINEL_FAILOVERS` how many
 //! masters are killed under writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 
-/// How a master ends.
+/// How a master fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Blow {
     /// Its process is killed.
     Kill,
-    /// Its process stands still.
+    /// Its process is suspended.
     Stop,
 }
 
 impl Group {
-    /// Lets sentinels look and tell more often, so that a round does not take half a minute.
+    /// Shortens the sentinels' periods, so that a round does not take half a minute.
     fn hurry(&self, ping_ms: u64) {
         let periods =
             [("ping-period", ping_ms), ("ask-period", ping_ms), ("publish-period", 200), ("info-period", 1000)];
@@ -31,7 +31,7 @@ impl Group {
         self.servers.iter().position(|server| server.port == port).expect("one of the servers")
     }
 
-    /// Waits until all is as it was at the start, whoever is the master. Its port.
+    /// Waits until the group is healthy again, with any master. Returns that master's port.
     fn until_whole(&self) -> u16 {
         let known = format!("status=ok,address=127.0.0.1:{{}},slaves=2,sentinels={}", self.sentinels.len());
         wait_for(TIMEOUT, || {
@@ -53,7 +53,7 @@ impl Group {
         })
     }
 
-    /// Ends the master, and brings it back when another takes writes. How long clients waited for that.
+    /// Makes the master fail, and restores it once another accepts writes. Returns how long clients waited.
     fn strike(&mut self, blow: Blow) -> Duration {
         let old = self.until_whole();
         let victim = self.server(old);
@@ -102,7 +102,7 @@ fn a_master_that_dies_or_stands_still_is_replaced_again_and_again() {
     groups.iter().for_each(|group| group.hurry(1000));
     for blow in [Blow::Kill, Blow::Stop] {
         let mut waits = vec![Vec::new(); groups.len()];
-        // In turns, so that what else the machine does meets all alike.
+        // The groups alternate, so that other load on the machine affects all equally.
         for _ in 0..rounds {
             for (group, waits) in groups.iter_mut().zip(&mut waits) {
                 waits.push(group.strike(blow));

@@ -1,10 +1,10 @@
-//! Sentinels over servers that speak TLS with each other.
+//! Sentinels and servers that use TLS between each other.
 
 use rcgen::{CertificateParams, KeyPair};
 
 use super::*;
 
-/// A folder with a certificate that signs itself, for all.
+/// A directory with a self-signed certificate that all processes share.
 struct Certificate(PathBuf);
 
 impl Certificate {
@@ -19,7 +19,7 @@ impl Certificate {
         Certificate(dir)
     }
 
-    /// The configuration of one that speaks TLS on this port.
+    /// The configuration of a process that uses TLS on this port.
     fn lines(&self, port: u16, others: &[String]) -> Vec<String> {
         let dir = self.0.display();
         let own = [
@@ -51,7 +51,7 @@ fn sentinels_speak_tls_where_replication_does() {
         format!("sentinel monitor mymaster 127.0.0.1 {master_port} 2"),
         "sentinel down-after-milliseconds mymaster 1000".to_owned(),
     ];
-    // A failover takes both, and so the link between them.
+    // A failover needs both sentinels, and therefore the link between them.
     let sentinels = [(); 2].map(|()| Process::start(OURS, true, &certificate.lines(free_port(), &watches)));
     for sentinel in &sentinels {
         let known = format!("status=ok,address=127.0.0.1:{master_port},slaves=1,sentinels=2");
