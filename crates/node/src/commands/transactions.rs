@@ -44,7 +44,7 @@ const EXEC: Command = Command {
         arity: Arity::Exactly(1),
         since: "1.2.0",
         group: Group::Transactions,
-        complexity: "Depends on commands in the transaction",
+        complexity: "The sum of the queued commands' complexities",
         summary: "Runs the queued commands of a transaction atomically.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::SKIP_SLOWLOG).or(Flags::STALE),
         categories: Categories::TRANSACTION,

@@ -53,7 +53,7 @@ pub(super) const CLIENT_TRACKING: Command = Command {
         arity: Arity::AtLeast(3),
         since: "6.0.0",
         group: Group::Connection,
-        complexity: "O(1). Some options may introduce additional complexity.",
+        complexity: "O(1), plus the time to check any prefixes for overlap",
         summary: "Turns invalidation messages for client-side caching on or off.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::CONNECTION,

@@ -191,7 +191,7 @@ const LATENCY_HISTOGRAM: Command = Command {
         arity: Arity::AtLeast(2),
         since: "7.0.0",
         group: Group::Server,
-        complexity: "O(N) where N is the number of commands with latency information being retrieved.",
+        complexity: "O(N), N the number of histograms returned",
         summary: "Reports a cumulative latency histogram for each command.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("command").multiple().optional()],

@@ -151,7 +151,7 @@ const SHUTDOWN: Command = Command {
         arity: Arity::AtLeast(1),
         since: "1.0.0",
         group: Group::Server,
-        complexity: "O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise O(1)",
+        complexity: "O(N) if it saves, N the number of keys; otherwise O(1)",
         summary: "Shuts down the server.",
         flags: Flags::ADMIN
             .or(Flags::ALLOW_BUSY)
