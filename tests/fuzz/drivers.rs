@@ -667,6 +667,11 @@ pub fn entry(data: &[u8]) {
     for _ in 0..STEPS_MAX {
         let Some(verb) = choices.byte() else { break };
         let mut entry = table.get_mut(hash, &key).expect("it is never removed");
+        if verb % 7 == 0 {
+            // A string just below a size class may get a separate allocation.
+            model = vec![verb; 1024 - choices.below(64)];
+            entry.set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
+        }
         if verb % 8 == 0 {
             entry.set_expire((verb > 100).then_some(i64::from(verb)));
         }

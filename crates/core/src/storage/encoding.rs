@@ -75,7 +75,7 @@ nibble_enum! {
     pub enum Encoding {
         /// A string that is a 64-bit integer.
         Int = 0,
-        /// A string inline in the entry.
+        /// A short string that the entry owns: inline, or external (see `entry`).
         Inline = 1,
         /// A long string, `Object::Blob`.
         Blob = 2,

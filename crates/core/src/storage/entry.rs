@@ -1,4 +1,4 @@
-//! An entry: a key with its value and metadata, in one allocation.
+//! An entry: a key with its value and metadata, usually in one allocation.
 //!
 //! ```text
 //! byte 0     type (low 4 bits), encoding (high 4 bits)
@@ -9,7 +9,7 @@
 //! 1 or 4     key length          key bytes
 //! value      an integer: 8 bytes | an object: a pointer | otherwise 1 or 4 bytes of length, then the bytes
 //! ```
-//! The allocation's size is always the used size rounded up to a size class, so it need not be stored.
+//! An allocation's size is always the size of its content rounded up to a size class, so it need not be stored.
 //!
 //! Size classes are up to 25 % apart, so the key can push a string of 1,000 bytes from 1,024 to 1,280. The bytes of such
 //! an *external* string have their own allocation, and a pointer follows its length field. Other files need not know:
@@ -88,9 +88,9 @@ impl NewValue<'_> {
         }
     }
 
-    /// The size of the value within an entry, and the flags that describe its layout there.
+    /// The size of the value at offset `value_at` of an entry, and the flags that describe its layout there.
     #[inline(always)]
-    fn tail(&self, key_len: usize) -> (usize, u8) {
+    fn tail(&self, value_at: usize) -> (usize, u8) {
         let len = match self {
             NewValue::Int(_) | NewValue::Object(..) => return (8, 0),
             NewValue::Bytes(_, bytes) => bytes.len(),
@@ -98,7 +98,7 @@ impl NewValue<'_> {
         };
         if len < 256 {
             (inline_tail(len), 0)
-        } else if matches!(self, NewValue::Bytes(Encoding::Inline, _)) && is_smaller_as_external(key_len, len) {
+        } else if matches!(self, NewValue::Bytes(Encoding::Inline, _)) && is_smaller_as_external(value_at, len) {
             (EXTERNAL_TAIL, LONG_VALUE | EXTERNAL)
         } else {
             (inline_tail(len), LONG_VALUE)
@@ -106,15 +106,13 @@ impl NewValue<'_> {
     }
 }
 
-/// Does a separate allocation for this string save enough memory to justify another cache miss? The result assumes an
-/// expiry, so that a later EXPIRE does not change it.
-fn is_smaller_as_external(key_len: usize, len: usize) -> bool {
+/// Does a separate allocation for this string save enough memory to justify another cache miss?
+fn is_smaller_as_external(value_at: usize, len: usize) -> bool {
     const SAVED_BYTES_MIN: usize = 32;
-    let value_at = HEADER + 8 + inline_tail(key_len);
     good_size(value_at + EXTERNAL_TAIL) + good_size(len) + SAVED_BYTES_MIN <= good_size(value_at + inline_tail(len))
 }
 
-/// The size of an inline value of `len` bytes, including its length field.
+/// The size of a key or an inline value of `len` bytes, including its length field.
 const fn inline_tail(len: usize) -> usize {
     if len < 256 { len + 1 } else { len + 4 }
 }
@@ -133,19 +131,15 @@ fn allocate(used: usize) -> RawEntry {
 
 /// Allocates an entry and returns its pointer, which the caller then owns.
 pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> RawEntry {
-    let (tail_len, mut flags) = value.tail(key.len());
-    let mut used = HEADER + key.len() + tail_len;
+    let value_at = HEADER + if expire.is_some() { 8 } else { 0 } + inline_tail(key.len());
+    let (tail_len, mut flags) = value.tail(value_at);
     if expire.is_some() {
         flags |= EXPIRES;
-        used += 8;
     }
-    if key.len() < 256 {
-        used += 1;
-    } else {
+    if key.len() >= 256 {
         flags |= LONG_KEY;
-        used += 4;
     }
-    let entry = allocate(used);
+    let entry = allocate(value_at + tail_len);
     let mut writer = Writer { at: entry.as_ptr() };
     writer.byte(type_ as u8 | (value.encoding() as u8) << 4);
     writer.bytes(&lru.to_le_bytes()[..3]);
@@ -211,11 +205,9 @@ impl Writer {
 
     #[inline(never)]
     fn external(&mut self, bytes: &[u8]) {
-        let string = allocate(bytes.len());
-        Writer { at: string.as_ptr() }.bytes(bytes);
         self.bytes(&(bytes.len() as u32).to_le_bytes());
         // SAFETY: the caller allocated eight bytes for the pointer after the length field.
-        unsafe { self.at.cast::<NonNull<u8>>().write_unaligned(string) };
+        unsafe { self.at.cast::<NonNull<u8>>().write_unaligned(External::copy_of(bytes).at) };
     }
 }
 
@@ -227,10 +219,16 @@ struct External {
 }
 
 impl External {
+    fn copy_of(bytes: &[u8]) -> External {
+        let at = allocate(bytes.len());
+        Writer { at: at.as_ptr() }.bytes(bytes);
+        External { at, len: bytes.len() }
+    }
+
     /// # Safety
     /// The caller must own the entry, and must free it or overwrite its pointer before the value is read again.
     unsafe fn free(self) {
-        // SAFETY: `Writer::external` allocated the string with this layout, and its length never changes.
+        // SAFETY: `copy_of` allocated the string with this layout, and its length never changes.
         unsafe { std::alloc::dealloc(self.at.as_ptr(), layout(self.len)) };
     }
 }
@@ -331,12 +329,12 @@ impl<'a> EntryRef<'a> {
     /// The number of bytes that are in use in the entry's own allocation.
     #[inline]
     fn own_len(self) -> usize {
-        if self.flags() & EXTERNAL == 0 { self.used() } else { self.parts().value_at + EXTERNAL_TAIL }
+        if self.is_external() { self.parts().value_at + EXTERNAL_TAIL } else { self.used() }
     }
 
     #[inline]
     fn external(self) -> Option<External> {
-        (self.flags() & EXTERNAL != 0).then(|| {
+        self.is_external().then(|| {
             let at = self.parts().value_at;
             External { at: self.external_ptr(at), len: self.word(at) as usize }
         })
@@ -346,6 +344,12 @@ impl<'a> EntryRef<'a> {
     fn external_ptr(self, value_at: usize) -> NonNull<u8> {
         // SAFETY: called only for external strings, whose pointer follows the length field.
         unsafe { self.at.as_ptr().add(value_at + 4).cast::<NonNull<u8>>().read_unaligned() }
+    }
+
+    /// Is the value a string with a separate allocation?
+    #[inline]
+    pub(super) fn is_external(self) -> bool {
+        self.flags() & EXTERNAL != 0
     }
 
     /// Prefetches up to `bytes_max` bytes of the value or of the entry, whichever allocation holds the value's bytes.
@@ -359,10 +363,8 @@ impl<'a> EntryRef<'a> {
     /// and the copy owns the clone.
     pub(super) fn copy_to(self, out: &mut Vec<u8>) {
         let at = out.len();
-        if self.flags() & EXTERNAL != 0 {
+        if self.is_external() {
             let value_at = self.parts().value_at;
-            // One reservation, because callers account for the buffer's growth by `used`.
-            out.reserve(self.used());
             out.extend_from_slice(self.slice(0, value_at + 4));
             out[at + 4] &= !EXTERNAL;
             return out.extend_from_slice(self.inline_at(value_at));
@@ -493,7 +495,7 @@ impl<'a> EntryRef<'a> {
     fn inline_at(self, at: usize) -> &'a [u8] {
         if self.flags() & LONG_VALUE == 0 {
             self.slice(at + 1, usize::from(self.byte(at)))
-        } else if self.flags() & EXTERNAL == 0 {
+        } else if !self.is_external() {
             self.slice(at + 4, self.word(at) as usize)
         } else {
             // SAFETY: the entry owns an allocation with this many initialized bytes, and is borrowed for 'a.
@@ -616,6 +618,9 @@ impl<'a> EntryMut<'a> {
             Some(_) if !had => {
                 self.splice_raw(HEADER, 0, 8);
                 self.set_flag(EXPIRES, true);
+                if self.read().flags() & (LONG_VALUE | EXTERNAL | RAW) == LONG_VALUE {
+                    self.move_out_if_smaller();
+                }
             }
             None if had => {
                 // The flag is changed last, because the size of the allocation is computed from it.
@@ -642,7 +647,7 @@ impl<'a> EntryMut<'a> {
     /// object, so that the caller can decide which thread frees it.
     pub fn set_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
         let old = self.read();
-        let Parts { key_len, value_at: at, .. } = old.parts();
+        let at = old.parts().value_at;
         let used = old.own_len();
         // SAFETY: the object's box belongs to this entry, whose pointer to it is overwritten below.
         let object = old.encoding().is_object().then(|| unsafe { Box::from_raw(old.object_ptr()) });
@@ -654,7 +659,7 @@ impl<'a> EntryMut<'a> {
             unsafe { string.free() };
         }
         let kind = type_ as u8 | (value.encoding() as u8) << 4;
-        let (tail_len, flags) = value.tail(key_len);
+        let (tail_len, flags) = value.tail(at);
         let new_used = at + tail_len;
         if good_size(new_used) != good_size(used) {
             let entry = allocate(new_used);
@@ -724,6 +729,19 @@ impl<'a> EntryMut<'a> {
         let long = reference.flags() & LONG_VALUE != 0;
         let len = if long { reference.word(at) as usize } else { usize::from(reference.byte(at)) };
         InlineRegion { slot: self.slot, len_at: at, long, len }
+    }
+
+    /// Makes a long inline string external, if the entry has outgrown the string's size class.
+    fn move_out_if_smaller(&mut self) {
+        let (entry, at) = (self.read(), self.read().parts().value_at);
+        if entry.encoding() != Encoding::Inline || !is_smaller_as_external(at, entry.inline_at(at).len()) {
+            return;
+        }
+        let string = External::copy_of(entry.inline_at(at));
+        self.splice_raw(at + 4, string.len, 8);
+        self.set_flag(EXTERNAL, true);
+        // SAFETY: the gap of eight bytes follows the length field.
+        unsafe { self.slot.as_ptr().add(at + 4).cast::<NonNull<u8>>().write_unaligned(string.at) };
     }
 
     /// Moves this entry's external string into the entry's allocation.
@@ -904,6 +922,8 @@ mod tests {
             let (mut entry, created) = alloc::measure(|| {
                 let value = NewValue::Bytes(Encoding::Inline, &value);
                 let mut entry = Owned(create(b"session:12345678", value, Type::String, None, 0));
+                let read = entry.edit().into_ref();
+                assert!(read.allocated_bytes() <= good_size(read.used()), "a string of {len} is smaller inline");
                 entry.edit().set_expire(Some(1));
                 entry
             });
@@ -925,7 +945,7 @@ mod tests {
                 for _ in 0..if cfg!(miri) { 20 } else { 100 } {
                     match rng.below(6) {
                         0 | 1 => {
-                            let len = [5, 255, 512, 700, 1000, 1024, 2040, 4095][rng.below(8) as usize];
+                            let len = [5, 255, 512, 700, 995, 1024, 2040, 4095][rng.below(8) as usize];
                             model = (0..len).map(|_| rng.next_u64() as u8).collect();
                             entry.edit().set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
                         }
@@ -947,7 +967,7 @@ mod tests {
                         }
                     }
                     let original = entry.edit().into_ref();
-                    externals += usize::from(original.external().is_some());
+                    externals += usize::from(original.is_external());
                     let mut copies = crate::storage::EntryCopies::default();
                     copies.push(original);
                     assert_eq!(copies.bytes(), original.used());

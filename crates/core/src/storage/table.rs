@@ -154,13 +154,16 @@ impl Table {
         if matches == 0 { None } else { bucket.slots[(matches.trailing_zeros() / 8) as usize] }
     }
 
-    /// Prefetches the object of this hash's entry after `prefetch_entry`, and returns it without reading it.
+    /// Prefetches the object or external string of this hash's entry after `prefetch_entry`. Returns the object without
+    /// reading it.
     #[inline]
     pub fn prefetch_object(&self, hash: u64) -> Option<&Object> {
         // SAFETY: the table owns its entries, and is borrowed for as long as the result.
-        let Value::Object(object) = unsafe { EntryRef::from_raw(self.likely_entry(hash)?) }.value() else {
-            return None;
-        };
+        let entry = unsafe { EntryRef::from_raw(self.likely_entry(hash)?) };
+        if entry.is_external() {
+            entry.prefetch_bytes(192);
+        }
+        let Value::Object(object) = entry.value() else { return None };
         prefetch(std::ptr::from_ref(object).cast());
         Some(object)
     }
