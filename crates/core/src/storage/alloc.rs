@@ -387,7 +387,7 @@ pub(super) unsafe fn runs_of<const N: usize>(addresses: &[usize; N]) -> [Run; N]
     runs
 }
 
-/// Without jemalloc nothing is known.
+/// Without jemalloc there are no statistics of runs, so every field is zero.
 ///
 /// # Safety
 /// There are no requirements.

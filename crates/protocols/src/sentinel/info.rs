@@ -32,7 +32,7 @@ pub(super) struct ServerInfo {
     pub(super) master_link_down_seconds: u64,
     /// Has this replica not completed a sync since it was started or demoted?
     pub(super) was_never_linked: bool,
-    /// Does this replica keep its data because its master restarted without any?
+    /// Does this replica refuse a full sync, to keep its data, because its master restarted empty?
     pub(super) is_sync_refused: bool,
     pub(super) replid: String,
     pub(super) has_keys: bool,

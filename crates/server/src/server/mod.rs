@@ -1,6 +1,6 @@
-//! The server's state: the state of each subsystem, the clients, and the contexts that handlers see. Deliberately
-//! absent: logic beyond bookkeeping, which is in `service`, `dispatch` and `commands`. Called by `service`, `dispatch`,
-//! `commands`, `node`.
+//! The server's state: the state of each subsystem, the clients, and the contexts that handlers see. Apart from
+//! the proxy's state machine, logic beyond bookkeeping is in `service`, `dispatch` and `commands`. Called by those
+//! modules and by `node`.
 
 mod absent;
 pub mod apply;

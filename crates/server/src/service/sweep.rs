@@ -100,7 +100,7 @@ impl Sweep {
         })
     }
 
-    /// A sweep of some slots.
+    /// Creates this shard's sweep of the slots that `request` lists.
     pub(super) fn of_shard(keyspace: &Keyspace, request: &SweepRequest) -> Result<Sweep, CommandError> {
         Ok(Sweep {
             slots: Some(slot_set(&request.slots)),

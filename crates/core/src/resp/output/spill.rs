@@ -131,8 +131,8 @@ impl Spill {
     }
 }
 
-/// If `out` is large, spills as many of its bytes as the process's memory usage exceeds the threshold. Call it between
-/// commands.
+/// If the process's memory usage exceeds the spill threshold and `out` is large, frees the excess by spilling bytes of
+/// `out`. Call it between commands.
 #[cold]
 pub fn spill_excess(out: &mut Output) {
     if out.owned >= SPILLED_OUTPUT_MIN

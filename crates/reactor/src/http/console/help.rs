@@ -58,7 +58,7 @@ const DESTRUCTIVE: &[&str] = &[
     "arring",
 ];
 
-/// Commands whose evident purpose is to overwrite a value.
+/// Commands whose purpose is to set a value. The console asks for no confirmation merely because they can overwrite one.
 const ASSIGNMENTS: &[&str] = &["set", "setex", "psetex", "setnx", "mset", "msetex", "msetnx", "cache.set"];
 
 #[derive(Serialize)]
