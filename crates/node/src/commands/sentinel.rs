@@ -65,7 +65,7 @@ const SENTINEL: Command = Command {
         },
         subcommand(
             "ckquorum",
-            "Checks whether enough sentinels are reachable to authorise a failover.",
+            "Checks whether enough sentinels are reachable to authorize a failover.",
             MASTER,
             ckquorum,
         ),
@@ -435,7 +435,7 @@ fn sentinel_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &[
             ("CONFIG GET <param> [<param> ...]", &["Reports global settings of this sentinel."]),
             ("CONFIG SET <param> <value> [<param> <value> ...]", &["Changes global settings of this sentinel."]),
-            ("CKQUORUM <master-name>", &["Checks whether enough sentinels are reachable to authorise a failover."]),
+            ("CKQUORUM <master-name>", &["Checks whether enough sentinels are reachable to authorize a failover."]),
             ("DEBUG [<param> <value> ...]", &["Shows or sets internal periods and timeouts, in milliseconds."]),
             (
                 "FAILOVER <master-name> [COORDINATED]",

@@ -126,7 +126,7 @@ const FUNCTION_DUMP: Command = Command {
         name: "dump",
         arity: Arity::Exactly(2),
         complexity: "O(N) where N is the number of functions",
-        summary: "Serialises all libraries.",
+        summary: "Serializes all libraries.",
         flags: Flags::NOSCRIPT,
         ..SUBCOMMAND
     },
@@ -188,9 +188,9 @@ fn function_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("DELETE <LIBRARY NAME>", &["Deletes a library and its functions."]),
             ("LIST [LIBRARYNAME PATTERN] [WITHCODE]", &["Lists libraries with their functions."]),
             ("STATS", &["Reports the running function and the numbers of libraries and functions."]),
-            ("KILL", &["Aborts the running function."]),
+            ("KILL", &["Aborts the running function, unless it has written."]),
             ("FLUSH [ASYNC|SYNC]", &["Deletes all libraries."]),
-            ("DUMP", &["Serialises all libraries for FUNCTION RESTORE."]),
+            ("DUMP", &["Serializes all libraries for FUNCTION RESTORE."]),
             (
                 "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
                 &["Loads a dump. FLUSH deletes all libraries first. On a conflict, APPEND fails; REPLACE overwrites."],
@@ -205,7 +205,7 @@ const FUNCTION_KILL: Command = Command {
         name: "kill",
         arity: Arity::Exactly(2),
         complexity: "O(1)",
-        summary: "Aborts the running function.",
+        summary: "Aborts the running function, unless it has written.",
         flags: Flags::ALLOW_BUSY.or(Flags::NOSCRIPT),
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..SUBCOMMAND
@@ -309,7 +309,7 @@ const FUNCTION_RESTORE: Command = Command {
         name: "restore",
         arity: Arity::AtLeast(3),
         complexity: "O(N) where N is the number of functions in the payload",
-        summary: "Loads libraries serialised by FUNCTION DUMP.",
+        summary: "Loads libraries serialized by FUNCTION DUMP.",
         flags: Flags::DENYOOM.or(Flags::NOSCRIPT).or(Flags::WRITE),
         arguments: &[
             string("serialized-value"),

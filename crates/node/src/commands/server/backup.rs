@@ -92,7 +92,7 @@ fn backup_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("ABORT", &["Aborts the backup in progress."]),
             ("CLEANUP", &["Removes all files from the backup directory (backupdirname)."]),
             ("LIST", &["Lists the files of the current backup."]),
-            ("SEAL", &["Finalises the backup, including all writes up to this point."]),
+            ("SEAL", &["Finalizes the backup, including all writes up to this point."]),
             ("START", &["Starts a backup in the backup directory (backupdirname)."]),
             ("STATUS", &["Reports the state of the backup."]),
         ],
@@ -129,7 +129,7 @@ const BACKUP_SEAL: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Finalises the backup, including all writes up to this point.",
+        summary: "Finalizes the backup, including all writes up to this point.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         ..INFO
     },

@@ -238,7 +238,7 @@ fn write_help(cx: &mut ServerContext<'_>) {
             ("LISTPACK <key>", &["Logs the size of a listpack-encoded value."]),
             ("LOADAOF", &["Flushes the dataset and loads the append-only file."]),
             ("LOG <line>", &["Writes a line to the log."]),
-            ("OBJECT <key>", &["Reports the encoding, serialised length and idle time of a key's value."]),
+            ("OBJECT <key>", &["Reports the encoding, serialized length and idle time of a key's value."]),
             ("OOM", &["Crashes the server with a failed allocation."]),
             ("PANIC", &["Crashes the server with a panic."]),
             (

@@ -123,7 +123,7 @@ const MONITOR: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Streams every executed command to this connection.",
+        summary: "Streams executed commands, except administrative ones.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         ..INFO
     },
