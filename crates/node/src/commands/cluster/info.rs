@@ -39,7 +39,13 @@ fn help(cx: &mut ServerContext<'_>) -> CommandResult {
                 "DELSLOTSRANGE <first slot> <last slot> [...]",
                 &["Marks ranges of slots as unassigned in this node's slot map."],
             ),
-            ("FAILOVER [FORCE|TAKEOVER]", &["Starts a manual failover that promotes this replica."]),
+            (
+                "FAILOVER [FORCE|TAKEOVER]",
+                &[
+                    "Promotes this replica. FORCE does not wait for the master, and TAKEOVER also skips the election.",
+                    "Both options can lose writes.",
+                ],
+            ),
             ("FLUSHSLOT <slot> [ASYNC|SYNC]", &["Deletes the keys in a slot."]),
             ("FLUSHSLOTS", &["Unassigns all slots that this node owns."]),
             ("FORGET <node-id>", &["Removes a node from this node's view of the cluster."]),
@@ -76,7 +82,7 @@ fn help(cx: &mut ServerContext<'_>) -> CommandResult {
             ),
             (
                 "RESET [HARD|SOFT]",
-                &["Clears this node's cluster state. HARD also generates a new node ID (default: SOFT)."],
+                &["Clears this node's cluster state. Unlike SOFT, the default, HARD also generates a new node ID."],
             ),
             ("SAVECONFIG", &["Writes this node's cluster state to the cluster configuration file."]),
             ("SET-CONFIG-EPOCH <epoch>", &["Assigns the initial config epoch of a new node."]),

@@ -186,7 +186,7 @@ fn function_help(cx: &mut ServerContext<'_>) -> CommandResult {
                 &["Loads a library from its source code. REPLACE overwrites a library of the same name."],
             ),
             ("DELETE <LIBRARY NAME>", &["Deletes a library and its functions."]),
-            ("LIST [LIBRARYNAME PATTERN] [WITHCODE]", &["Lists libraries with their functions."]),
+            ("LIST [LIBRARYNAME <pattern>] [WITHCODE]", &["Lists libraries with their functions."]),
             ("STATS", &["Reports the running function and the numbers of libraries and functions."]),
             ("KILL", &["Aborts the running function, unless it has written."]),
             ("FLUSH [ASYNC|SYNC]", &["Deletes all libraries."]),

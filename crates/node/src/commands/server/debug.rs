@@ -252,6 +252,7 @@ fn write_help(cx: &mut ServerContext<'_>) {
                 "QUICKLIST-PACKED-THRESHOLD <size>",
                 &["Sets the size at which a list element is stored in its own node (0: the default)."],
             ),
+            ("RELOAD [NOSAVE] [NOFLUSH] [MERGE]", &["Saves the RDB file, flushes the dataset and loads the file."]),
             (
                 "REPLICATE <command> [<arg> ...]",
                 &["Propagates a command to replicas and the append-only file, without executing it."],

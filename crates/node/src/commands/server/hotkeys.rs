@@ -318,6 +318,7 @@ fn show_help(cx: &mut ServerContext<'_>) -> CommandResult {
                 "START METRICS <count> [CPU] [NET] [COUNT <k>] [DURATION <seconds>] [SAMPLE <ratio>] [SLOTS <count> <slot> ...]",
                 &[
                     "Starts tracking the top <k> keys (default: 10) by CPU time (CPU) or network traffic (NET).",
+                    "METRICS <count> is the number of these metrics that follow: 1 or 2.",
                     "Samples one in <ratio> requests (default: 1). SLOTS requires cluster mode.",
                 ],
             ),

@@ -36,7 +36,7 @@ const LATENCY_DOCTOR: Command = Command {
         since: "2.8.13",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Analyses the recorded latency spikes and suggests remedies.",
+        summary: "Analyzes the recorded latency spikes and suggests remedies.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
         ..INFO
@@ -171,7 +171,7 @@ fn latency_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "LATENCY",
         &[
-            ("DOCTOR", &["Analyses the recorded latency spikes and suggests remedies."]),
+            ("DOCTOR", &["Analyzes the recorded latency spikes and suggests remedies."]),
             ("GRAPH <event>", &["Draws the latency spikes of an event as an ASCII chart."]),
             (
                 "HISTOGRAM [<command> ...]",

@@ -291,12 +291,12 @@ fn xgroup_help(cx: &mut DataContext<'_>) -> CommandResult {
         "XGROUP",
         &[
             (
-                "CREATE <key> <groupname> <id|$> [option]",
+                "CREATE <key> <groupname> <id|$> [<option> ...]",
                 &[
                     "Creates a consumer group with the given last delivered ID. Options:",
                     "* MKSTREAM",
                     "  Creates an empty stream if the key does not exist.",
-                    "* ENTRIESREAD entries_read",
+                    "* ENTRIESREAD <count>",
                     "  Sets the number of entries that the group has read.",
                 ],
             ),
@@ -307,7 +307,7 @@ fn xgroup_help(cx: &mut DataContext<'_>) -> CommandResult {
             ),
             ("DESTROY <key> <groupname>", &["Removes a consumer group."]),
             (
-                "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
+                "SETID <key> <groupname> <id|$> [ENTRIESREAD <count>]",
                 &["Sets the last delivered ID of a consumer group, and optionally its count of entries read."],
             ),
         ],

@@ -286,7 +286,7 @@ fn xinfo_help(cx: &mut DataContext<'_>) -> CommandResult {
             ("CONSUMERS <key> <groupname>", &["Describes the consumers of a consumer group."]),
             ("GROUPS <key>", &["Describes the consumer groups of a stream."]),
             (
-                "STREAM <key> [FULL [COUNT <count>]",
+                "STREAM <key> [FULL [COUNT <count>]]",
                 &["Describes a stream. FULL includes its entries, consumer groups and consumers."],
             ),
         ],
