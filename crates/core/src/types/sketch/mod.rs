@@ -33,7 +33,7 @@ pub trait Sketch: Clone + Send + Sync + 'static {
     fn save(self, out: &mut dyn FieldWriter);
 
     /// Serializes the value as RedisBloom would.
-    fn save_for_redisbloom(self, out: &mut dyn FieldWriter) {
+    fn save_settled(self, out: &mut dyn FieldWriter) {
         self.save(out);
     }
 
@@ -172,7 +172,7 @@ impl<T: Sketch> ModuleValue for Shared<T> {
     }
 
     fn save(&self, out: &mut dyn FieldWriter) {
-        T::clone(self).save_for_redisbloom(out);
+        T::clone(self).save_settled(out);
     }
 
     fn save_snapshot(self: Box<Self>, out: &mut dyn FieldWriter, fidelity: Fidelity) {
@@ -180,7 +180,7 @@ impl<T: Sketch> ModuleValue for Shared<T> {
         drop(self);
         match fidelity {
             Fidelity::Exact => value.save(out),
-            Fidelity::Settled => value.save_for_redisbloom(out),
+            Fidelity::Settled => value.save_settled(out),
         }
     }
 }

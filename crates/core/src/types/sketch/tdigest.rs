@@ -400,7 +400,7 @@ impl Sketch for TDigest {
     }
 
     /// Merges the nodes first. RedisBloom would answer queries from unmerged nodes less accurately.
-    fn save_for_redisbloom(self, out: &mut dyn FieldWriter) {
+    fn save_settled(self, out: &mut dyn FieldWriter) {
         let is_merge = self.nodes.len() > self.merged_nodes;
         self.write(out, self.centroids(), self.merges.saturating_add(is_merge.into()));
     }
