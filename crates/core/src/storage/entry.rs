@@ -12,7 +12,7 @@
 //! An allocation's size is always the size of its content rounded up to a size class, so it need not be stored.
 //!
 //! Size classes are up to 25 % apart, so the key can push a string of 1,000 bytes from 1,024 to 1,280. The bytes of such
-//! an *external* string have their own allocation, and a pointer follows its length field. Other files need not know:
+//! an *external* string have their own allocation, and a pointer follows its length field. Readers see no difference:
 //! the encoding is still `Inline`, and the value is still `Value::Bytes`.
 
 use std::alloc::Layout;

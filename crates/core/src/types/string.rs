@@ -1,4 +1,4 @@
-//! Strings: integers, short strings inline in the entry, long ones in a shared allocation.
+//! Strings: integers, short strings that their entry owns, long ones in a shared allocation.
 
 use std::borrow::Cow;
 
