@@ -89,6 +89,24 @@ fn record_config(recorder: &mut Recorder) {
 }
 
 #[test]
+fn adaptive_eviction_and_its_settings_survive_a_restart() {
+    fixture::copies("eviction", record_eviction).for_each(|mut lab| fixture::start_and_verify(&mut lab));
+}
+
+/// The classes of the keys are in an RDB file, and the policy is in a rewritten configuration.
+fn record_eviction(recorder: &mut Recorder) {
+    create(&mut recorder.lab, 0, &recorder.program, "cache-stats-prefixes shop:");
+    let script = "
+        CONFIG SET maxmemory-policy allkeys-adaptive; CONFIG REWRITE; MSET used 1 unused 2; GET used; GET used
+        ? CONFIG GET maxmemory-policy
+        ? CONFIG GET cache-stats-prefixes
+        ? OBJECT FREQ used
+        ? OBJECT FREQ unused";
+    recorder.run(0, &format!("{script}\n{DIGEST}"));
+    recorder.lab.stop(0, Signal::TERM);
+}
+
+#[test]
 fn stored_replication_offsets_allow_a_partial_resync() {
     for mut lab in fixture::copies("replication", record_replication) {
         fixture::start_and_verify(&mut lab);
