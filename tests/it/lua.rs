@@ -1,4 +1,4 @@
-//! The patches in crates/lua/c-sources/lua_patches.rs. Most tests use a bare Lua state, because the sandbox would mask
+//! The patches in crates/native/lua/patches.rs. Most tests use a bare Lua state, because the sandbox would mask
 //! the bugs.
 
 use mlua::Lua;

@@ -254,12 +254,12 @@ fn cargo_install_finds_one_package_with_programs() {
 /// `scripts/check-install` also builds the crate, which takes minutes.
 #[test]
 fn the_crate_contains_what_the_build_script_reads() {
-    let arguments = ["package", "--package", "russet-lua", "--list", "--allow-dirty", "--frozen"];
+    let arguments = ["package", "--package", "russet-native", "--list", "--allow-dirty", "--frozen"];
     let output = Command::new(env!("CARGO")).current_dir(ROOT).args(arguments).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let listed = String::from_utf8(output.stdout).expect("UTF-8");
-    for file in std::fs::read_dir(Path::new(ROOT).join("crates/lua/c-sources")).expect("a directory") {
-        let path = format!("c-sources/{}", file.expect("a file").file_name().display());
+    for file in std::fs::read_dir(Path::new(ROOT).join("crates/native/lua")).expect("a directory") {
+        let path = format!("lua/{}", file.expect("a file").file_name().display());
         assert!(listed.lines().any(|line| line == path), "{path} is not packaged");
     }
 }

@@ -31,6 +31,7 @@ pub(super) mod ffi {
         align.trailing_zeros() as c_int
     }
 
+    #[link(name = "jemalloc_pic", kind = "static")]
     unsafe extern "C" {
         #[link_name = "_rjem_malloc"]
         pub fn malloc(size: size_t) -> *mut c_void;

@@ -1,6 +1,6 @@
 //! Replacements for C library functions. Lua compares strings by `strcoll` and parses numbers by `strtod` within one VM
 //! instruction, however long the strings are. These versions can yield, and otherwise behave as libc's do in the "C"
-//! locale. Only Lua calls them (c-sources/lua_overrides.h).
+//! locale. Only Lua calls them (crates/native/lua/lua_overrides.h).
 //!
 //! They are called in the middle of an instruction: only Lua's hook may be touched before they return.
 

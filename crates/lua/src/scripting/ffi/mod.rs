@@ -11,4 +11,9 @@ pub mod lua_lists;
 pub mod lua_msgpack;
 pub mod lua_tables;
 pub mod machine;
-mod released;
+pub(crate) mod released;
+
+// Compiled by russet-native. The whole archive is linked because mlua, which calls it, follows this crate on the
+// linker's command line.
+#[link(name = "russet_lua", kind = "static", modifiers = "+whole-archive,-bundle")]
+unsafe extern "C" {}

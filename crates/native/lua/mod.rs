@@ -1,28 +1,47 @@
-//! Patches and compiles Lua. The sources are those of `lua-src`, whose own build cannot apply patches; the build script
-//! of `russet-core` locates them. See docs/design/packages.md.
+//! Patches and compiles Lua. The sources are those of `lua-src`, whose own build cannot apply patches.
 
-#[path = "c-sources/lua_patches.rs"]
-mod lua_patches;
+mod patches;
 
 use std::env;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-fn main() {
-    for path in ["build.rs", "c-sources"] {
-        println!("cargo::rerun-if-changed={path}");
-    }
-    // Clippy compiles its own copy of this script, and links nothing.
-    if cfg!(clippy) {
-        return;
-    }
-    for name in ["CC", "CFLAGS"] {
-        println!("cargo::rerun-if-env-changed={name}");
-    }
-    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
-    let sources = env::var_os("DEP_RUSSET_JEMALLOC_LUA_SOURCES").expect("russet-core reports the sources of Lua");
+/// Returns the directory of the library `russet_lua`.
+pub(crate) fn build(sources: &Path, out: &Path) -> PathBuf {
     let patched = out.join("lua");
-    patch_lua(Path::new(&sources), &patched);
-    compile_lua(&patched, &out);
+    patch_lua(sources, &patched);
+    compile_lua(&patched, out);
+    out.to_owned()
+}
+
+/// The directory of Lua's sources. Neither Cargo nor `lua-src` reports it, so this runs the crate's build, unoptimized,
+/// and reads the path from a dependency file that the compiler writes.
+pub(crate) fn locate(scratch: &Path) -> PathBuf {
+    let _ = std::fs::remove_dir_all(scratch);
+    let user_flags = env::var_os("CFLAGS");
+    let mut flags = user_flags.clone().unwrap_or_default();
+    flags.push(" -O0 -g0 -MMD");
+    set_cflags(Some(flags));
+    let probe = lua_src::Build::new().out_dir(scratch).debug(false).build(lua_src::Lua51);
+    set_cflags(user_flags);
+
+    let files = std::fs::read_dir(probe.lib_dir()).expect("the output of lua-src");
+    let mut paths = files.map(|file| file.expect("a file").path());
+    let rule = paths.find(|path| path.extension() == Some("d".as_ref())).expect("the C compiler supports -MMD");
+    // The file holds a Make rule, `object: source headers`, with Make's escapes.
+    let rule = std::fs::read_to_string(rule).expect("a dependency file").replace("\\ ", "\0");
+    let source = rule.split_ascii_whitespace().find(|word| word.ends_with(".c")).expect("a source file in the rule");
+    PathBuf::from(source.replace('\0', " ").replace("\\#", "#").replace("$$", "$")).with_file_name("")
+}
+
+fn set_cflags(flags: Option<OsString>) {
+    // SAFETY: no other thread is running.
+    unsafe {
+        match flags {
+            Some(flags) => env::set_var("CFLAGS", flags),
+            None => env::remove_var("CFLAGS"),
+        }
+    }
 }
 
 /// Copies Lua's sources to the directory `patched` and applies the patches there.
@@ -34,7 +53,7 @@ fn patch_lua(sources: &Path, patched: &Path) {
         let content = std::fs::read(file.path()).expect("a source file of Lua");
         std::fs::write(patched.join(file.file_name()), content).expect("a copy");
     }
-    for patch in lua_patches::PATCHES {
+    for patch in patches::PATCHES {
         let path = patched.join(patch.file);
         let text = std::fs::read_to_string(&path).expect("the file to patch");
         assert_eq!(text.matches(patch.old).count(), patch.count, "occurrences of {:?} in {}", patch.old, patch.file);
@@ -56,7 +75,7 @@ fn compile_lua(sources: &Path, out: &Path) {
     build
         .file(unit)
         .include(sources)
-        .include("c-sources")
+        .include("lua")
         .define("luaall_c", None)
         .define("LUA_USE_POSIX", None)
         .flag("-fvisibility=hidden");
@@ -65,6 +84,4 @@ fn compile_lua(sources: &Path, out: &Path) {
     // `unpack` checks for signed overflow after the fact, which the optimizer could otherwise remove. Test builds use
     // the same flags as releases.
     build.flag("-fwrapv").opt_level(3).warnings(false).cargo_metadata(false).compile("russet_lua");
-    println!("cargo::rustc-link-search=native={}", out.display());
-    println!("cargo::rustc-link-lib=static:+whole-archive=russet_lua");
 }

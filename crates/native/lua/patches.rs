@@ -1,4 +1,4 @@
-//! Russet's changes to Lua 5.1.5. build.rs applies them to a copy of the sources; tests/it/lua.rs tests the result.
+//! Russet's changes to Lua 5.1.5. mod.rs applies them to a copy of the sources; tests/it/lua.rs tests the result.
 
 /// Replaces text in a source file. The build fails unless `old` occurs exactly `count` times.
 pub struct Patch {

@@ -1,0 +1,8 @@
+//! The build script of this crate compiles the static libraries `jemalloc_pic` and `russet_lua`. The crates that call
+//! them link them: `russet-core` and `russet-lua`.
+//!
+//! Cargo runs a build script again for each set of profile settings. In a crate of their own, the libraries are
+//! compiled once for the tests and the quick start.
+//!
+//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+#![forbid(unsafe_code)]
