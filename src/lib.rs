@@ -3,19 +3,17 @@
 //! This crate contains only the command line (`cli`), and re-exports the modules of the crates in `crates/`. `main`,
 //! the integration tests, the benchmarks and the fuzz targets call it.
 //!
-//! Every public path is a promise to users, which `scripts/check-api` enforces. A module that is not named here, such
-//! as a crate's `internal`, is not part of the public API.
+//! The library is the paths under `russet::`. Each is a promise to users, which `scripts/check-api` enforces. A module
+//! that is not named here, such as a crate's `internal` or `prelude`, is not part of the library.
 #![forbid(unsafe_code)]
 
 pub mod cli;
 mod released;
 
-pub use released::{dispatch, keyspace, reactor, replication, server, storage};
+pub use released::{dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage};
 pub use russet_core::{base, config, resp, spec, types};
-pub use russet_data::persistence;
-pub use russet_lua::scripting;
 pub use russet_node::{commands, node};
 pub use russet_protocols::{cluster, sentinel};
 use russet_reactor::admin;
 pub use russet_search::search;
-pub use russet_server::{acl, pubsub, service, tracking};
+pub use russet_server::{acl, pubsub, tracking};

@@ -1,4 +1,5 @@
-//! Facades that re-export a module and also keep the submodule paths of earlier releases valid.
+//! Facades that re-export a module of the crates, and add the paths of earlier releases. An item that a facade names
+//! takes precedence over the module's own item of that name.
 
 /// See [`russet_server::dispatch`].
 pub mod dispatch {
@@ -14,7 +15,16 @@ pub mod dispatch {
             tasks as import_tasks,
         },
         service::{cluster, load as loading, sentinel},
+        service::{replication::master as replicating, replication::replica as following, shutdown as ending},
     };
+
+    /// See [`russet_server::dispatch::script`].
+    pub mod script {
+        pub use russet_server::dispatch::script::*;
+
+        #[doc(hidden)]
+        pub use self::resume as go_on;
+    }
 
     #[doc(hidden)]
     pub mod appending {
@@ -32,7 +42,6 @@ pub mod dispatch {
     pub mod saving {
         pub use crate::service::shutdown::prepare as prepare_shutdown;
         pub use crate::service::snapshot::*;
-        pub use crate::service::snapshot_queue::{save_now, settle};
     }
 }
 
@@ -41,7 +50,36 @@ pub mod keyspace {
     pub use russet_data::keyspace::*;
 
     #[doc(hidden)]
-    pub use crate::keyspace::{s3fifo as queues, snapshot as cut};
+    pub use self::{
+        s3fifo as queues, snapshot as cut,
+        snapshot::{CutPiece, CutSize, CutStep},
+    };
+
+    /// See [`russet_data::keyspace::snapshot`].
+    pub mod snapshot {
+        pub use russet_data::keyspace::snapshot::*;
+
+        #[doc(hidden)]
+        pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
+    }
+}
+
+/// See [`russet_data::persistence`].
+pub mod persistence {
+    pub use russet_data::persistence::*;
+
+    /// See [`russet_data::persistence::rdb`].
+    pub mod rdb {
+        pub use russet_data::persistence::rdb::*;
+
+        /// See [`russet_data::persistence::rdb::build`].
+        pub mod build {
+            pub use russet_data::persistence::rdb::build::*;
+
+            #[doc(hidden)]
+            pub use {russet_core::base::texts::Texts as Elements, russet_data::released::vectors_entry};
+        }
+    }
 }
 
 /// See [`russet_reactor::reactor`].
@@ -57,7 +95,25 @@ pub mod replication {
     pub use russet_protocols::replication::*;
 
     #[doc(hidden)]
-    pub use crate::replication::{master_link as master, retention as places};
+    pub use crate::replication::{master_link as master, retention as places, sync_replication as quorum};
+}
+
+/// See [`russet_lua::scripting`].
+pub mod scripting {
+    pub use russet_lua::scripting::*;
+
+    /// See [`russet_lua::scripting::ffi`].
+    pub mod ffi {
+        pub use russet_lua::scripting::ffi::*;
+
+        /// See [`russet_lua::scripting::ffi::lua_tables`].
+        pub mod lua_tables {
+            pub use russet_lua::scripting::ffi::lua_tables::*;
+
+            #[doc(hidden)]
+            pub use russet_lua::released::{lists, moving};
+        }
+    }
 }
 
 /// See [`russet_server::server`].
@@ -71,6 +127,23 @@ pub mod server {
         server::{migrate as migration, slot_migration as slot_moves, workers as long_work},
     };
 
+    /// See [`russet_server::server::client`].
+    pub mod client {
+        pub use russet_server::server::client::*;
+
+        /// See [`russet_server::server::client::wake`].
+        pub mod wake {
+            pub use russet_server::server::client::wake::*;
+
+            #[doc(hidden)]
+            pub use self::{
+                offload as work_long, refuse_aof_waiter as refuse_carried_out,
+                refuse_aof_waiters as refuse_all_carried_out, resume_paused as let_go_on,
+                wake_aof_waiters as wake_carried_out,
+            };
+        }
+    }
+
     /// See [`russet_server::server::slot_migration`].
     pub mod slot_migration {
         pub use russet_server::server::slot_migration::*;
@@ -83,6 +156,69 @@ pub mod server {
     pub mod messages {
         pub use crate::base::quote::quoted;
         pub use crate::server::client::messages::*;
+    }
+}
+
+/// See [`russet_server::service`].
+pub mod service {
+    pub use russet_server::service::*;
+
+    /// See [`russet_server::service::cluster`].
+    pub mod cluster {
+        pub use russet_server::service::cluster::*;
+
+        /// See [`russet_server::service::cluster::setslot`].
+        pub mod setslot {
+            pub use russet_server::service::cluster::setslot::*;
+
+            #[doc(hidden)]
+            pub use self::apply as carry_out;
+        }
+    }
+
+    /// See [`russet_server::service::replication`].
+    pub mod replication {
+        pub use russet_server::service::replication::*;
+
+        /// See [`russet_server::service::replication::failover`].
+        pub mod failover {
+            pub use russet_server::service::replication::failover::*;
+
+            #[doc(hidden)]
+            pub use self::resume as go_on;
+        }
+    }
+
+    /// See [`russet_server::service::search`].
+    pub mod search {
+        pub use russet_server::service::search::*;
+
+        #[doc(hidden)]
+        pub use super::cache_purge;
+    }
+
+    /// See [`russet_server::service::sentinel`].
+    pub mod sentinel {
+        pub use russet_server::service::sentinel::*;
+
+        #[doc(hidden)]
+        pub use self::apply_outputs as carry_out;
+    }
+
+    /// See [`russet_server::service::shutdown`].
+    pub mod shutdown {
+        pub use russet_server::service::shutdown::*;
+
+        #[doc(hidden)]
+        pub use {self::resume as go_on, russet_server::released::prepare_shutdown as prepare};
+    }
+
+    /// See [`russet_server::service::snapshot`].
+    pub mod snapshot {
+        pub use russet_server::service::snapshot::*;
+
+        #[doc(hidden)]
+        pub use super::snapshot_queue::{save_now, settle};
     }
 }
 

@@ -2,14 +2,17 @@
 //!
 //! It has no sockets, files, threads or clocks; a `Host` provides them. `russet-reactor` drives a node in production,
 //! and the integration tests drive it directly, so this crate has no unit tests.
+//!
+//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
 #![forbid(unsafe_code)]
 
 pub mod commands;
 pub mod node;
+mod released;
 
 use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};
 use russet_lua::scripting;
 use russet_protocols::{cluster, replication, sentinel};
 use russet_search::search;
-use russet_server::{acl, dispatch, pubsub, server, service, time_share, tracking};
+use russet_server::{acl, dispatch, prelude, pubsub, server, service, time_share, tracking};

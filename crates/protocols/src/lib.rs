@@ -2,10 +2,12 @@
 //!
 //! They open no sockets, read no clocks and do not access the keyspace. `russet-server` and `russet-node` pass them
 //! bytes and times and apply their outputs; the simulator runs them on a virtual network.
+//!
+//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
 #![forbid(unsafe_code)]
 
 pub mod cluster;
-pub mod internal;
+pub mod prelude;
 pub mod replication;
 pub mod sentinel;
 

@@ -3,6 +3,8 @@
 //!
 //! It implements no commands or replication protocols, and does not parse the command line. The `russet` program calls
 //! it.
+//!
+//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
@@ -14,4 +16,4 @@ use russet_core::{base, config, resp, spec, storage};
 use russet_data::keyspace;
 use russet_node::{commands, node};
 use russet_protocols::{cluster, replication};
-use russet_server::{acl, dispatch, server, service, time_share};
+use russet_server::{acl, dispatch, prelude, server, service, time_share};

@@ -1,30 +1,10 @@
 //! Operations that Russet's other crates need. They are not part of the public API of the `russet` library.
 
-use crate::server::{Client, ClientFlags, ClientIndex, Clients, Server};
+use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
 pub use crate::server::client::flags::{TRUSTED_LINK, WRITE_WAITS};
 pub use crate::service::progress::log_progress;
-
-/// See `Client::awaits_exit`.
-pub fn awaits_exit(client: &Client) -> bool {
-    client.awaits_exit()
-}
-
-/// See `Clients::resume_output`.
-pub fn resume_output(clients: &mut Clients, index: ClientIndex) {
-    clients.resume_output(index);
-}
-
-/// Allows a connection's output to spill unsent replies to the files of `Memory::spill`.
-pub fn allow_spill(memory: &crate::server::memory::Memory, out: &mut crate::resp::Output) {
-    memory.spill.attach(out);
-}
-
-/// See `Users::has_timeouts`.
-pub fn has_client_timeouts(server: &Server) -> bool {
-    server.overload.users.has_timeouts(server.now.mono)
-}
 
 /// Whether the client's connection must be closed with a TCP reset, to free its socket buffers (see `Memory::resets`).
 pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::ClientId) -> bool {

@@ -3,13 +3,16 @@
 //!
 //! It contains no command handlers, which it receives as a table, and performs no I/O. `russet-node` and
 //! `russet-reactor` call it.
+//!
+//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
 #![forbid(unsafe_code)]
 
 pub mod acl;
 pub mod dispatch;
 pub mod internal;
+pub mod prelude;
 pub mod pubsub;
-mod released;
+pub mod released;
 pub mod server;
 pub mod service;
 pub mod time_share;

@@ -38,11 +38,6 @@ impl Object {
         }
     }
 
-    #[doc(hidden)]
-    pub fn clone_for_cut(&self) -> Object {
-        self.clone_for_snapshot()
-    }
-
     /// Defragments at most a few tens of KiB of the value's nodes, and returns the next cursor; none at the end. Nodes
     /// shared with a snapshot or a reply are not moved.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {

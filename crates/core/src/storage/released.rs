@@ -1,4 +1,4 @@
-//! Compatibility shims for the API of earlier releases.
+//! Items that exist only for programs written against earlier releases.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
@@ -17,6 +17,10 @@ impl Object {
     pub fn Vectors(set: Box<VectorSet>) -> Object {
         Object::Module(set)
     }
+
+    pub fn clone_for_cut(&self) -> Object {
+        self.clone_for_snapshot()
+    }
 }
 
 // These are implemented explicitly, because the compiler cannot derive them for a type that contains `dyn ModuleValue`.
@@ -25,6 +29,14 @@ impl RefUnwindSafe for Object {}
 
 #[doc(hidden)]
 impl Table {
+    pub fn begin_cut(&mut self) {
+        self.begin_snapshot();
+    }
+
+    pub fn end_cut(&mut self) {
+        self.end_snapshot();
+    }
+
     pub fn take_segment(&mut self, cursor: u64, visit: impl FnMut(EntryRef<'_>)) -> u64 {
         self.take_segments(cursor, visit)
     }

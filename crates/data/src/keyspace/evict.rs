@@ -3,11 +3,10 @@
 //! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
 //! expiry index knows the exact order of TTLs, but that order would evict every short-lived lock as soon as it is taken.
 
-use russet_core::internal::has_short_value;
-
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
+use crate::prelude::*;
 use crate::storage::{EntryRef, Table};
 
 const POOL_SIZE: usize = 32;
@@ -113,7 +112,7 @@ impl EvictionPolicy {
         match self.order {
             // Idle times are whole seconds. Among keys of the same second, those with short values, such as locks, are
             // evicted last, because they free the least memory.
-            VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!has_short_value(entry)),
+            VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!entry.has_short_value()),
             VictimOrder::Lfu => 255 - u64::from(lru::lfu_counter(entry.lru(), keep, now)),
             VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
             VictimOrder::Random | VictimOrder::Queues => 0,

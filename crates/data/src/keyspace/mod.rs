@@ -48,9 +48,6 @@ pub use snapshot::{SnapshotPiece, SnapshotSize, SnapshotStep};
 pub(crate) use state::DbState;
 pub use state::Expiries;
 
-#[doc(hidden)]
-pub use snapshot::{CutPiece, CutSize, CutStep};
-
 use std::sync::Arc;
 
 use smallvec::SmallVec;

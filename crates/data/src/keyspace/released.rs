@@ -1,4 +1,4 @@
-//! Compatibility shims for the API of earlier releases.
+//! Items that exist only for programs written against earlier releases.
 
 use crate::base::account::Ledger;
 use crate::base::hash::HashSeed;

@@ -24,10 +24,6 @@ use super::slot_export::SlotWalk;
 use super::state::Keys;
 use super::{DbIndex, DbState, Keyspace};
 
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
-
 /// The contents of a snapshot, as known when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSize {

@@ -9,6 +9,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
+use crate::prelude::*;
 use crate::storage::expiry::ExpiryIndex;
 use crate::storage::mover::Mover;
 use crate::storage::table::defrag::Unfinished;
@@ -123,7 +124,7 @@ impl DbState {
     pub(super) fn sample_expiring(&self, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
         let mut indexes: Vec<usize> = (0..count).map(|_| rng.below(self.expiring() as u64) as usize).collect();
         indexes.sort_unstable();
-        let records = russet_core::internal::select_expiries(&self.indexes.keys, indexes);
+        let records = self.indexes.keys.select(indexes);
         records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
     }
 
@@ -134,7 +135,7 @@ impl DbState {
             self.indexes.keys_at_sum += i128::from(*at);
             *hash = prefix_of_hash(*hash);
         }
-        russet_core::internal::insert_expiries(&mut self.indexes.keys, keys);
+        self.indexes.keys.insert_all(keys);
         keys.clear();
     }
 
@@ -363,7 +364,7 @@ impl Indexes {
 fn follow(index: &mut ExpiryIndex, hash: u64, old: Option<i64>, new: Option<i64>) {
     let prefix = prefix_of_hash(hash);
     if let Some(at) = old {
-        russet_core::internal::forget_expiry(index, at, prefix);
+        index.forget(at, prefix);
     }
     if let Some(at) = new {
         index.insert(at, prefix);

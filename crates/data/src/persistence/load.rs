@@ -94,6 +94,12 @@ impl RdbSource {
         RdbSource { loader, next: None, workers: None, pending: VecDeque::new() }
     }
 
+    /// Lets `workers` decode the keys.
+    pub(crate) fn with_workers(mut self, workers: Option<Workers>) -> RdbSource {
+        self.workers = workers;
+        self
+    }
+
     /// AUX fields that were read so far.
     pub fn aux(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.loader.report().aux

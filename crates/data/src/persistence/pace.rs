@@ -59,11 +59,6 @@ impl Pace {
         self.credit_us > 0
     }
 
-    #[doc(hidden)]
-    pub fn may_go_on(&self) -> bool {
-        self.may_continue()
-    }
-
     /// Is the snapshot throttled because of load?
     pub fn is_held_back(&self) -> bool {
         self.share < WHOLE && self.credit_us <= 0

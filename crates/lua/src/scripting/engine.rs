@@ -280,11 +280,6 @@ impl Engine {
         self.resume(Request::Continue)
     }
 
-    #[doc(hidden)]
-    pub fn go_on(&mut self) -> Step {
-        self.proceed()
-    }
-
     /// Terminates the script with an error that it cannot catch.
     pub fn kill(&mut self, why: &'static str) -> Step {
         self.resume(Request::Kill(why))

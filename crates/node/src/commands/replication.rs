@@ -4,6 +4,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
+use crate::prelude::*;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Channel;
@@ -321,7 +322,7 @@ fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Resul
             replica.version = Some(version.map_err(|_| refusal())?);
         }
         b"rdb-only" => replica.rdb_only = context::integer(value)? != 0,
-        b"rdb-no-compress" => russet_protocols::internal::set_rdb_no_compress(replica, context::integer(value)? != 0),
+        b"rdb-no-compress" => replica.set_rdb_no_compress(context::integer(value)? != 0),
         // The checksum is cheap, so it is sent anyway.
         b"rdb-no-checksum" => _ = context::integer(value)?,
         b"rdb-channel" => {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
+use crate::prelude::*;
 use crate::server::client::wake;
 use crate::server::{Action, PauseCause, Server, slot_transfer};
 use crate::service::cluster::{handle_event, readiness};
@@ -54,7 +55,7 @@ impl Node {
     pub(super) fn cluster_wakes_at(&self) -> Option<MonoTime> {
         let cluster = self.server.cluster.as_ref()?;
         // A client that resumes late in a turn can publish after `run_cluster`.
-        if russet_protocols::internal::has_output(cluster) { Some(MonoTime(0)) } else { cluster.poll_timeout() }
+        if cluster.has_output() { Some(MonoTime(0)) } else { cluster.poll_timeout() }
     }
 
     /// Runs the cluster's timers that are due, and executes the state machine's outputs.

@@ -214,11 +214,6 @@ impl Node {
         end
     }
 
-    #[doc(hidden)]
-    pub fn go_on(&mut self) {
-        self.resume_input();
-    }
-
     /// Have the requests of this turn used up its time?
     pub fn is_turn_spent(&self) -> bool {
         self.server.host.mono_us() >= self.scheduler.deadline_us

@@ -9,6 +9,7 @@ use russet_server::internal::WRITE_WAITS;
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::backpressure;
+use crate::prelude::*;
 use crate::server::client::Partial;
 use crate::server::{ClientFlags, ClientIndex};
 
@@ -41,7 +42,7 @@ impl Node {
             return false;
         }
         client.flags = client.flags.or(WRITE_WAITS);
-        russet_server::internal::resume_output(&mut self.server.clients, index);
+        self.server.clients.resume_output(index);
         !backpressure::pause_if_backlogged(&mut self.server, index)
     }
 

@@ -39,6 +39,7 @@ use crate::dispatch::{compression, deliver, memory, script, unblock};
 use crate::keyspace::Keyspace;
 use crate::keyspace::lazyfree::Waste;
 use crate::persistence::Persistence;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::apply::apply_config;
 use crate::server::client::tracking;
@@ -263,7 +264,7 @@ impl Node {
             ..Client::default()
         };
         server.overload.users.assign(&mut client, server.now.mono);
-        russet_server::internal::allow_spill(&server.memory, &mut client.out);
+        server.memory.allow_spill(&mut client.out);
         let (id, index) = server.clients.add(client);
         if let Some(address) = proxy_address {
             server.proxy.add_client(index, id, address.ip().to_string());

@@ -251,6 +251,16 @@ impl Master {
         }
     }
 
+    /// Did the master refuse the last handshake because of `cluster-pinned-databases`?
+    pub(crate) fn has_pinning_conflict(&self) -> bool {
+        self.has_pinning_conflict
+    }
+
+    /// Chooses whether the next handshake asks for an uncompressed snapshot.
+    pub(crate) fn set_loads_directly(&mut self, loads_directly: bool) {
+        self.loads_directly = loads_directly;
+    }
+
     /// Is the link up and receiving the stream?
     pub fn is_up(&self) -> bool {
         self.phase == Phase::Connected

@@ -18,9 +18,6 @@ pub mod stream;
 pub mod sync_replication;
 pub mod temp_file;
 
-#[doc(hidden)]
-pub use sync_replication as quorum;
-
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;

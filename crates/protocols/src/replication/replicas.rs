@@ -174,6 +174,16 @@ impl Replica {
         }
     }
 
+    /// Has the replica asked for an uncompressed snapshot?
+    pub(crate) fn rdb_no_compress(&self) -> bool {
+        self.rdb_no_compress
+    }
+
+    /// Records `REPLCONF rdb-no-compress`.
+    pub(crate) fn set_rdb_no_compress(&mut self, rdb_no_compress: bool) {
+        self.rdb_no_compress = rdb_no_compress;
+    }
+
     /// Whether the replica has completed its sync, and so receives the stream.
     pub fn is_online(&self) -> bool {
         matches!(self.stage, Stage::Online)

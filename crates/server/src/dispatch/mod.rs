@@ -22,10 +22,6 @@ pub mod transaction;
 pub mod unblock;
 pub(crate) mod unsynced;
 
-// Re-exports that keep the module paths of version 0.1.0 valid.
-#[doc(hidden)]
-pub use crate::service::{replication::master as replicating, replication::replica as following, shutdown as ending};
-
 use crate::base::log;
 use crate::base::shown::shown;
 use crate::resp::{CommandError, Reply};

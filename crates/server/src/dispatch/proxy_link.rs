@@ -1,12 +1,11 @@
 //! The master's side of a connection (link) from a proxy port. It checks the conditions that the proxy attaches to
 //! requests, and fences a slot after a refusal so that retried requests stay in order.
 
-use russet_protocols::internal::predecessor;
-
 use super::gates::Verdict;
 use super::redirect::Refusal;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::Cluster;
+use crate::prelude::*;
 use crate::resp::{CommandError, Proto, Reply};
 use crate::server::proxy::{self, Condition, Proxy, REFUSAL_MARKER, Route};
 use crate::server::scripting::Running;
@@ -51,7 +50,7 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
         Condition::Owner if entry.full_name == "_proxy|scan" => cluster.serves(slot),
         Condition::Owner => cluster.is_ok() && myself.slots.has(slot),
         Condition::Shard(id) if entry.route == Route::Wait => {
-            myself.is_master() && predecessor(cluster).is_some_and(|node| node.as_str() == id)
+            myself.is_master() && cluster.predecessor().is_some_and(|node| node.as_str() == id)
         }
         shard => cluster.is_ok() && *shard == Condition::of_shard(myself) && !may_miss_keys() && !may_repeat_keys(),
     });

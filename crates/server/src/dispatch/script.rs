@@ -480,7 +480,3 @@ fn may_call(server: &Server, index: ClientIndex, call: &Call) -> Result<bool, St
     }
     Ok(permission::check(server, index, id, &argv).is_ok())
 }
-
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use self::resume as go_on;

@@ -57,22 +57,6 @@ pub enum WaitReason {
     Search(u64),
 }
 
-/// Constructors for `Outcome::Wait`, under the variant names of earlier releases.
-#[doc(hidden)]
-#[expect(non_upper_case_globals, non_snake_case)]
-impl Outcome {
-    pub const WhenFreed: Outcome = Outcome::Wait(WaitReason::LazyFree);
-    pub const WhenNodesSaved: Outcome = Outcome::Wait(WaitReason::NodesConf);
-
-    pub fn WhenCarriedOut(orders: u64) -> Outcome {
-        Outcome::Wait(WaitReason::AofOrders(orders))
-    }
-
-    pub fn WhenSearched(number: u64) -> Outcome {
-        Outcome::Wait(WaitReason::Search(number))
-    }
-}
-
 /// The function behind a command. The variants differ in the state that the function can access.
 #[derive(Clone, Copy)]
 pub enum Handler {

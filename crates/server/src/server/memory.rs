@@ -13,6 +13,7 @@ use crate::base::account::Account;
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::replication::log;
+use crate::resp::Output;
 use crate::storage::alloc;
 
 use super::client::stalled::StalledClients;
@@ -157,6 +158,11 @@ impl Memory {
         self.probe.relieved_bytes <= self.process_limit
             && self.allocatable.is_some_and(|bytes| alloc::used_memory() > bytes)
             && host.anonymous_memory() + self.socket_bytes + reserve > self.process_limit
+    }
+
+    /// Allows a connection's output to spill unsent replies to the files of `spill`.
+    pub(crate) fn allow_spill(&self, out: &mut Output) {
+        self.spill.attach(out);
     }
 
     /// Updates `is_gated`.

@@ -31,11 +31,8 @@ pub use client::pause::{Pause, PauseCause};
 pub use client::{Client, ClientFlags, ClientId, ClientIndex, Clients};
 pub use command::{Command, CommandResult, Handler, Outcome, WaitReason};
 pub use context::{DataContext, ServerContext};
-pub use propagation::Propagation;
-// A re-export that keeps the module path of version 0.1.0 valid.
 pub use metrics::stats::Stats;
-#[doc(hidden)]
-pub use slot_migration as slot_moves;
+pub use propagation::Propagation;
 pub use table::{CommandId, CommandTable, KeyPlace};
 
 use std::borrow::Cow;
@@ -394,11 +391,6 @@ impl Server {
             _ => OnDue::Delete,
         };
         self.limits_writes = self.must_limit_writes();
-    }
-
-    #[doc(hidden)]
-    pub fn follow_role(&mut self) {
-        self.update_write_restrictions();
     }
 
     /// The value that `limits_writes` caches. Call `update_write_restrictions` after changing any of these conditions.

@@ -13,6 +13,7 @@ use crate::persistence::rdb::build::BuildLimits;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedFrom, LoadingState};
+use crate::prelude::*;
 use crate::server::Server;
 
 /// The options for decoding, from the configuration.
@@ -51,7 +52,7 @@ pub fn begin_rdb(server: &mut Server, path: &Path, on_existing: OnExisting) -> R
     let stream = disk.open(path).map_err(LoadError::Io)?;
     let loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), load_options(server));
     let workers = super::workers::for_file(&mut *server.host, &server.config, size, Urgency::Usual);
-    let source = russet_data::internal::parallel_rdb_source(RdbSource::new(loader), workers);
+    let source = RdbSource::new(loader).with_workers(workers);
     begin(server, Box::new(source), LoadedFrom::Rdb, size, on_existing)?;
     Ok(true)
 }

@@ -20,6 +20,7 @@ use crate::persistence::claims::Claimant;
 use crate::persistence::load::Loaded;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
 use crate::persistence::state::{LoadedAside, LoadedFrom};
+use crate::prelude::*;
 use crate::search::Budget;
 use crate::server::scripting::Freeing;
 use crate::server::{Client, ClientFlags, ClientIndex, Server};
@@ -64,7 +65,7 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
     let options = LoadOptions { drop_before: None, ..load_options(server) };
     let source = AofSource::new(disk, files, options, torn_end, server.config.proto_max_bulk_len);
     let workers = super::workers::for_file(&mut *server.host, &server.config, total_bytes, Urgency::Usual);
-    let source = Box::new(russet_data::internal::parallel_aof_source(source, workers));
+    let source = Box::new(source.with_workers(workers));
     server.persistence.aof.loaded_checksum = source.checksum();
     begin(server, source, LoadedFrom::Aof, total_bytes, OnExisting::Refuse)?;
     Ok(true)

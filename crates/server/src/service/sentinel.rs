@@ -122,7 +122,3 @@ pub fn refuse_script(host: &mut dyn Host, option: &str, path: &str) -> Option<&'
         false => "Client reconfiguration script seems non existing or non executable",
     })
 }
-
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use self::apply_outputs as carry_out;

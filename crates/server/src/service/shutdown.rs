@@ -288,8 +288,7 @@ fn abort_rewrite(cx: &mut PersistenceContext<'_>, is_forced: bool) -> bool {
 
 /// Prepares the server to exit. False if it must not exit; the reason is logged. Otherwise no more requests are
 /// executed, because their writes would not be persisted.
-#[doc(hidden)]
-pub fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
+pub(crate) fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     if request.safe
         && !request.force
         && server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter())
@@ -378,7 +377,3 @@ fn is_aof_incomplete(server: &Server) -> bool {
     let aof = &server.persistence.aof;
     server.config.appendonly && (aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_)))
 }
-
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use self::resume as go_on;

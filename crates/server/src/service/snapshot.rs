@@ -30,10 +30,6 @@ use crate::storage::module::Fidelity;
 use super::event::Event;
 use super::{epoch, progress, workers};
 
-// Re-exports that keep the module paths of version 0.2.0 valid.
-#[doc(hidden)]
-pub use super::snapshot_queue::{save_now, settle};
-
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use russet_data::internal::{Workers, parallel_writer};
+use russet_data::internal::Workers;
 
 use crate::base::host::Host;
 use crate::base::job::Urgency;
 use crate::config::Config;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::state::Purpose;
+use crate::prelude::*;
 use crate::storage::alloc;
 
 use super::PersistenceContext;
@@ -37,7 +38,7 @@ pub(super) fn for_writer(
     };
     let bytes = alloc::used_memory().min(bytes_max) as u64;
     let workers = start(cx.host, cx.config, bytes, urgency, cpu_list(cx.config, purpose));
-    Box::new(parallel_writer(writer, workers, cx.keyspace.ledger()))
+    Box::new(writer.with_workers(workers, cx.keyspace.ledger()))
 }
 
 /// The workers for loading a file of this size, which is usually compressed.

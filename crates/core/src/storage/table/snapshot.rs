@@ -33,16 +33,6 @@ impl Table {
         self.snapshotting = false;
     }
 
-    #[doc(hidden)]
-    pub fn begin_cut(&mut self) {
-        self.begin_snapshot();
-    }
-
-    #[doc(hidden)]
-    pub fn end_cut(&mut self) {
-        self.end_snapshot();
-    }
-
     /// Marks a bucket as scanned, visits its entries that are not taken yet, and clears the marks of the others.
     /// Returns the bytes of the visited entries, including long strings that a copy shares.
     fn walk_bucket(&mut self, segment: SegmentPtr, index: usize, visit: &mut impl FnMut(EntryRef<'_>)) -> usize {

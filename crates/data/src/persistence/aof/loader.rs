@@ -11,6 +11,7 @@ use crate::base::log;
 use crate::persistence::load::{LoadSource, Loaded, RdbSource};
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
+use crate::persistence::workers::Workers;
 
 use super::checksum::SharedChecksum;
 use super::manifest::Manifest;
@@ -119,7 +120,7 @@ pub struct AofSource {
     /// Whether the checksum matches, which validates `position`.
     is_intact: bool,
     checksum: SharedChecksum,
-    pub(crate) workers: Option<crate::persistence::workers::Workers>,
+    pub(crate) workers: Option<Workers>,
 }
 
 impl AofSource {
@@ -146,6 +147,12 @@ impl AofSource {
             checksum: SharedChecksum::default(),
             workers: None,
         }
+    }
+
+    /// Lets `workers` decode the keys of the base file.
+    pub(crate) fn with_workers(mut self, workers: Option<Workers>) -> AofSource {
+        self.workers = workers;
+        self
     }
 
     /// The checksum of all files, complete once they are loaded.

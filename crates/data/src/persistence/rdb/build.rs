@@ -4,6 +4,7 @@
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
 use crate::config::Config;
+use crate::prelude::*;
 use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, SliceLimits};
 use crate::storage::module::ModuleValue;
@@ -19,9 +20,6 @@ use crate::types::hash::{self, FieldTtl};
 use crate::types::list::{self, End};
 use crate::types::set::{self, SetLimits};
 use crate::types::{Limits, string, zset};
-
-#[doc(hidden)]
-pub use super::released::{Elements, vectors_entry};
 
 /// The configured limits of the compact encodings.
 #[derive(Clone, Copy, Debug)]
@@ -224,7 +222,7 @@ impl<'l> Building<'l> {
         // Free the spare capacity. Its amount depends on the hash seed, so a full cache could otherwise need more
         // memory after a restart than before.
         if let Some(Object::Dict(dict)) = self.entry.edit().object_mut() {
-            russet_core::internal::shrink_dict(dict);
+            dict.shrink_to_fit();
         }
         self.entry
     }

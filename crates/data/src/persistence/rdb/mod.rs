@@ -13,7 +13,7 @@ pub mod legacy;
 pub mod load;
 pub mod module;
 pub mod reader;
-mod released;
+pub(crate) mod released;
 pub mod save;
 mod skip;
 pub mod sliced_dump;

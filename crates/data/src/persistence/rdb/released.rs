@@ -1,4 +1,4 @@
-//! Compatibility shims for the API of earlier releases.
+//! Items that exist only for programs written against earlier releases.
 
 use crate::base::hash::HashSeed;
 use crate::storage::vectors::VectorSet;
@@ -6,8 +6,6 @@ use crate::storage::{OwnedEntry, Type};
 
 use super::build::{Head, module_entry};
 use super::load::RdbLoader;
-
-pub use crate::base::texts::Texts as Elements;
 
 pub fn vectors_entry(head: Head<'_>, set: VectorSet) -> OwnedEntry {
     module_entry(head, Type::VectorSet, Box::new(set))

@@ -217,6 +217,12 @@ impl RdbWriter {
         }
     }
 
+    /// Lets `workers` encode the pieces of a snapshot. Their buffers are charged to `ledger`.
+    pub(crate) fn with_workers(mut self, workers: Option<Workers>, ledger: &Ledger) -> RdbWriter {
+        self.workers = workers.map(|workers| (workers, ledger.clone()));
+        self
+    }
+
     /// Writes a long string as one LZF stream without buffering it. The compressed length must be written first, so the
     /// string is compressed twice.
     #[cold]

@@ -8,8 +8,6 @@ use mlua::{Function, Lua, Result, Table, Value, ffi};
 use smallvec::SmallVec;
 
 use super::machine;
-#[doc(hidden)]
-pub use super::released::{lists, moving};
 
 /// Lua's own sort handles up to this many elements. At worst it makes a few million comparisons.
 const LUA_SORT_ELEMENTS_MAX: usize = 5000;

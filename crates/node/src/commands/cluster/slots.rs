@@ -1,12 +1,11 @@
 //! CLUSTER's subcommands for slot ownership and the keys in a slot.
 
-use russet_data::internal::delete_slot;
-
 use super::{cluster_of, done};
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
 use crate::cluster::SlotAction;
 use crate::cluster::node::MYSELF;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext};
@@ -163,7 +162,7 @@ fn flushslot(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     // Each deletion is propagated as a separate UNLINK, which every replica supports. The values are always freed in
     // the background.
-    delete_slot(&mut cx.server.keyspace, slot, |db, key| cx.server.propagation.instead(db, &[b"UNLINK", key]));
+    cx.server.keyspace.delete_slot(slot, |db, key| cx.server.propagation.instead(db, &[b"UNLINK", key]));
     cx.reply.ok();
     Ok(Outcome::Done)
 }

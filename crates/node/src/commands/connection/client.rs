@@ -1,9 +1,8 @@
 //! CLIENT: the subcommands that list, inspect, configure and close connections.
 
-use russet_server::internal::awaits_exit;
-
 use crate::base::commit::CommitEpoch;
 use crate::base::shown::shown;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::client::describe::describe;
 use crate::server::client::wake;
@@ -259,7 +258,7 @@ fn client_kill(cx: &mut ServerContext<'_>) -> CommandResult {
     // A sentinel kills all clients during a failover, even one that SHUTDOWN has requested. Spare the client that is
     // blocked in SHUTDOWN.
     let is_sentinel = cx.client().is_sentinel();
-    for client in cx.server.clients.iter().filter(|client| !(is_sentinel && awaits_exit(client))) {
+    for client in cx.server.clients.iter().filter(|client| !(is_sentinel && client.awaits_exit())) {
         if !client.is_gone() && filter.matches(cx.server, client, cx.client) {
             victims.push(client.id);
         }

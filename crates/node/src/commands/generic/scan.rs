@@ -4,6 +4,7 @@ use crate::base::glob::{self, Case};
 use crate::base::number::parse_u64;
 use crate::base::time::UnixMillis;
 use crate::keyspace::{Db, DbIndex};
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::Propagation;
 use crate::server::context::Args;
@@ -225,6 +226,6 @@ impl<'a> Walk<'a> {
             db.exists(&key);
         }
         reply.array(self.found_lens.len());
-        russet_core::internal::reply_bulks(reply, &self.found, &self.found_lens);
+        reply.bulks(&self.found, &self.found_lens);
     }
 }

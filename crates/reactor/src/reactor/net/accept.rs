@@ -3,7 +3,6 @@
 use std::io;
 
 use mio::{Interest, Token};
-use russet_server::internal::has_client_timeouts;
 
 use super::MainLoop;
 use super::connection::{Connection, Socket, is_loopback};
@@ -12,6 +11,7 @@ use crate::base::disk::reason;
 use crate::base::link::concerns_one_connection;
 use crate::base::log;
 use crate::node::NewConnection;
+use crate::prelude::*;
 use crate::reactor::tls::stream::TlsStream;
 use crate::reactor::{descriptors, sys};
 use crate::server::ClientIndex;
@@ -67,7 +67,11 @@ impl MainLoop {
     /// listeners on which `priority-subnets` keeps the listen queue short for operators.
     fn divisor(&self, kind: Kind) -> u64 {
         let is_reserved = matches!(kind, Kind::Tcp | Kind::Tls) && !self.config().priority_subnets.networks.is_empty();
-        if is_reserved && has_client_timeouts(&self.node.server) { TIMEOUT_DIVISOR } else { OVERLOAD_DIVISOR }
+        if is_reserved && self.node.server.overload.users.has_timeouts(self.node.server.now.mono) {
+            TIMEOUT_DIVISOR
+        } else {
+            OVERLOAD_DIVISOR
+        }
     }
 
     fn add_connection(&mut self, stream: Stream) {

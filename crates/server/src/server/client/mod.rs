@@ -464,12 +464,6 @@ impl Clients {
         self.by_id.get(&id).copied()
     }
 
-    // The name of `index_of` in version 0.1.0, kept for compatibility.
-    #[doc(hidden)]
-    pub fn place(&self, id: ClientId) -> Option<ClientIndex> {
-        self.index_of(id)
-    }
-
     /// The client at an index.
     #[inline]
     pub fn at(&mut self, index: ClientIndex) -> Option<&mut Client> {

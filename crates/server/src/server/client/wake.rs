@@ -380,10 +380,3 @@ pub fn note_listeners(server: &mut Server) {
     server.keyspace.events.blocked_keys = server.blocking.key_count();
     tracking::follow(server);
 }
-
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use self::{
-    offload as work_long, refuse_aof_waiter as refuse_carried_out, refuse_aof_waiters as refuse_all_carried_out,
-    resume_paused as let_go_on, wake_aof_waiters as wake_carried_out,
-};

@@ -274,7 +274,3 @@ pub fn tell_all(
         }
     }
 }
-
-// Alias kept for compatibility with released versions.
-#[doc(hidden)]
-pub use self::apply as carry_out;

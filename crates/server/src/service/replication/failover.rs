@@ -131,7 +131,3 @@ pub fn abort(server: &mut Server, why: &str) {
     }
     server.end_pause_of(PauseCause::Failover);
 }
-
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use self::resume as go_on;

@@ -18,6 +18,7 @@ use crate::persistence::rdb::BadFormat;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedAside, LoadedFrom};
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::feed::{Completeness, Feed};
 use crate::replication::incoming::{Destination, Incoming};
@@ -264,7 +265,7 @@ fn begin_loading(server: &mut Server, mut source: Box<SnapshotSource>, size: u64
     // Size 0 stands for a streamed snapshot of unknown size, which is treated as large.
     let bytes = if size == 0 { u64::MAX } else { size };
     let workers = workers::for_file(&mut *server.host, &server.config, bytes, Urgency::Low);
-    source.source = russet_data::internal::parallel_rdb_source(source.source, workers);
+    source.source = source.source.with_workers(workers);
     if let Err(error) = decoder::begin(server, source, LoadedFrom::Master, size, OnExisting::Replace) {
         return fail(server, &error);
     }

@@ -19,6 +19,7 @@ use crate::persistence::rdb::encode::{Compression, Form};
 use crate::persistence::rdb::writer::{ByteSink, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
@@ -751,7 +752,7 @@ pub fn begin_snapshot(server: &mut Server) {
     let knows_arrivals = all.iter().all(|replica| replica.capa_russet || replica.version >= Some([9, 0, 0]));
     let all_know_it = all.iter().all(|replica| replica.capa_russet);
     // Only a streamed snapshot may skip compression, because any other is first written to disk.
-    let skips_compression = waits && all.iter().all(|replica| russet_protocols::internal::rdb_no_compress(replica));
+    let skips_compression = waits && all.iter().all(|replica| replica.rdb_no_compress());
     // Only Valkey replicas report their version.
     let is_valkey = |replica: &Replica| replica.version.is_some() && !replica.capa_russet;
     let for_valkey = is_valkey(all[0]);

@@ -51,7 +51,3 @@ pub fn cron(server: &mut Server) {
     links::close_unused(&mut SearchContext::of(server));
     catalog_sync::cron(&mut SearchContext::of(server));
 }
-
-// Aliases kept for compatibility with earlier releases.
-#[doc(hidden)]
-pub use super::cache_purge;

@@ -11,8 +11,6 @@
 //!
 //! The other end is `import`.
 
-use russet_protocols::internal::awaits_release;
-
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::base::rng::Rng;
@@ -24,6 +22,7 @@ use crate::cluster::slots::SlotSet;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace, SnapshotStep};
 use crate::persistence::slot_stream::{Encoded, SlotStream};
+use crate::prelude::*;
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
 use crate::server::client::wake;
@@ -747,7 +746,7 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
         let is_of_other = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
         let has_keys = || (0..databases).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0);
         let comes = || cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
-        if is_of_other && has_keys() && !comes() && !awaits_release(cluster, slot) {
+        if is_of_other && has_keys() && !comes() && !cluster.awaits_release(slot) {
             slot_moves.leftovers.insert(slot);
         }
     }

@@ -1,12 +1,11 @@
 //! The link to the master: connecting, reading, closing, and the steps that its state machine requests.
 
-use russet_protocols::internal::{has_pinning_conflict, note_pinning_conflict};
-
 use crate::base::link::{LinkEnd, LinkId};
 use crate::base::log;
 use crate::config::{Config, OutputBufferLimits};
 use crate::keyspace::DbIndex;
 use crate::persistence::rdb::load::LoadReport;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::incoming::Incoming;
 use crate::replication::master_link::{self, Greeting, Master, Phase, Step};
@@ -65,7 +64,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     let loads_directly = full_sync::is_loaded_directly(&mut server.keyspace, &server.config);
-    russet_protocols::internal::set_loads_directly(master, loads_directly);
+    master.set_loads_directly(loads_directly);
     let step = master.handle_opened(now, &greeting);
     apply_step(server, link, step);
 }
@@ -173,8 +172,8 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
-    if has_pinning_conflict(master) {
-        server.cluster.as_deref_mut().into_iter().for_each(note_pinning_conflict);
+    if master.has_pinning_conflict() {
+        server.cluster.as_deref_mut().into_iter().for_each(|cluster| cluster.note_pinning_conflict());
     }
     for step in steps {
         if master_of(&mut server.replication, link).is_none() {

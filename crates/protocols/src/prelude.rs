@@ -1,0 +1,24 @@
+//! Methods that Russet's other crates call, but that are not part of the library. See `russet_core::prelude`.
+
+use crate::base::slot::Slot;
+use crate::cluster::Cluster;
+use crate::cluster::node::NodeId;
+use crate::replication::master_link::Master;
+use crate::replication::replicas::Replica;
+
+russet_core::workspace_methods! {
+    ClusterMethods for Cluster {
+        fn awaits_release(self: &Self, slot: Slot) -> bool;
+        fn has_output(self: &Self) -> bool;
+        fn note_pinning_conflict(self: &mut Self);
+        fn predecessor(self: &Self) -> Option<NodeId>;
+    }
+    MasterMethods for Master {
+        fn has_pinning_conflict(self: &Self) -> bool;
+        fn set_loads_directly(self: &mut Self, loads_directly: bool);
+    }
+    ReplicaMethods for Replica {
+        fn rdb_no_compress(self: &Self) -> bool;
+        fn set_rdb_no_compress(self: &mut Self, rdb_no_compress: bool);
+    }
+}
