@@ -10,8 +10,10 @@
 pub mod cli;
 mod released;
 
-pub use released::{dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage};
-pub use russet_core::{base, config, resp, spec, types};
+pub use released::{
+    base, config, dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage,
+};
+pub use russet_core::{resp, spec, types};
 pub use russet_node::{commands, node};
 pub use russet_protocols::{cluster, sentinel};
 use russet_reactor::admin;

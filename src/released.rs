@@ -1,6 +1,25 @@
 //! Facades that re-export a module of the crates, and add the paths of earlier releases. An item that a facade names
 //! takes precedence over the module's own item of that name.
 
+/// See [`russet_core::base`].
+pub mod base {
+    pub use russet_core::base::*;
+
+    /// See [`russet_core::base::account`].
+    pub mod account {
+        pub use russet_core::base::account::*;
+
+        pub use russet_core::released::Account;
+    }
+}
+
+/// See [`russet_core::config`].
+pub mod config {
+    pub use russet_core::config::*;
+
+    pub use russet_core::released::MaxmemoryPolicy;
+}
+
 /// See [`russet_server::dispatch`].
 pub mod dispatch {
     pub use russet_server::dispatch::*;
@@ -17,6 +36,13 @@ pub mod dispatch {
         service::{cluster, load as loading, sentinel},
         service::{replication::master as replicating, replication::replica as following, shutdown as ending},
     };
+
+    /// See [`russet_server::dispatch::memory`].
+    pub mod memory {
+        pub use russet_server::dispatch::memory::*;
+
+        pub use russet_server::released::eviction_policy;
+    }
 
     /// See [`russet_server::dispatch::script`].
     pub mod script {
@@ -54,6 +80,13 @@ pub mod keyspace {
         s3fifo as queues, snapshot as cut,
         snapshot::{CutPiece, CutSize, CutStep},
     };
+
+    /// See [`russet_data::keyspace::evict`].
+    pub mod evict {
+        pub use russet_data::keyspace::evict::*;
+
+        pub use russet_data::released::{EvictionPolicy, VictimOrder};
+    }
 
     /// See [`russet_data::keyspace::snapshot`].
     pub mod snapshot {
@@ -144,6 +177,13 @@ pub mod server {
         }
     }
 
+    /// See [`russet_server::server::memory`].
+    pub mod memory {
+        pub use russet_server::server::memory::*;
+
+        pub use russet_server::released::BACKLOGGED;
+    }
+
     /// See [`russet_server::server::slot_migration`].
     pub mod slot_migration {
         pub use russet_server::server::slot_migration::*;
@@ -232,4 +272,13 @@ pub mod storage {
         storage::dict::{entry as dict_entry, segment as dict_segment},
         storage::zset::{score_index, score_leaf, score_tree},
     };
+
+    pub use russet_core::released::Type;
+
+    /// See [`russet_core::storage::entry`].
+    pub mod entry {
+        pub use russet_core::storage::entry::*;
+
+        pub use russet_core::released::Type;
+    }
 }

@@ -1,9 +1,8 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
 pub use crate::base::build_info::{build_commit, set_build_commit};
-pub use crate::config::extension::is_adaptive;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
-pub use crate::config::table::Extensions;
+pub use crate::config::table::Settings;
 pub use crate::resp::output::spill::{
     SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
 };

@@ -12,6 +12,7 @@ pub mod base;
 pub mod config;
 pub mod internal;
 pub mod prelude;
+pub mod released;
 pub mod resp;
 pub mod spec;
 pub mod storage;

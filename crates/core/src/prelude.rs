@@ -1,25 +1,30 @@
 //! Methods that Russet's other crates call, but that are not part of the library. Each is a `pub(crate)` method of its
 //! type, and is documented there. Each crate's prelude includes those of the crates below it.
 
+use crate::base::account::{Account, Charge, Ledger};
 use crate::resp::Reply;
-use crate::storage::EntryRef;
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
+use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Table, Type};
+use crate::types::module::ModuleType;
 
 /// Declares traits that forward to the `pub(crate)` methods of the same names. Rust has no visibility for a workspace,
 /// but a trait's methods can be called only where the trait can be imported.
 #[macro_export]
 macro_rules! workspace_methods {
     ($($name:ident for $type:ty {
+        $(const $constant:ident: $constant_type:ty;)*
         $(fn $method:ident $(<$lifetime:lifetime>)? ($($parameter:ident: $parameter_type:ty),*) $(-> $result:ty)?;)*
     })*) => {$(
         #[allow(clippy::needless_arbitrary_self_type, reason = "the macro treats `self` like any parameter")]
         pub trait $name {
+            $(const $constant: $constant_type;)*
             $(fn $method $(<$lifetime>)? ($($parameter: $parameter_type),*) $(-> $result)?;)*
         }
 
         #[allow(clippy::needless_arbitrary_self_type, reason = "the macro treats `self` like any parameter")]
         impl $name for $type {
+            $(const $constant: $constant_type = <$type>::$constant;)*
             $(
                 #[inline(always)]
                 fn $method $(<$lifetime>)? ($($parameter: $parameter_type),*) $(-> $result)? {
@@ -34,15 +39,36 @@ workspace_methods! {
     DictMethods for Dict {
         fn shrink_to_fit(self: &mut Self);
     }
+    EntryMutMethods for EntryMut<'_> {
+        fn replace_value(self: &mut Self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>>;
+        fn value_type(self: &Self) -> Type;
+    }
     EntryRefMethods for EntryRef<'_> {
         fn has_short_value(self: Self) -> bool;
+        fn value_type(self: Self) -> Type;
     }
     ExpiryIndexMethods for ExpiryIndex {
         fn forget(self: &mut Self, at: i64, hash: u64);
         fn insert_all(self: &mut Self, records: &[(i64, u64)]);
         fn select(self: &Self, indexes: Vec<usize>) -> impl Iterator<Item = (i64, u64)>;
     }
+    LedgerMethods for Ledger {
+        fn bytes_of(self: &Self, account: Account) -> usize;
+        fn charge_to(self: &Self, account: Account, bytes: usize) -> Charge;
+    }
+    ModuleTypeMethods for ModuleType {
+        fn by_rdb_id(rdb_id: u64) -> Option<(Type, ModuleType)>;
+        fn for_type(type_: Type) -> Option<ModuleType>;
+    }
+    OwnedEntryMethods for OwnedEntry {
+        fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
+    }
     ReplyMethods for Reply<'_> {
         fn bulks(self: &mut Self, bytes: &[u8], lens: &[usize]);
+    }
+    TableMethods for Table {
+        fn insert_new<'a>(
+            self: &'a mut Self, hash: u64, key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32
+        ) -> EntryMut<'a>;
     }
 }

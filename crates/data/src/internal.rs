@@ -1,13 +1,11 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
-pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits, set_adaptive};
+pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits};
 pub use crate::persistence::workers::Workers;
 
 /// The statistics that CACHE.STATS reports.
 pub mod cache_stats {
     pub use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
-    pub use crate::keyspace::cache_stats::{
-        Limit, configure, cron, memory_bytes, metrics, note_absent_deletion, report, reset,
-    };
+    pub use crate::keyspace::cache_stats::{Limit, configure, cron, metrics, note_absent_deletion, report, reset};
     pub use crate::keyspace::sizing::FACTORS;
 }

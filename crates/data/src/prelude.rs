@@ -2,25 +2,44 @@
 
 pub use russet_core::prelude::*;
 
-use crate::base::account::Ledger;
+use crate::base::account::{Account, Ledger};
 use crate::base::slot::Slot;
-use crate::keyspace::{DbIndex, Keyspace};
+use crate::config::MaxmemoryPolicy;
+use crate::keyspace::evict::EvictionPolicy;
+use crate::keyspace::retention::Retention;
+use crate::keyspace::{Db, DbIndex, KeepTtl, Keyspace};
 use crate::persistence::aof::loader::AofSource;
 use crate::persistence::load::RdbSource;
+use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::workers::Workers;
+use crate::storage::{EntryMut, NewValue, Shared, Type};
 
 russet_core::workspace_methods! {
     AofSourceMethods for AofSource {
         fn with_workers(self: Self, workers: Option<Workers>) -> Self;
     }
+    BuildingMethods for Building<'_> {
+        fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
+    }
+    DbMethods for Db<'_> {
+        fn add_key<'a>(
+            self: &'a mut Self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>
+        ) -> EntryMut<'a>;
+        fn set_key(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);
+    }
     KeyspaceMethods for Keyspace {
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
+        fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;
+        fn set_maxmemory_policy(self: &mut Self, policy: MaxmemoryPolicy, lfu_decay_time: u32);
     }
     RdbSourceMethods for RdbSource {
         fn with_workers(self: Self, workers: Option<Workers>) -> Self;
     }
     RdbWriterMethods for RdbWriter {
         fn with_workers(self: Self, workers: Option<Workers>, ledger: &Ledger) -> Self;
+    }
+    RetentionMethods for Retention {
+        fn retain_string(self: &mut Self, string: Shared<Vec<u8>>, account: Account);
     }
 }

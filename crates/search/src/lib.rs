@@ -8,4 +8,6 @@
 
 pub mod search;
 
+#[cfg(test)]
+use russet_core::prelude;
 use russet_core::{base, resp, storage, types};

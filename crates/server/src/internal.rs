@@ -3,13 +3,7 @@
 use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
-pub use crate::server::client::flags::{TRUSTED_LINK, WRITE_WAITS};
 pub use crate::service::progress::log_progress;
-
-/// Whether the client's connection must be closed with a TCP reset, to free its socket buffers (see `Memory::resets`).
-pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::ClientId) -> bool {
-    memory.resets.contains(&id)
-}
 
 /// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could
 /// otherwise exhaust the container's memory. `sent_before` is `total_net_output_bytes` before this turn's writes.

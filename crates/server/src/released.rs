@@ -2,9 +2,68 @@
 
 use std::ops::{Deref, DerefMut};
 
+use russet_core::released::{Account, parts_of};
+use russet_data::released::EvictionPolicy;
+
+use crate::dispatch::memory;
+use crate::server::ext::ServerExt;
+use crate::server::memory::{Budget, Memory, Usage};
 use crate::server::metrics::Metrics;
 use crate::server::{ClientId, ClientIndex, Clients, Outcome, Server, ShutdownRequest, WaitReason};
 use crate::service::shutdown;
+
+/// The accounts that grow with writes, and delay writers instead of discarding anything.
+pub const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
+
+/// Programs can construct a `Server`, so it cannot gain a field. `Metrics` has private fields, and holds the extension.
+impl Server {
+    #[inline]
+    pub(crate) fn ext(&self) -> &ServerExt {
+        &self.metrics.ext
+    }
+
+    #[inline]
+    pub(crate) fn ext_mut(&mut self) -> &mut ServerExt {
+        &mut self.metrics.ext
+    }
+}
+
+impl Memory {
+    /// Does the backlog of this account delay writers?
+    pub fn is_delayed_by(&self, account: Account) -> bool {
+        self.delays_for(account.into())
+    }
+}
+
+impl Usage {
+    /// The bytes of one account.
+    pub fn of(&self, account: Account) -> usize {
+        parts_of(account).map(|part| self.bytes_of(part)).sum()
+    }
+}
+
+impl Budget {
+    /// The size at which the owner of `account` must wait or spill to disk.
+    pub fn limit_of(&self, account: Account) -> usize {
+        self.limit_for(account.into())
+    }
+
+    /// Like `limit_of`, for an owner that may use all of the process's free memory.
+    pub fn free_limit_of(&self, account: Account) -> usize {
+        self.free_limit_for(account.into())
+    }
+
+    /// Must the account's owner wait or spill?
+    pub fn is_near(&self, account: Account) -> bool {
+        self.is_reached(account.into())
+    }
+}
+
+/// The eviction policy in force; None for `noeviction`.
+pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
+    let policy = memory::eviction_policy(server)?;
+    Some(EvictionPolicy { order: policy.order.into(), volatile_only: policy.volatile_only, samples: policy.samples })
+}
 
 pub fn prepare_shutdown(server: &mut Server, request: ShutdownRequest) -> bool {
     shutdown::prepare(server, request)

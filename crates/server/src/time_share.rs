@@ -4,7 +4,6 @@
 //! Only time spent in commands determines that factor, so slices never lengthen each other.
 
 use crate::server::Server;
-use crate::server::overload::Overload;
 
 /// The time budget for requests in an ordinary turn, in microseconds, for all clients together.
 pub const TURN_US: u64 = 500;
@@ -14,7 +13,7 @@ const STRETCH_MAX: u64 = 50;
 
 /// The microseconds by which commands have exceeded their budget.
 #[derive(Debug, Default)]
-pub(crate) struct Overrun {
+pub struct Overrun {
     /// The overrun from which the current slices are computed.
     current_us: u64,
     next_us: u64,
@@ -41,19 +40,18 @@ pub(crate) fn command_slice_us(server: &Server, base_us: u64) -> u64 {
 
 /// Records that commands have run until `end_us`, although their budget ended at `deadline_us`.
 #[inline]
-pub fn note_commands(overload: &mut Overload, end_us: u64, deadline_us: u64) {
-    overload.detector.overrun.next_us += end_us.saturating_sub(deadline_us);
+pub fn note_commands(overrun: &mut Overrun, end_us: u64, deadline_us: u64) {
+    overrun.next_us += end_us.saturating_sub(deadline_us);
 }
 
 /// Recomputes the slice lengths from the time that commands took since the last call. Called once per turn, after its
 /// requests.
 #[inline]
-pub fn begin_slices(overload: &mut Overload) {
-    let overrun = &mut overload.detector.overrun;
+pub fn begin_slices(overrun: &mut Overrun) {
     overrun.current_us = std::mem::take(&mut overrun.next_us);
 }
 
 #[inline]
 fn overrun_us(server: &Server) -> u64 {
-    server.overload.detector.overrun.current_us
+    server.ext().overrun.current_us
 }

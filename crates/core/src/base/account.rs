@@ -30,7 +30,7 @@ pub enum Account {
     Queries,
     /// Lua states and the sources of scripts.
     Scripts,
-    /// The slow log, the logs of large requests and replies, and the cache statistics.
+    /// The slow log, and the logs of large requests and replies.
     CommandLog,
     /// Requests and responses of the web console.
     Http,
@@ -40,6 +40,8 @@ pub enum Account {
     Compression,
     /// The links of the proxy port, and its requests and replies in flight.
     Proxy,
+    /// The samples and counters of CACHE.STATS.
+    CacheStats,
 }
 
 /// The charged bytes of each account. Clones share the counters.
@@ -56,7 +58,7 @@ pub struct Charge {
 
 impl Account {
     /// All accounts, in the order of their discriminants.
-    pub const ALL: [Account; 15] = [
+    pub const ALL: [Account; 16] = [
         Account::Snapshots,
         Account::Replication,
         Account::Aof,
@@ -72,6 +74,7 @@ impl Account {
         Account::LazyFree,
         Account::Compression,
         Account::Proxy,
+        Account::CacheStats,
     ];
 
     /// The name in INFO, MEMORY STATS and metrics.
@@ -92,13 +95,14 @@ impl Account {
             Account::LazyFree => "lazy_free",
             Account::Compression => "compression",
             Account::Proxy => "proxy",
+            Account::CacheStats => "cache_stats",
         }
     }
 }
 
 impl Ledger {
     /// Charges `bytes` to an account.
-    pub fn charge(&self, account: Account, bytes: usize) -> Charge {
+    pub(crate) fn charge_to(&self, account: Account, bytes: usize) -> Charge {
         let charge = Charge { ledger: self.clone(), account, bytes: AtomicUsize::new(0) };
         charge.add(bytes);
         charge
@@ -106,7 +110,7 @@ impl Ledger {
 
     /// The sum of an account's charges.
     #[inline]
-    pub fn bytes(&self, account: Account) -> usize {
+    pub(crate) fn bytes_of(&self, account: Account) -> usize {
         self.0[account as usize].load(Relaxed)
     }
 }
@@ -148,13 +152,13 @@ mod tests {
     #[test]
     fn an_account_is_the_sum_of_its_live_charges() {
         let ledger = Ledger::default();
-        let (mut first, second) = (ledger.charge(Account::Aof, 100), ledger.charge(Account::Aof, 20));
+        let (mut first, second) = (ledger.charge_to(Account::Aof, 100), ledger.charge_to(Account::Aof, 20));
         first.set(30);
         second.add(3);
         second.subtract(2);
-        assert_eq!((ledger.bytes(Account::Aof), ledger.bytes(Account::Http)), (51, 0));
+        assert_eq!((ledger.bytes_of(Account::Aof), ledger.bytes_of(Account::Http)), (51, 0));
         drop((first, second));
-        assert_eq!(ledger.bytes(Account::Aof), 0);
+        assert_eq!(ledger.bytes_of(Account::Aof), 0);
         assert!(Account::ALL.iter().enumerate().all(|(index, account)| *account as usize == index));
     }
 }

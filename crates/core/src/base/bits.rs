@@ -1,14 +1,18 @@
-//! A macro that declares sets of flags, each with its name on the wire.
+//! A macro that declares sets of flags, each with its name on the wire. The flags of a `pub(crate)` block have no name.
 
 #[macro_export]
 macro_rules! bits {
-    ($(#[$doc:meta])* $name:ident : $int:ty { $($flag:ident = $bit:expr, $text:expr;)* }) => {
+    (
+        $(#[$doc:meta])* $name:ident : $int:ty { $($flag:ident = $bit:expr, $text:expr;)* }
+        $(pub(crate) { $($(#[$private_doc:meta])* $private:ident = $private_bit:expr;)* })?
+    ) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct $name(pub $int);
 
         impl $name {
             $(pub const $flag: $name = $name(1 << $bit);)*
+            $($($(#[$private_doc])* pub(crate) const $private: $name = $name(1 << $private_bit);)*)?
             /// Every flag with its name on the wire.
             pub const ALL: &'static [($name, &'static str)] = &[$(($name::$flag, $text)),*];
 

@@ -39,6 +39,7 @@ macro_rules! choices {
         }
     )*};
 }
+pub(super) use choices;
 
 /// The error message that lists the accepted values.
 pub(super) fn not_one_of(shape: &Shape) -> String {
@@ -72,7 +73,7 @@ choices! {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
         VolatileTtl = "volatile-ttl", VolatileLrm = "volatile-lrm", AllkeysLru = "allkeys-lru",
         AllkeysLfu = "allkeys-lfu", AllkeysRandom = "allkeys-random", AllkeysLrm = "allkeys-lrm",
-        AllkeysS3fifo = "allkeys-s3fifo", NoEviction = "noeviction",
+        AllkeysS3fifo = "allkeys-s3fifo", AllkeysAdaptive = "allkeys-adaptive", NoEviction = "noeviction",
     }
     /// How the kernel's out-of-memory score is changed.
     OomScoreAdj { No = "no", Yes = "yes", Relative = "relative", Absolute = "absolute" }

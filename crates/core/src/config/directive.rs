@@ -149,7 +149,7 @@ impl Directive {
 
 /// Declares the directive table, as sections of rows `"name" | "alias" => field: Type = default, FLAGS, shape;`. The
 /// shape may be omitted if the type's default shape applies. A final `=> function` post-processes the row. Rows in a
-/// section's `extensions` block become fields of `Extensions` instead of `Config`.
+/// section's `settings` block become fields of `Settings` instead of `Config`.
 macro_rules! directives {
     ($(
         section $section:literal {
@@ -158,7 +158,7 @@ macro_rules! directives {
                 $name:literal $(| $alias:literal)* => $field:ident: $type:ty = $default:expr, $flags:expr $(, $shape:expr)?
                     $(=> $adapt:path)?;
             )*
-            $(extensions {$(
+            $(settings {$(
                 #[doc = $x_doc:literal]
                 $x_name:literal => $x_field:ident: $x_type:ty = $x_default:expr, $x_flags:expr $(, $x_shape:expr)?;
             )*})?
@@ -181,21 +181,28 @@ macro_rules! directives {
             }
         }
 
-        /// The values of the directives that have no field in `Config`.
+        /// The directives of the `settings` blocks, and the eviction policy. A server keeps them in `Server::settings`.
         #[derive(Clone, Debug, PartialEq)]
-        pub struct Extensions {
+        pub struct Settings {
+            /// Which keys are evicted when memory is full.
+            pub maxmemory_policy: MaxmemoryPolicy,
             $($($(
                 #[doc = $x_doc]
                 pub $x_field: $x_type,
             )*)?)*
         }
 
-        impl Extensions {
-            /// Parses the extension settings from their stored text in `config`. Call it only when the configuration
-            /// changes, to avoid repeated parsing.
-            pub fn of(config: &Config) -> Extensions {
-                Extensions {$($($(
-                    $x_field: extension::load(
+        impl Default for Settings {
+            fn default() -> Settings {
+                Settings::of(&Config::default())
+            }
+        }
+
+        impl Settings {
+            /// Parses the settings of `config`. Call it only when the configuration changes.
+            pub fn of(config: &Config) -> Settings {
+                Settings {maxmemory_policy: released::maxmemory_policy(config), $($($(
+                    $x_field: released::load(
                         config,
                         $x_name,
                         $x_default,
@@ -221,7 +228,7 @@ macro_rules! directives {
                     is_equal: |one, other| one.$field == other.$field,
                 }),
             )* $($(
-                extension::carried!(
+                released::carried!(
                     $x_name,
                     $x_type,
                     $x_default,

@@ -6,11 +6,11 @@
 mod choice;
 mod databases;
 mod directive;
-pub(crate) mod extension;
 pub mod file;
 pub mod modules;
 mod overload;
 pub(crate) mod prefixes;
+pub(crate) mod released;
 pub mod rewrite;
 pub mod samples;
 pub mod set;

@@ -1,5 +1,7 @@
-//! The table that declares every directive. Adding a row here adds the `Config` field, the name in files, support in
-//! CONFIG GET, SET and REWRITE, and the entry in the sample files. Defaults are those of Redis 8. Directives of Valkey
+//! The table that declares every directive. A new row goes into the `settings` block of its section. It adds the
+//! field of `Settings`, the name in files, support in CONFIG GET, SET and REWRITE, and the entry in the sample files.
+//!
+//! Defaults are those of Redis 8. Directives of Valkey
 //! and of older servers are listed too, so that their files load. A directive that Russet never reads is `UNUSED`, and
 //! one that enables a feature that Russet lacks is `ABSENT`; a test checks both flags against the source code.
 //! Immutable directives with either flag are hidden from CONFIG GET patterns, because they would break tools that pass
@@ -11,9 +13,9 @@ use crate::base::pinned::PinnedDatabases;
 use super::choice::*;
 use super::databases::Databases;
 use super::directive::{Directive, Flags, directives, shape_or};
-use super::extension;
 use super::overload::{Subnets, UserLimits};
 use super::prefixes;
+use super::released;
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
 
@@ -77,7 +79,7 @@ directives! {
         /// Replicate over multipath TCP.
         "repl-mptcp" => repl_mptcp: bool = false, IMMUTABLE.or(HIDDEN).or(ABSENT);
         /// Addresses for RDMA.
-        "rdma-bind" => rdma_bind: Addresses = Addresses::default(), ABSENT => extension::as_carrier;
+        "rdma-bind" => rdma_bind: Addresses = Addresses::default(), ABSENT => released::as_carrier;
         /// Port for RDMA.
         "rdma-port" => rdma_port: u16 = 0, ABSENT, int(0, 65_535);
         /// Receive buffer of RDMA in bytes.
@@ -247,7 +249,7 @@ directives! {
         /// Limit of the whole process, if it is lower than that of the machine and the cgroup (0 is no further limit).
         "process-memory-limit" => process_memory_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// Eviction policy at the memory limit.
-        "maxmemory-policy" => maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, MODIFIABLE => extension::with_adaptive;
+        "maxmemory-policy" => maxmemory_policy: released::MaxmemoryPolicy = released::MaxmemoryPolicy::NoEviction, MODIFIABLE => released::with_later_policies;
         /// Databases whose keys are never evicted. They still count toward maxmemory.
         "maxmemory-exempt-databases" => maxmemory_exempt_databases: Databases = Databases::default(), MODIFIABLE;
         /// Number of keys sampled for each eviction.
@@ -586,7 +588,7 @@ directives! {
         "watchdog-period" => watchdog_period: i32 = 0, HIDDEN, int(0, INT_MAX);
         /// Classes of keyspace events to publish.
         "notify-keyspace-events" => notify_keyspace_events: Notify = Notify::NONE, MODIFIABLE;
-        extensions {
+        settings {
             /// Sample keys to report hits, causes of misses and sizing advice in CACHE.STATS.
             "cache-stats" => cache_stats: bool = true, MODIFIABLE;
             /// Up to 32 key prefixes for CACHE.STATS and /metrics, as one space-separated string.

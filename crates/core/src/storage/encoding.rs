@@ -1,34 +1,38 @@
-//! The type and the encoding of a value, which share the first byte of its entry.
+//! The type and the encoding of a value, which share the first byte of its entry: the *tag*.
+//!
+//! The low four bits hold the type, and the high four the encoding. The types numbered 16 to 31 must be module types:
+//! their encoding field holds `WIDE_MODULE`, and their type field the number less 16.
 
-/// Declares an enum that an entry stores in four bits. The decoder is generated too, so it cannot miss a variant.
-macro_rules! nibble_enum {
-    ($(#[$doc:meta])* pub enum $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $bits:literal,)* }) => {
+/// The encoding field of a module value whose type number needs a fifth bit.
+const WIDE_MODULE: u8 = 15;
+
+/// Declares a numbered enum with the list of its variants, from which tags are decoded.
+macro_rules! numbered_enum {
+    ($(#[$doc:meta])* pub enum $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $number:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub enum $name {
-            $($(#[$variant_doc])* $variant = $bits,)*
+            $($(#[$variant_doc])* $variant = $number,)*
         }
-
-        const _: () = assert!($($bits < 16)&&*);
 
         impl $name {
             /// All variants.
-            pub const ALL: [$name; [$($bits),*].len()] = [$($name::$variant),*];
+            pub const ALL: [$name; [$($number),*].len()] = [$($name::$variant),*];
 
+            /// The variant with this number, or else `other`.
             #[inline]
-            pub(super) fn from_bits(bits: u8) -> $name {
-                match bits {
-                    $($bits => $name::$variant,)*
-                    // Unreachable, since entries hold only valid variants. A fallback generates less code than a panic.
-                    _ => const { $name::ALL[$name::ALL.len() - 1] },
+            const fn from_number(number: u8, other: $name) -> $name {
+                match number {
+                    $($number => $name::$variant,)*
+                    _ => other,
                 }
             }
         }
     };
 }
 
-nibble_enum! {
+numbered_enum! {
     /// The type of a value. The core types have the same numbers as in Redis.
     pub enum Type {
         String = 0,
@@ -49,6 +53,20 @@ nibble_enum! {
 }
 
 impl Type {
+    #[inline]
+    pub(super) fn of_tag(tag: u8) -> Type {
+        /// A table takes fewer instructions than `type_number`. Tags of unknown types are never stored.
+        const TYPES: [Type; 256] = {
+            let (mut types, mut tag) = ([Type::String; 256], 0);
+            while tag < types.len() {
+                types[tag] = Type::from_number(type_number(tag as u8), Type::String);
+                tag += 1;
+            }
+            types
+        };
+        TYPES[usize::from(tag)]
+    }
+
     /// The type's name in the reply to TYPE.
     pub const fn name(self) -> &'static str {
         match self {
@@ -70,7 +88,7 @@ impl Type {
     }
 }
 
-nibble_enum! {
+numbered_enum! {
     /// How a value is stored. OBJECT ENCODING reports the same name for several of these.
     pub enum Encoding {
         /// A string that is a 64-bit integer.
@@ -108,6 +126,11 @@ nibble_enum! {
 }
 
 impl Encoding {
+    #[inline]
+    pub(super) fn of_tag(tag: u8) -> Encoding {
+        Encoding::from_number(tag >> 4, Encoding::Module)
+    }
+
     pub(super) const fn is_object(self) -> bool {
         match self {
             Encoding::Blob
@@ -125,6 +148,48 @@ impl Encoding {
             | Encoding::PackedEx
             | Encoding::Template
             | Encoding::Compressed => false,
+        }
+    }
+}
+
+/// The tag of a value with this type and encoding.
+#[inline]
+pub(super) fn tag(type_: Type, encoding: Encoding) -> u8 {
+    tag_of_number(type_ as u8, encoding)
+}
+
+#[inline]
+fn tag_of_number(type_number: u8, encoding: Encoding) -> u8 {
+    if type_number < 16 {
+        return type_number | (encoding as u8) << 4;
+    }
+    assert!(type_number < 32 && encoding == Encoding::Module, "only module types have numbers from 16 to 31");
+    (type_number - 16) | WIDE_MODULE << 4
+}
+
+const fn type_number(tag: u8) -> u8 {
+    if tag >> 4 == WIDE_MODULE { 16 + (tag & 15) } else { tag & 15 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_type_and_encoding_is_read_back_from_its_tag() {
+        for type_ in Type::ALL {
+            for encoding in Encoding::ALL.into_iter().filter(|&one| (type_ as u8) < 16 || one == Encoding::Module) {
+                let tag = tag(type_, encoding);
+                assert_eq!((Type::of_tag(tag), Encoding::of_tag(tag)), (type_, encoding));
+            }
+        }
+    }
+
+    #[test]
+    fn tags_can_hold_32_types() {
+        for number in 0..32 {
+            let tag = tag_of_number(number, Encoding::Module);
+            assert_eq!((type_number(tag), Encoding::of_tag(tag)), (number, Encoding::Module));
         }
     }
 }

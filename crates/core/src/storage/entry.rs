@@ -1,7 +1,7 @@
 //! An entry: a key with its value and metadata, usually in one allocation.
 //!
 //! ```text
-//! byte 0     type (low 4 bits), encoding (high 4 bits)
+//! byte 0     the tag: type and encoding (see `encoding`)
 //! bytes 1-3  LRU clock, or LFU minutes (16 bits) and counter (8 bits); little endian
 //! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a snapshot,
 //!            32 kept uncompressed, 64 read since that was last checked, 128 external string
@@ -22,6 +22,7 @@ use std::ptr::NonNull;
 
 use super::alloc::{self, good_size};
 use super::compressed::CompressedRef;
+use super::encoding::tag;
 use super::mover::{Mover, NodePlace};
 use super::prefetch::prefetch;
 use super::{ByteRegion, Object};
@@ -141,7 +142,7 @@ pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Optio
     }
     let entry = allocate(value_at + tail_len);
     let mut writer = Writer { at: entry.as_ptr() };
-    writer.byte(type_ as u8 | (value.encoding() as u8) << 4);
+    writer.byte(tag(type_, value.encoding()));
     writer.bytes(&lru.to_le_bytes()[..3]);
     writer.byte(flags);
     if let Some(expire) = expire {
@@ -424,14 +425,14 @@ impl<'a> EntryRef<'a> {
 
     /// The type of the value.
     #[inline]
-    pub fn type_(self) -> Type {
-        Type::from_bits(self.byte(0) & 15)
+    pub(crate) fn value_type(self) -> Type {
+        Type::of_tag(self.byte(0))
     }
 
     /// How the value is stored.
     #[inline]
     pub fn encoding(self) -> Encoding {
-        Encoding::from_bits(self.byte(0) >> 4)
+        Encoding::of_tag(self.byte(0))
     }
 
     /// Whether the string was modified in place, in which case OBJECT ENCODING reports `raw`.
@@ -560,8 +561,8 @@ impl<'a> EntryMut<'a> {
     }
 
     /// The type of the value.
-    pub fn type_(&self) -> Type {
-        self.read().type_()
+    pub(crate) fn value_type(&self) -> Type {
+        self.read().value_type()
     }
 
     /// How the value is stored.
@@ -645,7 +646,7 @@ impl<'a> EntryMut<'a> {
 
     /// Replaces the type and the value, and keeps the key, expiry and access bits. Returns the old value if it is an
     /// object, so that the caller can decide which thread frees it.
-    pub fn set_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
+    pub(crate) fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
         let old = self.read();
         let at = old.parts().value_at;
         let used = old.own_len();
@@ -658,7 +659,7 @@ impl<'a> EntryMut<'a> {
             // SAFETY: the pointer is overwritten below, and the new value cannot borrow from this entry.
             unsafe { string.free() };
         }
-        let kind = type_ as u8 | (value.encoding() as u8) << 4;
+        let kind = tag(type_, value.encoding());
         let (tail_len, flags) = value.tail(at);
         let new_used = at + tail_len;
         if good_size(new_used) != good_size(used) {
@@ -909,7 +910,7 @@ mod tests {
                 model[at..at + insert].fill(byte);
                 let read = entry.edit().into_ref();
                 assert_eq!(read.key(), key);
-                assert_eq!((read.expire_at(), read.lru(), read.type_()), (expire, round, Type::Hash));
+                assert_eq!((read.expire_at(), read.lru(), read.value_type()), (expire, round, Type::Hash));
                 assert!(matches!(read.value(), Value::Bytes(bytes) if bytes == model));
             }
         }
@@ -947,7 +948,7 @@ mod tests {
                         0 | 1 => {
                             let len = [5, 255, 512, 700, 995, 1024, 2040, 4095][rng.below(8) as usize];
                             model = (0..len).map(|_| rng.next_u64() as u8).collect();
-                            entry.edit().set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
+                            entry.edit().replace_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
                         }
                         2 => {
                             expire = (rng.below(2) == 0).then(|| rng.next_u64() as i64);
@@ -962,8 +963,8 @@ mod tests {
                             model[3] ^= 1;
                         }
                         _ => {
-                            entry.edit().set_value(Type::String, NewValue::Int(1));
-                            entry.edit().set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
+                            entry.edit().replace_value(Type::String, NewValue::Int(1));
+                            entry.edit().replace_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
                         }
                     }
                     let original = entry.edit().into_ref();
@@ -989,13 +990,15 @@ mod tests {
         assert!(matches!(entry.edit().value(), Value::Int(-6)));
         let blob = || Box::new(Object::Blob(crate::storage::Shared::new(vec![1; 100])));
         for size in [0, 1, 40, 255, 256, 300, 4000, 3] {
-            assert!(entry.edit().set_value(Type::String, NewValue::Bytes(Encoding::Inline, &vec![2; size])).is_none());
+            assert!(
+                entry.edit().replace_value(Type::String, NewValue::Bytes(Encoding::Inline, &vec![2; size])).is_none()
+            );
             assert!(matches!(entry.edit().value(), Value::Bytes(bytes) if bytes.len() == size));
-            assert!(entry.edit().set_value(Type::String, NewValue::Object(Encoding::Blob, blob())).is_none());
+            assert!(entry.edit().replace_value(Type::String, NewValue::Object(Encoding::Blob, blob())).is_none());
             assert!(entry.edit().object_mut().is_some());
             let read = entry.edit().into_ref();
             assert_eq!((read.key(), read.expire_at(), read.lru()), (&b"key"[..], Some(9), 0xabcdef));
-            assert!(entry.edit().set_value(Type::String, NewValue::Int(1)).is_some());
+            assert!(entry.edit().replace_value(Type::String, NewValue::Int(1)).is_some());
         }
     }
 }

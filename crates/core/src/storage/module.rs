@@ -1,6 +1,6 @@
 //! The interface of value types that Redis implements as modules. They share one encoding and one `Object` variant.
 //!
-//! To add a type: implement `ModuleValue`, add a variant to `Type`, and follow the compile errors. One of them asks for the
+//! To add a type: implement `ModuleValue`, add a variant to `Type`, and follow the compile errors. One asks for the
 //! type's RDB id and loader in `types::module`. Snapshots, DUMP, AOF rewrite, replication, slot migration, lazy freeing,
 //! defragmentation, MEMORY USAGE and DEBUG DIGEST then work through this interface.
 

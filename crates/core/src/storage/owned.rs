@@ -10,7 +10,7 @@ unsafe impl Send for OwnedEntry {}
 
 impl OwnedEntry {
     /// Creates an entry for later insertion into a table.
-    pub fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
+    pub(crate) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
         OwnedEntry(entry::create(key, value, type_, expire, lru))
     }
 
@@ -22,7 +22,7 @@ impl OwnedEntry {
             Value::Bytes(bytes) => NewValue::Bytes(entry.encoding(), bytes),
             Value::Object(object) => NewValue::Object(entry.encoding(), Box::new(object.clone())),
         };
-        let mut copy = OwnedEntry::new(entry.key(), value, entry.type_(), entry.expire_at(), entry.lru());
+        let mut copy = OwnedEntry::create(entry.key(), value, entry.value_type(), entry.expire_at(), entry.lru());
         copy.edit().set_raw(entry.is_raw());
         copy
     }
@@ -31,7 +31,7 @@ impl OwnedEntry {
     pub fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
         let Value::Object(object) = entry.value() else { return OwnedEntry::copy_of(entry) };
         let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_snapshot()));
-        OwnedEntry::new(entry.key(), value, entry.type_(), None, 0)
+        OwnedEntry::create(entry.key(), value, entry.value_type(), None, 0)
     }
 
     /// Read access.
@@ -61,9 +61,9 @@ impl OwnedEntry {
 
     /// Consumes the entry and passes its value to `store`.
     pub fn into_value<R>(mut self, store: impl FnOnce(NewValue<'_>) -> R) -> R {
-        let (type_, encoding) = (self.read().type_(), self.read().encoding());
+        let (type_, encoding) = (self.read().value_type(), self.read().encoding());
         let taken = match self.read().value() {
-            Value::Object(_) => self.edit().set_value(type_, NewValue::Int(0)),
+            Value::Object(_) => self.edit().replace_value(type_, NewValue::Int(0)),
             _ => None,
         };
         store(match (taken, self.read().value()) {
@@ -78,7 +78,7 @@ impl OwnedEntry {
     /// Returns an entry with the same value, expiry and access bits under another key.
     pub fn with_key(self, key: &[u8]) -> OwnedEntry {
         let (type_, expire, lru, raw) =
-            (self.read().type_(), self.read().expire_at(), self.read().lru(), self.read().is_raw());
+            (self.read().value_type(), self.read().expire_at(), self.read().lru(), self.read().is_raw());
         let mut renamed = self.into_value(|value| OwnedEntry(entry::create(key, value, type_, expire, lru)));
         renamed.edit().set_raw(raw);
         renamed
@@ -102,12 +102,12 @@ mod tests {
     fn an_entry_moves_to_another_key() {
         let mut table = Table::new(HashSeed::new(2));
         let hash = table.hash(b"a");
-        table.insert(hash, b"a", NewValue::Bytes(Encoding::Packed, b"xyz"), Type::Hash, Some(5), 77);
+        table.insert_new(hash, b"a", NewValue::Bytes(Encoding::Packed, b"xyz"), Type::Hash, Some(5), 77);
         let entry = table.remove(hash, b"a").unwrap().with_key(b"other");
         table.reinsert(entry);
         let entry = table.get(table.hash(b"other"), b"other").unwrap();
         assert!(matches!(entry.value(), Value::Bytes(b"xyz")));
-        assert_eq!((entry.expire_at(), entry.lru(), entry.type_()), (Some(5), 77, Type::Hash));
+        assert_eq!((entry.expire_at(), entry.lru(), entry.value_type()), (Some(5), 77, Type::Hash));
         let prefix = prefix_of_hash(table.hash(b"other"));
         assert!(table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(5)).is_some());
     }

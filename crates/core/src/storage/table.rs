@@ -288,7 +288,7 @@ impl Table {
     }
 
     /// Adds an entry for a key that has none.
-    pub fn insert(
+    pub(crate) fn insert_new(
         &mut self,
         hash: u64,
         key: &[u8],

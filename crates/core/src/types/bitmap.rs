@@ -28,17 +28,17 @@ pub fn new_bytes(bytes: &[u8]) -> NewValue<'_> {
 pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOnce(&mut [u8]) -> R) -> R {
     if let Value::Int(number) = entry.value() {
         let mut digits = itoa::Buffer::new();
-        entry.set_value(Type::String, NewValue::Bytes(Encoding::Inline, digits.format(number).as_bytes()));
+        entry.replace_value(Type::String, NewValue::Bytes(Encoding::Inline, digits.format(number).as_bytes()));
     }
     if let Value::Compressed(value) = entry.value() {
         let plain = value.decompress();
-        entry.set_value(Type::String, new_bytes(&plain));
+        entry.replace_value(Type::String, new_bytes(&plain));
     }
     if let Value::Bytes(bytes) = entry.value()
         && bytes.len().max(len_min) > INLINE_MAX
     {
         let blob = Shared::new(bytes.to_vec());
-        entry.set_value(Type::String, NewValue::Object(Encoding::Blob, Box::new(Object::Blob(blob))));
+        entry.replace_value(Type::String, NewValue::Object(Encoding::Blob, Box::new(Object::Blob(blob))));
     }
     entry.set_raw(true);
     if let Some(Object::Blob(blob)) = entry.object_mut() {

@@ -175,7 +175,7 @@ impl Codec {
     pub fn compress_entry(&self, entry: &mut OwnedEntry) {
         let plain = string::compressible(entry.read()).filter(|plain| self.thresholds.admit(plain));
         if let Some(compressed) = plain.and_then(|plain| self.compress(prefix_hash(entry.read().key()), plain, None)) {
-            entry.edit().set_value(Type::String, NewValue::Compressed(compressed.read()));
+            entry.edit().replace_value(Type::String, NewValue::Compressed(compressed.read()));
         }
         self.train();
     }
@@ -251,7 +251,7 @@ impl Codec {
         }
         older.replace_after_bytes = self.thresholds.training_bytes() / 4;
         drop(older);
-        let _content = self.ledger.charge(Account::Compression, predecessor.dictionary_bytes() / 4 * 5);
+        let _content = self.ledger.charge_to(Account::Compression, predecessor.dictionary_bytes() / 4 * 5);
         let rebuilt = Encoder::rebuild(predecessor)?;
         let encoders = &mut lock(&self.older).encoders;
         // Another thread may have rebuilt an encoder for the same dictionary meanwhile, so remove any duplicate.
@@ -271,7 +271,7 @@ impl Codec {
     }
 
     fn new_samples(&self) -> Samples {
-        Samples { bytes: Vec::new(), lengths: Vec::new(), charge: self.ledger.charge(Account::Compression, 0) }
+        Samples { bytes: Vec::new(), lengths: Vec::new(), charge: self.ledger.charge_to(Account::Compression, 0) }
     }
 
     /// If the class is collecting training samples, adds `plain` to them. Otherwise counts it toward the class's
@@ -321,7 +321,7 @@ impl Codec {
     /// unless the dictionary lacks many of them and the extension improves compression.
     fn extend(&self, encoder: &Encoder, samples: &Samples) -> Option<Encoder> {
         let _search =
-            self.ledger.charge(Account::Compression, templates::MEMORY_BYTES + encoder.dictionary_bytes() / 4 * 5);
+            self.ledger.charge_to(Account::Compression, templates::MEMORY_BYTES + encoder.dictionary_bytes() / 4 * 5);
         // zstd parses a dictionary that starts with its magic number, so a user's bytes must not come first.
         let content = if encoder.is_trained() { encoder.content() } else { vec![0] };
         let mut rest = &samples.bytes[..];
@@ -330,11 +330,11 @@ impl Codec {
         parts.insert(0, &content);
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
         let total_max = 3 * EXTENDED_BYTES_MAX + self.totals.saved_bytes.load(Relaxed) / EXTENDED_DIVISOR;
-        if bytes > EXTENDED_BYTES_MAX || self.extended.bytes(Account::Compression) + bytes > total_max {
+        if bytes > EXTENDED_BYTES_MAX || self.extended.bytes_of(Account::Compression) + bytes > total_max {
             return None;
         }
-        let _copies = self.ledger.charge(Account::Compression, bytes / 2 * 5);
-        let charge = self.extended.charge(Account::Compression, bytes);
+        let _copies = self.ledger.charge_to(Account::Compression, bytes / 2 * 5);
+        let charge = self.extended.charge_to(Account::Compression, bytes);
         let extended = Encoder::with_content(&self.totals, &parts.concat(), Some(charge))?;
         let stored_bytes = |encoder: &Encoder| -> Option<usize> {
             duplicates.iter().map(|sample| Some(encoder.compress(sample)?.read().stored_len())).sum()
@@ -439,7 +439,7 @@ mod tests {
             assert_eq!(codec.totals.dictionaries.load(Relaxed), 1);
         }
         (0..2).for_each(|_| codec.free_idle_classes());
-        assert_eq!((codec.totals.dictionaries.load(Relaxed), codec.ledger.bytes(Account::Compression)), (0, 0));
+        assert_eq!((codec.totals.dictionaries.load(Relaxed), codec.ledger.bytes_of(Account::Compression)), (0, 0));
     }
 
     #[test]
@@ -495,7 +495,7 @@ mod tests {
     fn records_without_templates_keep_a_short_dictionary() {
         let codec = Codec::default();
         assert!(ratio(&codec, 1, 12_000) > 2.0);
-        assert_eq!(codec.extended.bytes(Account::Compression), 0);
+        assert_eq!(codec.extended.bytes_of(Account::Compression), 0);
     }
 
     #[test]

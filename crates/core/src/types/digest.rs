@@ -41,8 +41,8 @@ impl Digest {
 
 /// Mixes an entry's type, its value, and whether it has an expiry into `digest`.
 pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
-    digest.chain(&(entry.type_() as u32).to_be_bytes());
-    match entry.type_() {
+    digest.chain(&(entry.value_type() as u32).to_be_bytes());
+    match entry.value_type() {
         Type::String => digest.chain(&string::bytes(entry)),
         Type::List => mix_list(digest, entry),
         Type::Set => mix_set(digest, entry),

@@ -79,7 +79,7 @@ impl<'a> HashRef<'a> {
     /// The hash that an entry holds; none if it holds another type.
     #[inline]
     pub fn of(entry: EntryRef<'a>) -> Option<HashRef<'a>> {
-        if entry.type_() != Type::Hash {
+        if entry.value_type() != Type::Hash {
             return None;
         }
         Some(match entry.value() {
@@ -187,7 +187,7 @@ impl<'a> Iterator for Fields<'a> {
 /// The earliest expiry of any field of an entry of any type.
 #[inline]
 pub fn next_field_expiry(entry: EntryRef<'_>) -> Option<i64> {
-    match (entry.type_(), entry.encoding()) {
+    match (entry.value_type(), entry.encoding()) {
         (Type::Hash, Encoding::PackedEx | Encoding::Dict) => HashRef::of(entry)?.next_expiry(),
         _ => None,
     }
@@ -400,7 +400,7 @@ fn make_pairs(entry: &mut EntryMut<'_>) {
     for field in HashRef::of(entry.read()).into_iter().flat_map(HashRef::iter) {
         packed::push_back(&mut pairs, &[field.name.into(), field.value.into()]);
     }
-    entry.set_value(Type::Hash, NewValue::Bytes(Encoding::Packed, &pairs));
+    entry.replace_value(Type::Hash, NewValue::Bytes(Encoding::Packed, &pairs));
 }
 
 /// Builds a hash value and passes it to `write`. The fields must be distinct and in template order.
@@ -452,7 +452,7 @@ fn make_triples(entry: &mut EntryMut<'_>) {
     while let (Some(name), Some(value)) = (items.next(), items.next()) {
         packed::push_back(&mut triples, &[name, value, Item::Int(0)]);
     }
-    entry.set_value(Type::Hash, NewValue::Bytes(Encoding::PackedEx, &triples));
+    entry.replace_value(Type::Hash, NewValue::Bytes(Encoding::PackedEx, &triples));
 }
 
 fn make_dict(entry: &mut EntryMut<'_>, seed: HashSeed) {
@@ -461,7 +461,7 @@ fn make_dict(entry: &mut EntryMut<'_>, seed: HashSeed) {
     for field in HashRef::of(entry.read()).into_iter().flat_map(HashRef::iter) {
         dict.insert(field.name.as_bytes(&mut name_digits), field.value.as_bytes(&mut value_digits), field.expire_at);
     }
-    entry.set_value(Type::Hash, NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
+    entry.replace_value(Type::Hash, NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
 }
 
 #[inline]

@@ -122,7 +122,7 @@ pub fn reserve(entry: &mut EntryMut<'_>, bytes: usize, count: usize, limits: Nod
         && !limits.allow(lp.len().saturating_add(bytes), listpack::count(lp) + count)
     {
         let list = Quicklist::from_listpack(lp.to_vec());
-        entry.set_value(entry.type_(), NewValue::Object(Encoding::Quicklist, Box::new(Object::List(list))));
+        entry.replace_value(entry.value_type(), NewValue::Object(Encoding::Quicklist, Box::new(Object::List(list))));
     }
 }
 
@@ -132,7 +132,7 @@ pub fn shrink(entry: &mut EntryMut<'_>, limits: NodeLimits) {
     let Some(lp) = list.single_node_listpack() else { return };
     if limits.allow(lp.len() * 2, list.len() * 2) {
         let lp = lp.to_vec();
-        entry.set_value(entry.type_(), NewValue::Bytes(Encoding::Listpack, &lp));
+        entry.replace_value(entry.value_type(), NewValue::Bytes(Encoding::Listpack, &lp));
     }
 }
 
@@ -257,7 +257,7 @@ mod tests {
             let limits = NodeLimits::new(fill);
             let key = [fill as u8];
             let hash = table.hash(&key);
-            table.insert(hash, &key, EMPTY, Type::List, None, 0);
+            table.insert_new(hash, &key, EMPTY, Type::List, None, 0);
             let mut model: Vec<Vec<u8>> = Vec::new();
             let mut seen = [false; 2];
             for step in 0..3000 {

@@ -35,7 +35,7 @@ impl<'a> SetRef<'a> {
     /// The set that an entry holds; none if it holds another type.
     #[inline]
     pub fn of(entry: EntryRef<'a>) -> Option<SetRef<'a>> {
-        if entry.type_() != Type::Set {
+        if entry.value_type() != Type::Set {
             return None;
         }
         Some(match entry.value() {
@@ -274,8 +274,8 @@ fn add_small<R: ByteRegion>(region: &mut R, encoding: Encoding, member: &[u8], l
 fn convert(entry: &mut EntryMut<'_>, to: Encoding, seed: HashSeed) {
     let Some(set) = SetRef::of(entry.read()) else { return };
     match converted(set, to, seed) {
-        Building::Small(encoding, bytes) => entry.set_value(Type::Set, NewValue::Bytes(encoding, &bytes)),
-        Building::Large(object) => entry.set_value(Type::Set, NewValue::Object(Encoding::Dict, object)),
+        Building::Small(encoding, bytes) => entry.replace_value(Type::Set, NewValue::Bytes(encoding, &bytes)),
+        Building::Large(object) => entry.replace_value(Type::Set, NewValue::Object(Encoding::Dict, object)),
     };
 }
 

@@ -53,7 +53,7 @@ pub fn bytes<'a>(entry: EntryRef<'a>) -> Cow<'a, [u8]> {
 
 /// The bytes of a plain string. None if it was changed in place, as bitmaps are, since it is likely to change again.
 pub fn compressible(entry: EntryRef<'_>) -> Option<&[u8]> {
-    match (entry.type_() == Type::String && !entry.is_raw()).then(|| entry.value())? {
+    match (entry.value_type() == Type::String && !entry.is_raw()).then(|| entry.value())? {
         Value::Bytes(bytes) => Some(bytes),
         Value::Object(Object::Blob(blob)) => Some(blob),
         Value::Int(_) | Value::Compressed(_) | Value::Object(_) => None,

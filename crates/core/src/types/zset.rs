@@ -43,7 +43,7 @@ impl<'a> ZsetRef<'a> {
     /// The sorted set that an entry holds; none if it holds another type.
     #[inline]
     pub fn of(entry: EntryRef<'a>) -> Option<ZsetRef<'a>> {
-        if entry.type_() != Type::Zset {
+        if entry.value_type() != Type::Zset {
             return None;
         }
         Some(match entry.value() {
@@ -345,7 +345,7 @@ fn make_tree(entry: &mut EntryMut<'_>, seed: HashSeed) {
     for (member, score) in ZsetRef::of(entry.read()).into_iter().flat_map(ZsetRef::iter) {
         zset.insert(member.as_bytes(&mut digits), score);
     }
-    entry.set_value(Type::Zset, NewValue::Object(Encoding::Tree, Box::new(Object::Zset(Box::new(zset)))));
+    entry.replace_value(Type::Zset, NewValue::Object(Encoding::Tree, Box::new(Object::Zset(Box::new(zset)))));
 }
 
 /// Members are packed by `Item::from_text`, so that they are never floats.

@@ -7,6 +7,7 @@
 //! key that is accessed before the scan reaches it is reset too.
 
 use super::{AccessPolicy, DbIndex, Keyspace, lru};
+use crate::config::MaxmemoryPolicy;
 
 /// The position of the scan that resets access bits.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,6 +17,19 @@ pub(super) struct Walk {
 }
 
 impl Keyspace {
+    /// Tracks accesses as this eviction policy requires. `lfu_decay_time` applies only to the LFU policies.
+    pub(crate) fn set_maxmemory_policy(&mut self, policy: MaxmemoryPolicy, lfu_decay_time: u32) {
+        use MaxmemoryPolicy::*;
+        self.set_access(match policy {
+            AllkeysLfu | VolatileLfu | AllkeysAdaptive => AccessPolicy::Lfu,
+            AllkeysLrm | VolatileLrm => AccessPolicy::Lrm,
+            AllkeysS3fifo => AccessPolicy::Queues,
+            AllkeysLru | VolatileLru | AllkeysRandom | VolatileRandom | VolatileTtl | NoEviction => AccessPolicy::Lru,
+        });
+        self.set_adaptive(policy == AllkeysAdaptive);
+        self.policy.lfu_decay_time = if policy == AllkeysAdaptive { 0 } else { lfu_decay_time };
+    }
+
     /// Sets the policy that interprets the access bits. Existing keys are converted by `renew_access`, and all have
     /// valid bits once it returns false.
     pub fn set_access(&mut self, access: AccessPolicy) {
@@ -88,12 +102,7 @@ mod tests {
         let mut keyspace = Keyspace::new(1, 5, KeyOrder::ByHash);
         keyspace.set_access(AccessPolicy::Queues);
         for n in 0..3000 {
-            keyspace.db(DbIndex(0)).set_value(
-                &[n as u8, (n >> 8) as u8],
-                Type::String,
-                NewValue::Int(n),
-                KeepTtl::Clear,
-            );
+            keyspace.db(DbIndex(0)).set_key(&[n as u8, (n >> 8) as u8], Type::String, NewValue::Int(n), KeepTtl::Clear);
         }
         (0..1000).for_each(|_| assert!(keyspace.evict_from_queues(5)));
         keyspace.set_access(AccessPolicy::Queues);
@@ -112,7 +121,7 @@ mod tests {
         keyspace.now = UnixMillis(unlucky);
         for n in 0..KEYS {
             let db = DbIndex((n % 2) as u16);
-            keyspace.db(db).set_value(n.to_string().as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
+            keyspace.db(db).set_key(n.to_string().as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
         }
         keyspace.now = UnixMillis(1_700_000_000_000);
         let now = keyspace.now;

@@ -6,6 +6,7 @@
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
+use crate::config::MaxmemoryPolicy;
 use crate::prelude::*;
 use crate::storage::{EntryRef, Table};
 
@@ -29,6 +30,8 @@ pub enum VictimOrder {
     Random,
     /// The S3-FIFO order (see `s3fifo`).
     Queues,
+    /// The fewest expected hits for its memory first (see `adaptive`).
+    Adaptive,
 }
 
 /// An eviction policy other than `noeviction`.
@@ -107,6 +110,25 @@ pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, ha
 }
 
 impl EvictionPolicy {
+    /// The policy that `maxmemory-policy` names; None for `noeviction`.
+    #[inline]
+    pub fn of(policy: MaxmemoryPolicy, samples: usize) -> Option<EvictionPolicy> {
+        use VictimOrder::{Adaptive, Lfu, Lru, Queues, Random, Ttl};
+        let (order, volatile_only) = match policy {
+            MaxmemoryPolicy::NoEviction => return None,
+            MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => (Lru, false),
+            MaxmemoryPolicy::AllkeysLfu => (Lfu, false),
+            MaxmemoryPolicy::AllkeysRandom => (Random, false),
+            MaxmemoryPolicy::AllkeysS3fifo => (Queues, false),
+            MaxmemoryPolicy::AllkeysAdaptive => (Adaptive, false),
+            MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLrm => (Lru, true),
+            MaxmemoryPolicy::VolatileLfu => (Lfu, true),
+            MaxmemoryPolicy::VolatileRandom => (Random, true),
+            MaxmemoryPolicy::VolatileTtl => (Ttl, true),
+        };
+        Some(EvictionPolicy { order, volatile_only, samples })
+    }
+
     /// The eviction score of an entry. A greater score is evicted sooner.
     fn score(self, entry: EntryRef<'_>, keep: &KeyspacePolicy, now: UnixMillis) -> u64 {
         match self.order {
@@ -115,7 +137,7 @@ impl EvictionPolicy {
             VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!entry.has_short_value()),
             VictimOrder::Lfu => 255 - u64::from(lru::lfu_counter(entry.lru(), keep, now)),
             VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
-            VictimOrder::Random | VictimOrder::Queues => 0,
+            VictimOrder::Random | VictimOrder::Queues | VictimOrder::Adaptive => 0,
         }
     }
 
@@ -126,11 +148,11 @@ impl EvictionPolicy {
 
 impl Keyspace {
     /// Evicts one key by this policy; false if there is none to evict.
-    pub fn evict_one(&mut self, policy: EvictionPolicy) -> bool {
+    pub(crate) fn evict_key(&mut self, policy: EvictionPolicy) -> bool {
         match policy.order {
             VictimOrder::Random => return self.evict_random(policy.volatile_only),
             VictimOrder::Queues => return self.evict_from_queues(policy.samples),
-            VictimOrder::Lfu if self.is_adaptive() => return self.evict_adaptively(policy.samples),
+            VictimOrder::Adaptive => return self.evict_adaptively(policy.samples),
             VictimOrder::Lru | VictimOrder::Lfu | VictimOrder::Ttl => {}
         }
         // Retry, because a pool full of already deleted keys rejects new candidates. Such a pool is empty by the next
@@ -268,6 +290,7 @@ mod tests {
     use super::*;
     use crate::base::hash::KeyOrder;
     use crate::base::time::UnixMillis;
+    use crate::config::MaxmemoryPolicy;
     use crate::storage::{Encoding, NewValue, Type};
 
     fn filled(policy: EvictionPolicy) -> Keyspace {
@@ -275,10 +298,10 @@ mod tests {
         for n in 0..2000i64 {
             keyspace.now = UnixMillis(n * 1000 + 1);
             let ttl = if n % 2 == 0 { KeepTtl::At(10_000_000 + n * 1000) } else { KeepTtl::Clear };
-            keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
+            keyspace.db(DbIndex(0)).set_key(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
         }
         for _ in 0..800 {
-            assert!(keyspace.evict_one(policy));
+            assert!(keyspace.evict_key(policy));
         }
         keyspace
     }
@@ -301,10 +324,10 @@ mod tests {
         for n in 0..20_000i64 {
             keyspace.now = UnixMillis(n * 1000);
             let key = if n < 12_000 { format!("{n}") } else { format!("{{recent}}{n}") };
-            keyspace.db(DbIndex(0)).set_value(key.as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
+            keyspace.db(DbIndex(0)).set_key(key.as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
         }
         let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
-        assert!((0..4000).all(|_| keyspace.evict_one(policy)));
+        assert!((0..4000).all(|_| keyspace.evict_key(policy)));
         assert!(survivors(&mut keyspace, 0..12_000) < 8040);
     }
 
@@ -318,9 +341,9 @@ mod tests {
             for n in (0..50 + volatile + persistent).rev() {
                 keyspace.now = UnixMillis(if n < 50 { 60_000 } else { 1 });
                 let ttl = if n < 50 + volatile { KeepTtl::At(90_000 + n * 1000) } else { KeepTtl::Clear };
-                keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
+                keyspace.db(DbIndex(0)).set_key(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
             }
-            assert!((0..50).all(|_| keyspace.evict_one(EvictionPolicy { order, volatile_only: true, samples: 5 })));
+            assert!((0..50).all(|_| keyspace.evict_key(EvictionPolicy { order, volatile_only: true, samples: 5 })));
             assert!(survivors(&mut keyspace, 0..50) >= kept_min, "{order:?}");
         }
     }
@@ -332,10 +355,10 @@ mod tests {
             for n in 0..250 {
                 keyspace.now = UnixMillis(if n < 50 { 1000 } else { long_written_at });
                 let value = if n < 50 { NewValue::Int(n) } else { NewValue::Bytes(Encoding::Inline, &[0; 1000]) };
-                keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, value, KeepTtl::Clear);
+                keyspace.db(DbIndex(0)).set_key(format!("{n}").as_bytes(), Type::String, value, KeepTtl::Clear);
             }
             let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
-            assert!((0..100).all(|_| keyspace.evict_one(policy)));
+            assert!((0..100).all(|_| keyspace.evict_key(policy)));
             assert!(short_kept.contains(&survivors(&mut keyspace, 0..50)), "{long_written_at}");
         }
     }
@@ -346,7 +369,7 @@ mod tests {
             let policy = EvictionPolicy { order, volatile_only: true, samples: 5 };
             let mut keyspace = filled(policy);
             let mut more = 0;
-            while keyspace.evict_one(policy) {
+            while keyspace.evict_key(policy) {
                 more += 1;
             }
             assert_eq!((more, keyspace.total_keys()), (200, 1000), "{order:?}");

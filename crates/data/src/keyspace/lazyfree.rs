@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::account::{Account, Ledger};
 use crate::base::hash::HashSeed;
+use crate::prelude::*;
 use crate::storage::{EntryRef, Object, OwnedEntry, Value};
 
 use super::DbState;
@@ -157,7 +158,7 @@ impl Garbage {
     /// Queues a value of about `bytes`, which from now on counts as working memory instead of data. It represents
     /// `keys` keys.
     pub fn push_sized(&mut self, value: impl Send + 'static, keys: u64, bytes: usize) {
-        self.push_other((value, self.retention.ledger().charge(Account::LazyFree, bytes)), keys);
+        self.push_other((value, self.retention.ledger().charge_to(Account::LazyFree, bytes)), keys);
     }
 
     /// As `push_sized`, for a value that is small or carries its own charge.

@@ -1,5 +1,6 @@
 //! Inserts keys from a file or a master into their databases. Another thread has already built their entries.
 
+use crate::prelude::*;
 use crate::storage::{OwnedEntry, Table, Type};
 use crate::types::stream;
 
@@ -89,8 +90,8 @@ impl Keyspace {
 
     /// Records whether a loaded value needs a newer RDB version.
     pub(super) fn note_type(&mut self, entry: &OwnedEntry) {
-        self.has_arrays |= entry.read().type_() == Type::Array;
-        if entry.read().type_() == Type::Stream {
+        self.has_arrays |= entry.read().value_type() == Type::Array;
+        if entry.read().value_type() == Type::Stream {
             self.has_stream_extras |= stream::read(entry.read()).is_some_and(stream::has_extras);
         }
     }

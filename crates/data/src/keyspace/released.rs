@@ -2,8 +2,20 @@
 
 use crate::base::account::Ledger;
 use crate::base::hash::HashSeed;
+use crate::released::{EvictionPolicy, VictimOrder};
 
-use super::{Garbage, Keyspace, SnapshotPiece, SnapshotSize, SnapshotStep};
+use super::{Garbage, Keyspace, SnapshotPiece, SnapshotSize, SnapshotStep, evict};
+
+impl Keyspace {
+    /// Evicts one key by this policy; false if there is none to evict.
+    pub fn evict_one(&mut self, policy: EvictionPolicy) -> bool {
+        let order = match policy.order {
+            VictimOrder::Lfu if self.adaptive.is_some() => evict::VictimOrder::Adaptive,
+            order => order.into(),
+        };
+        self.evict_key(evict::EvictionPolicy { order, volatile_only: policy.volatile_only, samples: policy.samples })
+    }
+}
 
 #[doc(hidden)]
 impl Keyspace {

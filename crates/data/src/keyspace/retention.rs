@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::hash::HashSeed;
+use crate::prelude::*;
 use crate::storage::{Object, Shared, alloc};
 
 /// Keys whose holds have all been dropped are pruned only once at least this many keys are tracked.
@@ -67,7 +68,7 @@ struct Holder {
 impl Retention {
     pub(super) fn new(ledger: Ledger, seed: HashSeed) -> Retention {
         let (holds, strings) = (BTreeMap::new(), VecDeque::new());
-        let queue = ledger.charge(Account::ClientOutput, 0);
+        let queue = ledger.charge_to(Account::ClientOutput, 0);
         Retention { ledger, seed, holds, prune_at: PRUNED_MIN, strings, strings_added: 0, queue }
     }
 
@@ -152,7 +153,7 @@ impl Retention {
         match (held.has_holders(), object) {
             // A reply shares the string, possibly in addition to a registered holder.
             (is_held, Object::Blob(string)) if string.owners() > 1 + usize::from(is_held) => {
-                self.keep_string(string.clone(), Account::ClientOutput);
+                self.retain_string(string.clone(), Account::ClientOutput);
             }
             (true, _) => held.charged_holders().for_each(|holder| holder.charge(usize::MAX)),
             (false, _) => return false,
@@ -162,9 +163,9 @@ impl Retention {
 
     /// Charges a string that no longer belongs to a key to `account`, until its other owners have dropped it. Call this
     /// only once per string.
-    pub fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
+    pub(crate) fn retain_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
         const HEADER_BYTES: usize = 32;
-        let charge = self.ledger.charge(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
+        let charge = self.ledger.charge_to(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
         self.strings.push_back((string, charge));
         self.strings_added += 1;
         self.charge_queue();

@@ -149,7 +149,7 @@ mod tests {
                     return;
                 }
                 let value = rng.below(1 << 40) as i64;
-                keyspace.db(DbIndex(db)).set_value(&key, Type::String, NewValue::Int(value), KeepTtl::Clear);
+                keyspace.db(DbIndex(db)).set_key(&key, Type::String, NewValue::Int(value), KeepTtl::Clear);
                 if is_of_slot {
                     model.insert((db, key), value);
                 }

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::account::{Account, Charge};
 use crate::base::pinned::PinnedDatabases;
+use crate::prelude::*;
 
 use super::key_scan::KeyScans;
 pub use super::piece::SnapshotPiece;
@@ -74,7 +75,7 @@ enum Location {
 impl Location {
     /// Retains a removed database, whose memory no longer counts as data.
     fn flushed(retention: &Retention, state: DbState) -> Location {
-        let charge = retention.ledger().charge(Account::Snapshots, state.estimated_bytes());
+        let charge = retention.ledger().charge_to(Account::Snapshots, state.estimated_bytes());
         Location::Flushed(Box::new(state), charge)
     }
 }

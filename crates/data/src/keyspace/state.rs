@@ -273,7 +273,7 @@ impl<'s> Keys<'s> {
         lru: u32,
     ) -> Found<'s> {
         let Keys { table, indexes } = self;
-        let entry = table.insert(hash, key, value, type_, expire, lru);
+        let entry = table.insert_new(hash, key, value, type_, expire, lru);
         indexes.follow(hash, Expiries::NONE, Expiries { key: expire, field: next_field_expiry(entry.read()) });
         Found { entry, indexes, hash }
     }
@@ -316,8 +316,8 @@ impl<'s> Found<'s> {
 
     /// Replaces the value. Returns the old value if it is an object.
     #[inline]
-    pub(super) fn set_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
-        self.change(|entry| entry.set_value(type_, value))
+    pub(super) fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
+        self.change(|entry| entry.replace_value(type_, value))
     }
 
     /// Changes the value, including the expiry times of a hash's fields.

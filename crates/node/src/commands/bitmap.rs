@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -223,7 +224,7 @@ const SETBIT: Command = Command {
 fn string_of<'a>(entry: Option<EntryRef<'a>>) -> Result<std::borrow::Cow<'a, [u8]>, CommandError> {
     match entry {
         None => Ok(std::borrow::Cow::Borrowed(&[])),
-        Some(entry) if entry.type_() != Type::String => Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::String => Err(CommandError::WrongType),
         Some(entry) => Ok(string::bytes(entry)),
     }
 }
@@ -270,7 +271,7 @@ fn setbit(cx: &mut DataContext<'_>) -> CommandResult {
 fn prepare(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(usize, bool), CommandError> {
     match cx.db.lookup_write(key) {
         None => Ok((0, false)),
-        Some(entry) if entry.type_() != Type::String => Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::String => Err(CommandError::WrongType),
         Some(entry) => Ok((string::len(entry.read()), true)),
     }
 }
@@ -280,7 +281,7 @@ fn change<R>(cx: &mut DataContext<'_>, key: &[u8], exists: bool, len: usize, edi
     if !exists {
         let zeros = vec![0; len];
         let value = bitmap::new_bytes(&zeros);
-        let mut entry = cx.db.add(key, Type::String, value, None);
+        let mut entry = cx.db.add_key(key, Type::String, value, None);
         return bitmap::change_bytes(&mut entry, len, edit);
     }
     match cx.db.lookup_write(key) {
@@ -378,7 +379,7 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     if result.is_empty() {
         store_empty_result(cx, destination);
     } else {
-        cx.db.set_value(destination, Type::String, bitmap::new_bytes(&result), KeepTtl::Clear);
+        cx.db.set_key(destination, Type::String, bitmap::new_bytes(&result), KeepTtl::Clear);
         if let Some(mut entry) = cx.db.lookup_write(destination) {
             entry.set_raw(true);
         }

@@ -2,6 +2,7 @@
 
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -121,7 +122,7 @@ fn read_before_write(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<
 
 fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Vec<u8>>, CommandError> {
     let Some(entry) = entry else { return Ok(None) };
-    if entry.type_() != Type::String {
+    if entry.value_type() != Type::String {
         return Err(CommandError::WrongType);
     }
     let bytes = string::bytes(entry).into_owned();
@@ -131,7 +132,7 @@ fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Vec<u8>>, CommandError
 
 /// Stores a HyperLogLog. An existing key keeps its expiry.
 fn store(cx: &mut DataContext<'_>, key: &[u8], bytes: &[u8]) {
-    cx.db.set_value(key, Type::String, bitmap::new_bytes(bytes), KeepTtl::Keep);
+    cx.db.set_key(key, Type::String, bitmap::new_bytes(bytes), KeepTtl::Keep);
     if let Some(mut entry) = cx.db.lookup_write(key) {
         entry.set_raw(true);
     }

@@ -1,6 +1,6 @@
 //! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/design/proxy.md has the protocol.
 
-use russet_server::internal::{TRUSTED_LINK, proxy};
+use russet_server::internal::proxy;
 
 use super::cluster::scan;
 use super::scripting::compile;
@@ -8,6 +8,7 @@ use crate::base::number::parse_u64;
 use crate::base::shown::shown;
 use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
+use crate::prelude::*;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Stay;
 use crate::server::proxy::{Condition, Guard, PROTOCOL_VERSION};
@@ -73,7 +74,7 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     // A user who may run ACL SETUSER gains no privilege by acting as another user or bypassing `user-limit`, so its
     // link is trusted.
     let trust = match require(cx, "acl|setuser", &[b"acl", b"setuser", user]) {
-        Ok(()) => TRUSTED_LINK,
+        Ok(()) => ClientFlags::TRUSTED_LINK,
         Err(_) if cx.client().user == user => ClientFlags::NONE,
         Err(error) => return Err(error),
     };
@@ -94,8 +95,11 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     (client.db, client.proto) = (db, if has("RESP3") { Proto::Resp3 } else { Proto::Resp2 });
     client.name = b"proxy-link".to_vec();
     permission::log_in(cx.server, cx.client, user);
-    if has("MESSAGES") {
-        proxy::return_messages(&mut cx.server.proxy, cx.client);
+    if has("MESSAGES")
+        && let Some(index) = cx.server.clients.index_of(cx.client)
+        && let Some(ext) = cx.server.clients.ext_mut(index)
+    {
+        ext.returns_messages = true;
     }
     cx.reply.ok();
     Ok(Outcome::Done)

@@ -1,10 +1,9 @@
 //! Background work: deleting expired keys, closing idle clients, sampling rates and enforcing memory limits.
 
-use russet_server::internal::WRITE_WAITS;
-
 use crate::base::time::{MonoTime, Now};
 use crate::dispatch::{backpressure, memory};
 use crate::keyspace::OnDue;
+use crate::prelude::*;
 use crate::server::client::tracking;
 use crate::server::metrics::history;
 use crate::server::{ClientFlags, ClientId, Server};
@@ -288,7 +287,7 @@ impl Node {
             server.overload.users.charge(client, now);
             let spared = ClientFlags::BLOCKED
                 .or(ClientFlags::DELAYED)
-                .or(WRITE_WAITS)
+                .or(ClientFlags::WRITE_WAITS)
                 .or(ClientFlags::MONITOR)
                 .or(ClientFlags::PEER)
                 .or(ClientFlags::PROXY_LINK);

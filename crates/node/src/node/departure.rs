@@ -2,11 +2,10 @@
 //! requested. Requests that only Russet has delayed still execute, because Redis would have executed them before it saw
 //! the close.
 
-use russet_server::internal::WRITE_WAITS;
-
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::{backpressure, memory, transaction, unblock};
+use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::client::tracking;
 use crate::server::overload::Lane;
@@ -46,7 +45,8 @@ impl Node {
         let Some(client) = self.server.clients.at(index) else { return };
         // Keeping the client is pointless if only read commands are pending behind an output pause, or if it is blocked
         // and no further requests follow the blocked command.
-        let is_pointless = client.flags.of(ClientFlags::OUTPUT_PAUSED.or(WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
+        let is_pointless = client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS))
+            == ClientFlags::OUTPUT_PAUSED
             || client.flags.has(ClientFlags::BLOCKED) && client.partial.is_none();
         if !is_delayed || is_pointless || client.flags.has(ClientFlags::PEER.or(ClientFlags::SCRIPT)) {
             return self.disconnect(id);
@@ -77,7 +77,6 @@ impl Node {
         server.proxy.remove_client(index, id);
         server.monitors.retain(|&monitor| monitor != id);
         server.waiters.postponed.remove(&id);
-        self.reads_ends.remove(&id);
         let Some(mut client) = server.clients.remove(id) else { return };
         client.ticket().into_iter().for_each(|ticket| server.overload.users.remove(ticket, server.now.mono));
         server.overload.users.release(&mut client, server.now.mono);

@@ -4,8 +4,6 @@
 //!
 //! Positions are offsets in the bytes that the client has sent, as counted by `net_input_bytes`.
 
-use russet_server::internal::WRITE_WAITS;
-
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::backpressure;
@@ -17,31 +15,33 @@ use crate::server::{ClientFlags, ClientIndex};
 const WINDOW_BYTES: usize = 256 * 1024;
 
 /// A client with one of these flags needs `look_ahead` after its input has been handled.
-pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(WRITE_WAITS);
+pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS);
 
 impl Node {
     /// Lifts a client's output pause if a write command is pending, and prevents a new pause until that write has
     /// executed. Only the process's memory limit overrides this. Returns whether the pause was lifted.
     #[cold]
     pub(super) fn look_ahead(&mut self, index: ClientIndex) -> bool {
+        let reads_end = self.server.clients.ext(index).map_or(0, |ext| ext.reads_end);
         let Some(client) = self.server.clients.at(index) else { return false };
-        let (id, executed) = (client.id, client.net_input_bytes.saturating_sub(client.query_bytes() as u64));
-        let reads_end = self.reads_ends.get(&id).copied().unwrap_or(0);
+        let executed = client.net_input_bytes.saturating_sub(client.query_bytes() as u64);
         if !client.flags.has(ClientFlags::OUTPUT_PAUSED) {
             if executed > reads_end {
-                client.flags = client.flags.without(WRITE_WAITS);
+                client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
             }
             return false;
         }
         let (read_bytes, has_write) = self.skip_reads(index, reads_end.saturating_sub(executed) as usize);
-        self.reads_ends.insert(id, executed + read_bytes as u64);
+        if let Some(ext) = self.server.clients.ext_mut(index) {
+            ext.reads_end = executed + read_bytes as u64;
+        }
         let Some(client) = self.server.clients.at(index) else { return false };
         if !has_write {
-            client.flags = client.flags.without(WRITE_WAITS);
+            client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
             self.server.stats.client_output_pauses += u64::from(read_bytes > 0 && reads_end <= executed);
             return false;
         }
-        client.flags = client.flags.or(WRITE_WAITS);
+        client.flags = client.flags.or(ClientFlags::WRITE_WAITS);
         self.server.clients.resume_output(index);
         !backpressure::pause_if_backlogged(&mut self.server, index)
     }

@@ -21,7 +21,6 @@ pub use read_batch::READ_BYTES_MAX;
 pub use read_batch::{Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use russet_server::internal::proxy;
@@ -93,8 +92,6 @@ pub struct Node {
     /// The cluster's nodes.conf, in cluster mode.
     nodes_conf: Option<crate::service::cluster::nodes_conf::NodesConf>,
     scheduler: scheduler::Scheduler,
-    /// For each client that was ever paused, the position up to which its input holds only read commands (`lookahead`).
-    reads_ends: BTreeMap<ClientId, u64>,
     cron: cron::Cron,
     /// Commands processed when the turn began.
     commands_before_turn: u64,
@@ -196,7 +193,6 @@ impl Node {
             batch: input::Batch::default(),
             nodes_conf: None,
             scheduler: Default::default(),
-            reads_ends: BTreeMap::new(),
             cron: cron::Cron::default(),
             commands_before_turn: 0,
             turn_start_us: now.mono.0,
@@ -374,7 +370,8 @@ impl Node {
         if !self.server.unblocked.is_empty() {
             let deadline_us = self.server.host.mono_us() + time_share::TURN_US;
             self.resume_unblocked();
-            time_share::note_commands(&mut self.server.overload, self.server.clock_us, deadline_us);
+            let end_us = self.server.clock_us;
+            time_share::note_commands(&mut self.server.ext_mut().overrun, end_us, deadline_us);
             ended("command");
         }
         migrate::end_rest(&mut self.server);

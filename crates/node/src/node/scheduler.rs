@@ -6,6 +6,7 @@ use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
 use super::request_class::{self, Class};
 use crate::base::time::MonoTime;
 use crate::dispatch::memory;
+use crate::prelude::*;
 use crate::resp::Parser;
 use crate::server::client::QueuedRead;
 use crate::server::overload::{Lane, Ticket, UserIndex};
@@ -78,8 +79,9 @@ impl Node {
             self.serve_queue();
             self.sample_delay();
         }
-        time_share::note_commands(&mut self.server.overload, self.server.clock_us, self.turn_start_us + budget_us);
-        time_share::begin_slices(&mut self.server.overload);
+        let (end_us, overrun) = (self.server.clock_us, &mut self.server.ext_mut().overrun);
+        time_share::note_commands(overrun, end_us, self.turn_start_us + budget_us);
+        time_share::begin_slices(overrun);
     }
 
     /// Sets the time at which the oldest socket that the event loop has not read yet became readable.

@@ -6,7 +6,6 @@ use russet_core::internal::spill_excess;
 
 use crate::base::account::Account;
 use crate::keyspace::DbIndex;
-use crate::server::client::flags::WRITE_WAITS;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::Memory;
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
@@ -24,7 +23,7 @@ pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
     let must_pause = must_pause(server, index);
     if must_pause {
         server.clients.pause_output(index);
-    } else if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(WRITE_WAITS)) {
+    } else if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::WRITE_WAITS)) {
         server.memory.has_unbounded_replies = true;
         spill_excess(&mut client.out);
         server.clients.recount_output(index);
@@ -50,7 +49,7 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
     clients.get_at(index).is_some_and(|client| {
         client.usage.unread >= BACKLOG_MIN
             && !client.flags.has(ClientFlags::DETACHED)
-            && (!client.flags.has(WRITE_WAITS) || may_hold_writes(server, client))
+            && (!client.flags.has(ClientFlags::WRITE_WAITS) || may_hold_writes(server, client))
             && server.memory_budget().pauses_reader(client.usage.unread, clients.usage().unread, clients.len())
     })
 }
@@ -72,7 +71,7 @@ pub(super) fn is_at_limit(server: &Server) -> bool {
 /// Would spilling free most of the replies' memory? It cannot free the deleted values that replies share.
 fn can_spill(server: &Server) -> bool {
     let owned_bytes = server.clients.usage().replies;
-    let retained_bytes = server.memory_usage().of(Account::ClientOutput) - owned_bytes;
+    let retained_bytes = server.memory_usage().bytes_of(Account::ClientOutput) - owned_bytes;
     retained_bytes <= owned_bytes.max(server.working_allowance() / 8) && server.memory.spill.is_available()
 }
 
@@ -106,12 +105,11 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
     let found = info.find_keys(argv).unwrap_or_default();
     let keys = || found.iter().filter_map(|(at, _)| argv.get(*at));
     let memory = &server.memory;
-    if found.is_empty() || memory.is_delayed_by(Account::Aof) {
+    if found.is_empty() || memory.delays_for(Account::Aof) {
         return true;
     }
     let is_migrating = |slot| server.slot_moves.exports.values().any(|export| export.about.slots.has(slot));
-    if memory.is_delayed_by(Account::SlotMigration) && keys().any(|key| is_migrating(server.keyspace.slot_in(db, key)))
-    {
+    if memory.delays_for(Account::SlotMigration) && keys().any(|key| is_migrating(server.keyspace.slot_in(db, key))) {
         return true;
     }
     // A write to a key that the snapshot has already captured adds nothing to the snapshot's backlog. It may still have
@@ -120,7 +118,7 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
         script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM)
             && server.memory_budget().is_exhausted(Account::Snapshots)
     };
-    memory.is_delayed_by(Account::Snapshots)
+    memory.delays_for(Account::Snapshots)
         && (is_script || !keys().all(|key| server.keyspace.is_captured(db, key)) || may_evict())
 }
 

@@ -4,6 +4,7 @@
 use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
+use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::client::blocking::Blocking;
 pub use crate::server::client::messages::{check_output_limit, note_output, note_output_at};
@@ -123,7 +124,7 @@ fn touch_watched(
         let is_same = |before| before == Watched::Due && after == Watched::Absent;
         review_watch(clients, watches, &(db, key.to_vec()), after, is_same);
     }
-    let is_stream = |entry: EntryRef<'_>| entry.type_() == Type::Stream;
+    let is_stream = |entry: EntryRef<'_>| entry.value_type() == Type::Stream;
     if blocking.nokey_count() > 0 && !keyspace.db(db).peek(key).is_some_and(is_stream) {
         keyspace.events.ready(db, key);
     }

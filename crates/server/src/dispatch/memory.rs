@@ -3,9 +3,10 @@
 
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
-use crate::config::{Config, DEFRAG_IGNORE_BYTES_DEFAULT, MaxmemoryPolicy};
+use crate::config::{Config, DEFRAG_IGNORE_BYTES_DEFAULT};
 use crate::keyspace::Keyspace;
-use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
+use crate::keyspace::evict::EvictionPolicy;
+use crate::prelude::*;
 use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};
 use crate::storage::alloc;
 use crate::time_share;
@@ -55,20 +56,8 @@ pub enum Room {
 }
 
 /// The eviction policy in force; None for `noeviction`.
-pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
-    use VictimOrder::{Lfu, Lru, Queues, Random, Ttl};
-    let (order, volatile_only) = match server.config.maxmemory_policy {
-        MaxmemoryPolicy::NoEviction => return None,
-        MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => (Lru, false),
-        MaxmemoryPolicy::AllkeysLfu => (Lfu, false),
-        MaxmemoryPolicy::AllkeysRandom => (Random, false),
-        MaxmemoryPolicy::AllkeysS3fifo => (Queues, false),
-        MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLrm => (Lru, true),
-        MaxmemoryPolicy::VolatileLfu => (Lfu, true),
-        MaxmemoryPolicy::VolatileRandom => (Random, true),
-        MaxmemoryPolicy::VolatileTtl => (Ttl, true),
-    };
-    Some(EvictionPolicy { order, volatile_only, samples: server.config.maxmemory_samples.max(1) as usize })
+pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
+    EvictionPolicy::of(server.settings().maxmemory_policy, server.config.maxmemory_samples.max(1) as usize)
 }
 
 /// Evicts keys until the data are within their limit, or the slice ends. The commands of a turn share one slice for
@@ -253,7 +242,7 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
 #[inline]
 fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usize) -> bool {
     let exceeds_share = keyspace.leases.is_active() && keyspace.leases.evictable_bytes() > limit / LEASE_TABLE_DIVISOR;
-    !exceeds_share && policy.is_some_and(|policy| keyspace.evict_one(policy)) || keyspace.evict_from_lease_table()
+    !exceeds_share && policy.is_some_and(|policy| keyspace.evict_key(policy)) || keyspace.evict_from_lease_table()
 }
 
 /// The time slice for `renew_access`, in microseconds. A turn that changes the eviction policy runs two slices.

@@ -81,7 +81,9 @@ pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandI
 /// Puts the message of a script's PUBLISH before the script's reply, if the link has asked for that. Returns the reply to
 /// PUBLISH. Within a transaction, the reply to EXEC has already begun, so the message is an attribute, not a push.
 pub(super) fn return_message(server: &Server, running: &mut Running, id: CommandId, argv: &[&[u8]]) -> Option<Vec<u8>> {
-    if server.commands.entry(id).full_name != "publish" || !server.proxy.returning_links.contains(&running.client) {
+    if server.commands.entry(id).full_name != "publish"
+        || !server.clients.ext(server.clients.index_of(running.client)?)?.returns_messages
+    {
         return None;
     }
     let mut out = Reply::new(&mut running.before.out, Proto::Resp3);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use crate::base::time::MonoTime;
 use crate::keyspace::db::is_due;
 use crate::keyspace::{DbIndex, Keyspace};
+use crate::prelude::*;
 use crate::server::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};
@@ -106,8 +107,8 @@ fn offer_key(server: &mut Server, db: DbIndex, key: &[u8], id: ClientId) -> Supp
     }
     // An expired key counts as absent. As in Redis, it is left for a command or the expire cycle to delete.
     let entry = server.keyspace.inspect(db, key).filter(|entry| !is_due(entry.expire_at(), server.keyspace.now.0));
-    let may_serve =
-        blocked.block.unblock_on_nokey || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.type_()));
+    let may_serve = blocked.block.unblock_on_nokey
+        || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.value_type().into()));
     if may_serve { retry_command(server, id) } else { Supply::Exhausted }
 }
 

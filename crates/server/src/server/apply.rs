@@ -1,11 +1,14 @@
 //! Applies the configuration to the other parts of the server: at the start, and after CONFIG SET.
 
+use russet_core::internal::Settings;
+
 use crate::base::log;
-use crate::cluster::Settings;
+use crate::cluster;
 use crate::config::AppendFsync;
-use crate::config::{Config, MaxmemoryPolicy, ShutdownFlags};
-use crate::keyspace::{AccessPolicy, DbIndex};
+use crate::config::{Config, ShutdownFlags};
+use crate::keyspace::DbIndex;
 use crate::persistence::aof::{AofState, Trust};
+use crate::prelude::*;
 use crate::types::compression::Thresholds;
 
 use super::{Server, permission};
@@ -25,7 +28,7 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
         permission::follow_users(server, None);
     }
     if let Some(cluster) = &mut server.cluster {
-        cluster.set_settings(server.now, Settings::of(&server.config));
+        cluster.set_settings(server.now, cluster::Settings::of(&server.config));
     }
     if changed.contains(&"latency-tracking") && !server.config.latency_tracking {
         server.commands.forget_histograms();
@@ -34,20 +37,11 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
 
 /// Copies configured values to the parts of the server that keep their own: at the start and after CONFIG SET.
 pub fn apply_config(server: &mut Server) {
-    let config = &server.config;
-    let access = match config.maxmemory_policy {
-        MaxmemoryPolicy::AllkeysLfu | MaxmemoryPolicy::VolatileLfu => AccessPolicy::Lfu,
-        MaxmemoryPolicy::AllkeysLrm | MaxmemoryPolicy::VolatileLrm => AccessPolicy::Lrm,
-        MaxmemoryPolicy::AllkeysS3fifo => AccessPolicy::Queues,
-        _ => AccessPolicy::Lru,
-    };
+    let (config, settings) = (&server.config, Settings::of(&server.config));
     log::hide_user_data(config.hide_user_data_from_log);
-    server.keyspace.set_access(access);
-    let is_adaptive = russet_core::internal::is_adaptive(config);
-    russet_data::internal::set_adaptive(&mut server.keyspace, is_adaptive);
+    server.keyspace.set_maxmemory_policy(settings.maxmemory_policy, config.lfu_decay_time as u32);
     let policy = &mut server.keyspace.policy;
     policy.lfu_log_factor = config.lfu_log_factor as u32;
-    policy.lfu_decay_time = if is_adaptive { 0 } else { config.lfu_decay_time as u32 };
     policy.lazyfree_lazy_expire = config.lazyfree_lazy_expire;
     policy.lazyfree_lazy_eviction = config.lazyfree_lazy_eviction;
     policy.lazyfree_lazy_server_del = config.lazyfree_lazy_server_del;
@@ -59,7 +53,8 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.compression.configure(config.value_compression.then_some(thresholds));
     server.keyspace.pin_databases(config.pinned_databases());
     server.keyspace.exempt_from_eviction(config.maxmemory_exempt_databases.0.iter().copied().map(DbIndex));
-    super::metrics::cache_stats::apply_config(&mut server.keyspace, config);
+    super::metrics::cache_stats::apply_settings(&mut server.keyspace, &settings);
+    server.ext_mut().settings = settings;
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();
     server.update_write_restrictions();

@@ -1,6 +1,8 @@
 //! The contexts that are passed to command handlers. Data commands can access only keys; server-side commands can
 //! access the whole server.
 
+use russet_core::internal::Settings;
+
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{Db, DbIndex, OnDue};
@@ -39,9 +41,16 @@ pub struct DataContext<'a> {
     pub prepared: &'a mut Option<Prepared>,
     pub propagation: &'a mut Propagation,
     pub(crate) bigs: &'a [BigArg],
+    pub(crate) settings: &'a Settings,
 }
 
 impl DataContext<'_> {
+    /// The current values of the directives that `config` lacks.
+    #[inline]
+    pub(crate) fn settings(&self) -> &Settings {
+        self.settings
+    }
+
     /// Sends this command to the append-only file and the replicas instead of the request.
     pub fn propagate_as(&mut self, argv: &[&[u8]]) {
         self.propagation.instead(self.db.index(), argv);

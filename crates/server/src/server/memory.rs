@@ -12,11 +12,11 @@ use russet_core::internal::Spill;
 use crate::base::account::Account;
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
+use crate::prelude::*;
 use crate::replication::log;
 use crate::resp::Output;
 use crate::storage::alloc;
 
-use super::client::stalled::StalledClients;
 use super::{ClientId, Server};
 
 /// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
@@ -55,7 +55,6 @@ pub struct Memory {
     pub delayed: Vec<ClientId>,
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
-    pub(crate) stalled: StalledClients,
     /// Has a waiting write ended a client's output pause, so that unread replies can grow without bound?
     pub(crate) has_unbounded_replies: bool,
     /// The files for unsent replies that would take the process to its limit.
@@ -67,9 +66,6 @@ pub struct Memory {
     pub(crate) socket_read_due: MonoTime,
     /// The `total_net_output_bytes` above which socket buffers are measured without waiting for cron.
     pub(crate) probe_above_sent: u64,
-    /// Clients that are being closed to free their socket buffers. They need a TCP reset, because after a plain close
-    /// the kernel keeps the unsent bytes.
-    pub(crate) resets: std::collections::BTreeSet<ClientId>,
     /// The memory of the cluster bus, as cron last measured it.
     pub(crate) bus_bytes: usize,
     /// `Budget::bytes`, as last computed.
@@ -140,7 +136,7 @@ impl Memory {
     }
 
     /// Does the backlog of this account delay writers?
-    pub fn is_delayed_by(&self, account: Account) -> bool {
+    pub(crate) fn delays_for(&self, account: Account) -> bool {
         BACKLOGGED.iter().zip(&self.backlogs).any(|(of, backlog)| *of == account && backlog.delayed_since.is_some())
     }
 
@@ -174,7 +170,7 @@ impl Memory {
 impl Usage {
     /// The bytes of one account.
     #[inline]
-    pub fn of(&self, account: Account) -> usize {
+    pub(crate) fn bytes_of(&self, account: Account) -> usize {
         self.accounts[account as usize]
     }
 }
@@ -182,25 +178,25 @@ impl Usage {
 impl Budget {
     /// The size at which the owner of `account` must wait or spill to disk. It is the part of the budget that the other
     /// accounts leave, but at least the account's reserve.
-    pub fn limit_of(&self, account: Account) -> usize {
+    pub(crate) fn limit_for(&self, account: Account) -> usize {
         let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
         self.share_of(account, self.bytes - self.slack_bytes).max(self.reserve_of(account) + backlog)
     }
 
-    /// Like `limit_of`, for an owner that may use all of the process's free memory.
-    pub fn free_limit_of(&self, account: Account) -> usize {
-        self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes)).max(self.limit_of(account))
+    /// Like `limit_for`, for an owner that may use all of the process's free memory.
+    pub(crate) fn free_limit_for(&self, account: Account) -> usize {
+        self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes)).max(self.limit_for(account))
     }
 
     /// Must the account's owner wait or spill?
-    pub fn is_near(&self, account: Account) -> bool {
-        self.usage.of(account) >= self.limit_of(account)
+    pub(crate) fn is_reached(&self, account: Account) -> bool {
+        self.usage.bytes_of(account) >= self.limit_for(account)
     }
 
     /// Whether the owner of `account` must refuse work. It never has to while the account holds at most a quarter of
     /// the budget, whatever the other accounts hold.
     pub(crate) fn is_exhausted(&self, account: Account) -> bool {
-        self.usage.of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
+        self.usage.bytes_of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
     }
 
     /// Whether a client with `own_bytes` of unread replies must pause. `unread_bytes` is the length of all clients'
@@ -208,12 +204,12 @@ impl Budget {
     /// client's backlog can take.
     pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
-        unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit && own_bytes >= limit / 4 / client_count
+        unread_bytes.max(self.usage.bytes_of(Account::ClientOutput)) >= limit && own_bytes >= limit / 4 / client_count
     }
 
     fn share_of(&self, account: Account, bytes: usize) -> usize {
         (bytes + self.backlog_bytes + self.cache_stats_bytes)
-            .saturating_sub(self.usage.working - self.usage.of(account))
+            .saturating_sub(self.usage.working - self.usage.bytes_of(account))
     }
 
     fn reserve_of(&self, account: Account) -> usize {
@@ -228,7 +224,7 @@ impl Server {
     /// Measures the data and all accounts.
     pub fn memory_usage(&self) -> Usage {
         let ledger = self.keyspace.ledger();
-        let mut accounts = Account::ALL.map(|account| ledger.bytes(account));
+        let mut accounts = Account::ALL.map(|account| ledger.bytes_of(account));
         let clients = self.clients.usage();
         let propagated = if self.persistence.aof.writer.is_some() { Account::Aof } else { Account::Replication };
         let mut add = |account: Account, bytes: usize| accounts[account as usize] += bytes;
@@ -255,7 +251,7 @@ impl Server {
     pub fn memory_budget(&self) -> Budget {
         let usage = self.memory_usage();
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
-        let cache_stats_bytes = russet_data::internal::cache_stats::memory_bytes(&self.keyspace);
+        let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
         let process_bytes = self
             .memory
             .allocatable
@@ -295,8 +291,8 @@ impl Server {
         // Strings that replies share with the keyspace take additional memory only after their keys are deleted.
         let replies = (all.replies - paused.replies)
             .max(all.unread - paused.unread)
-            .min(usage.of(Account::ClientOutput) - paused.replies);
-        let bytes = all.unfinished + replies + usage.of(Account::Pushes) + usage.of(Account::Connections);
+            .min(usage.bytes_of(Account::ClientOutput) - paused.replies);
+        let bytes = all.unfinished + replies + usage.bytes_of(Account::Pushes) + usage.bytes_of(Account::Connections);
         if bytes + paused.replies <= allowance_min {
             return 0;
         }

@@ -9,6 +9,7 @@ pub mod certificates;
 pub mod client;
 pub mod command;
 pub mod context;
+pub(crate) mod ext;
 pub mod memory;
 pub mod metrics;
 pub mod migrate;
@@ -224,7 +225,7 @@ impl Waiters {
     }
 }
 
-/// The whole state of one server.
+/// The whole state of one server, together with its `ServerExt`.
 pub struct Server {
     pub config: Config,
     pub keyspace: Keyspace,

@@ -13,6 +13,7 @@ use crate::base::account::Account;
 use crate::base::texts::Texts;
 use crate::keyspace::retention::Hold;
 use crate::keyspace::{Db, DbIndex, Keyspace};
+use crate::prelude::*;
 use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{Output, Proto, Reply};
 use crate::storage::{EntryRef, OwnedEntry, Value};
@@ -198,7 +199,7 @@ impl Task {
     /// Registers the snapshot, which is about to outlive its command.
     pub(crate) fn hold_snapshot(&mut self, keyspace: &mut Keyspace) {
         if let Some(source @ SlicedReply { snapshot: Some(snapshot), .. }) = &self.source {
-            let hold = self.hold.insert(Arc::new(keyspace.ledger().charge(Account::ClientOutput, 0)));
+            let hold = self.hold.insert(Arc::new(keyspace.ledger().charge_to(Account::ClientOutput, 0)));
             keyspace.garbage.retention.hold(snapshot.read().key(), source.snapshot_bytes(), hold);
         }
     }

@@ -6,6 +6,7 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandResult, Outcome, Server, ServerContext};
@@ -59,7 +60,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, prefix: Prefix) -> CommandResult 
         let pinned = server.keyspace.pinned_databases().slot(prefix.db);
         let left: SlotSet = Slot::all().filter(|&slot| pinned.is_none_or(|only| only == slot)).collect();
         let bytes = size_of::<Rounds>() + prefix.bytes.len();
-        let _charge = server.keyspace.ledger().charge(Account::Queries, bytes);
+        let _charge = server.keyspace.ledger().charge_to(Account::Queries, bytes);
         Scope::Cluster(Box::new(Rounds { prefix, left, calls: None, stalled_at: None, deleted: 0, _charge }))
     } else {
         Scope::Standalone(Box::new(Sweep::new(&server.keyspace, prefix)?))

@@ -4,6 +4,7 @@ use crate::base::account::Account;
 use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::dispatch::{backpressure, write_error};
+use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::client::messages::{BACKLOG_MIN, note_output_at, publish, send};
 use crate::server::proxy::{Until, View};
@@ -29,12 +30,12 @@ pub fn run(server: &mut Server) {
     server.proxy.is_short_of_memory = false;
     // Memory can only be limited after the fact: a shared link must be read even if one of its clients is not reading,
     // and the size of a reply is unknown until it arrives.
-    while server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX
+    while server.keyspace.ledger().bytes_of(Account::Proxy) > UNCHECKED_BYTES_MAX
         && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
     {
         let (budget, proxy) = (server.memory_budget(), &mut server.proxy);
-        let (used, free_limit) = (budget.usage.of(Account::Proxy), budget.free_limit_of(Account::Proxy));
-        proxy.is_short_of_memory = budget.is_near(Account::Proxy) || used > free_limit / 4;
+        let (used, free_limit) = (budget.usage.bytes_of(Account::Proxy), budget.free_limit_for(Account::Proxy));
+        proxy.is_short_of_memory = budget.is_reached(Account::Proxy) || used > free_limit / 4;
         // Replies that cannot be requested again may use the process's free memory.
         let is_exhausted = used > free_limit && server.memory.probe.relieved_bytes > 0;
         let victim = (used > free_limit / 2).then(|| proxy.abort_largest(view, is_exhausted)).flatten();

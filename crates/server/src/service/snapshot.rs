@@ -10,6 +10,8 @@ use crate::base::job::Urgency;
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 use crate::config::{Config, RdbDialect};
+use crate::dispatch::memory::eviction_policy;
+use crate::keyspace::evict::VictimOrder;
 use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep};
 use crate::persistence::Persistence;
 use crate::persistence::aof::AofState;
@@ -21,6 +23,7 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::{AccessNote, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
+use crate::prelude::*;
 use crate::replication::spool::Sharing;
 use crate::server::memory::{Memory, SCAN_WINDOW_MAX};
 use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
@@ -135,7 +138,7 @@ pub(super) fn start(
         urgency: how.urgency(),
         processors: workers::cpu_list(config, purpose),
     };
-    let buffers = cx.keyspace.ledger().charge(Account::Snapshots, 0);
+    let buffers = cx.keyspace.ledger().charge_to(Account::Snapshots, 0);
     let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, cx.host.wake(), cx.host.sleep());
     if let Err(error) = cx.host.spawn("snapshot", job) {
         cx.keyspace.discard_snapshot();
@@ -192,11 +195,13 @@ pub(super) fn version_aux(dialect: RdbDialect) -> (&'static str, Vec<u8>) {
 /// The options for writing files, from the configuration.
 pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> RdbOptions {
     let config = &server.config;
-    let by_access = config.maxmemory_policy.name();
-    let access = match server.keyspace.policy.access {
-        AccessPolicy::Lfu if by_access.ends_with("lfu") => AccessNote::Frequency,
-        AccessPolicy::Lru if by_access.ends_with("lru") => AccessNote::Idle,
-        _ => AccessNote::None,
+    let access = match eviction_policy(server).map(|policy| policy.order) {
+        Some(VictimOrder::Lfu | VictimOrder::Adaptive) => AccessNote::Frequency,
+        // The LRM policies evict in the same order, but their times are not idle times.
+        Some(VictimOrder::Lru) if server.keyspace.policy.access == AccessPolicy::Lru => AccessNote::Idle,
+        Some(VictimOrder::Lru | VictimOrder::Ttl | VictimOrder::Random | VictimOrder::Queues) | None => {
+            AccessNote::None
+        }
     };
     let number = |value: usize| value.to_string().into_bytes();
     if config.rdb_dialect == RdbDialect::Redis70 && size.has_field_expiry {
@@ -336,7 +341,7 @@ fn take_step(persistence: &mut Persistence, keyspace: &mut Keyspace) -> Snapshot
 /// Sends the full pieces to the writer: entries copied by the scan, and by commands before modifying them.
 fn send_pieces(persistence: &mut Persistence, keyspace: &mut Keyspace) {
     let Some(running) = &mut persistence.running else { return };
-    running.copied_peak = running.copied_peak.max(keyspace.ledger().bytes(Account::Snapshots));
+    running.copied_peak = running.copied_peak.max(keyspace.ledger().bytes_of(Account::Snapshots));
     keyspace.take_snapshot_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
 }
 

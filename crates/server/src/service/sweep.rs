@@ -14,6 +14,7 @@ use crate::cluster::slots::SlotSet;
 use crate::dispatch::deliver;
 use crate::keyspace::leases::RecordKind;
 use crate::keyspace::{DbIndex, Freeing, Keyspace, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::search::Budget;
 use crate::server::migrate::InFlight;
@@ -96,7 +97,7 @@ impl Sweep {
             source: None,
             targets: BTreeMap::new(),
             deleted: 0,
-            charge: keyspace.ledger().charge(Account::Queries, 0),
+            charge: keyspace.ledger().charge_to(Account::Queries, 0),
         })
     }
 

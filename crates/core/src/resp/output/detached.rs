@@ -41,7 +41,7 @@ struct Buffer {
 
 impl Buffer {
     fn new(ledger: &Ledger, bytes: Vec<u8>) -> Buffer {
-        Buffer { _charge: ledger.charge(Account::ClientOutput, alloc::good_size(bytes.capacity())), bytes }
+        Buffer { _charge: ledger.charge_to(Account::ClientOutput, alloc::good_size(bytes.capacity())), bytes }
     }
 }
 
@@ -170,8 +170,8 @@ mod tests {
         out.detach(usize::MAX, 1, &mut to);
         to.chunks[0].advance(1_000_000);
         let rest = to.chunks[0].take(&to.copied, &to.ledger);
-        assert_eq!(to.ledger.bytes(Account::ClientOutput), 1 << 20);
+        assert_eq!(to.ledger.bytes_of(Account::ClientOutput), 1 << 20);
         drop(rest);
-        assert_eq!(to.ledger.bytes(Account::ClientOutput), 0);
+        assert_eq!(to.ledger.bytes_of(Account::ClientOutput), 0);
     }
 }

@@ -5,7 +5,7 @@
 //! ```
 
 use crate::base::murmur::murmur32;
-use crate::storage::Type;
+use crate::released::Type;
 use crate::storage::module::{FieldReader, FieldWriter};
 use crate::storage::mover::Mover;
 use crate::storage::paged::PagedBytes;

@@ -10,10 +10,11 @@ pub mod cuckoo;
 pub mod tdigest;
 pub mod topk;
 
+use crate::released::Type;
 use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue};
 use crate::storage::mover::{Mover, NodePlace};
 use crate::storage::paged::{EXTENT_BYTES, OutOfMemory, PagedBytes};
-use crate::storage::{EntryMut, EntryRef, NewValue, Shared, Type};
+use crate::storage::{EntryMut, EntryRef, NewValue, Shared};
 
 use super::module::{self, ModuleType};
 

@@ -1,7 +1,7 @@
 //! `allkeys-adaptive`: evicts the sampled key that is expected to yield the fewest hits for its memory.
 //!
-//! This file connects the pure `Model` to the databases. The public policy enums have no variant for this policy, so it
-//! is represented as LFU with `Keyspace::adaptive` set. Called by `db`, `load` and `evict`.
+//! This file connects the pure `Model` to the databases. A key's class is in the byte that holds LFU's counter, so
+//! OBJECT FREQ and RDB files treat it as a frequency that does not decay. Called by `db`, `load` and `evict`.
 
 mod ghosts;
 mod model;
@@ -75,23 +75,6 @@ impl Adaptive {
     }
 }
 
-/// Enables or disables `allkeys-adaptive`. It requires `AccessPolicy::Lfu` without decay.
-pub fn set_adaptive(keyspace: &mut Keyspace, is_adaptive: bool) {
-    if is_adaptive == keyspace.is_adaptive() {
-        return;
-    }
-    match keyspace.adaptive.take() {
-        Some(adaptive) => keyspace.garbage.push_other(adaptive, 0),
-        None => {
-            let adaptive = Adaptive { model: Model::new(), exempt: keyspace.exempt.clone(), ticked_at: keyspace.now };
-            keyspace.adaptive = Some(Box::new(adaptive));
-            maintain_adaptive(keyspace);
-        }
-    }
-    keyspace.access_walk = (keyspace.total_keys() > 0).then(Default::default);
-    keyspace.reset_eviction_pool();
-}
-
 /// Advances the model's clock and updates its key count. Called periodically, because eviction, which otherwise does
 /// this, does not run while memory is free.
 pub fn maintain_adaptive(keyspace: &mut Keyspace) {
@@ -107,15 +90,28 @@ pub fn maintain_adaptive(keyspace: &mut Keyspace) {
 pub fn restored_bits(db: &mut Db<'_>, key: &[u8], notes: AccessNotes) -> u32 {
     let keyspace = &mut *db.keyspace;
     let bits = notes.bits(&keyspace.policy, keyspace.now);
-    let hash = keyspace.is_adaptive().then(|| keyspace.hash_of(db.index, key));
+    let hash = keyspace.adaptive.is_some().then(|| keyspace.hash_of(db.index, key));
     let (Some(adaptive), Some(hash)) = (&mut keyspace.adaptive, hash) else { return bits };
     let new = adaptive.inserted(db.index, hash);
     if notes.frequency.is_some() { adaptive.model.refreshed(bits) } else { new }
 }
 
 impl Keyspace {
-    pub(crate) fn is_adaptive(&self) -> bool {
-        self.adaptive.is_some()
+    /// Enables or disables `allkeys-adaptive`.
+    pub(super) fn set_adaptive(&mut self, is_adaptive: bool) {
+        if is_adaptive == self.adaptive.is_some() {
+            return;
+        }
+        match self.adaptive.take() {
+            Some(adaptive) => self.garbage.push_other(adaptive, 0),
+            None => {
+                let adaptive = Adaptive { model: Model::new(), exempt: self.exempt.clone(), ticked_at: self.now };
+                self.adaptive = Some(Box::new(adaptive));
+                maintain_adaptive(self);
+            }
+        }
+        self.access_walk = (self.total_keys() > 0).then(Default::default);
+        self.reset_eviction_pool();
     }
 
     /// Evicts one key; false if there is none.

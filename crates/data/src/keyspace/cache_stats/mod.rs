@@ -18,6 +18,7 @@ use super::{AccessPolicy, Db, DbIndex, Keyspace, KeyspaceStats, OnDue, footprint
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
+use crate::prelude::*;
 use crate::storage::EntryRef;
 use countdown::{Countdown, Target};
 use prefixes::Prefixes;
@@ -100,11 +101,11 @@ pub fn cron(keyspace: &mut Keyspace, Limit { eviction, limit_bytes, fixed_bytes 
     if !keyspace.cache_stats.is_enabled {
         return;
     }
-    let (key_count, is_adaptive) = (keyspace.total_keys(), keyspace.is_adaptive());
+    let key_count = keyspace.total_keys();
     let stats = &mut keyspace.cache_stats;
     stats.advance(keyspace.now);
     stats.removals.cron(key_count);
-    let setup = Setup { eviction, access: keyspace.policy, is_adaptive, limit_bytes, fixed_bytes, keys: key_count };
+    let setup = Setup { eviction, access: keyspace.policy, limit_bytes, fixed_bytes, keys: key_count };
     stats.uses.configure(setup, &keyspace.exempt);
     stats.update_charge();
 }
@@ -138,11 +139,6 @@ pub fn metrics(keyspace: &mut Keyspace) -> Option<(Report, Vec<Figures>)> {
     Some((report, prefixes.lifetime_counts()))
 }
 
-#[inline]
-pub fn memory_bytes(keyspace: &Keyspace) -> usize {
-    keyspace.cache_stats.charge.bytes()
-}
-
 /// Records a request to delete a missing key. If the key had been evicted, later misses are attributed to this
 /// deletion, since more memory would not have prevented them.
 pub fn note_absent_deletion(db: &mut Db<'_>, key: &[u8]) {
@@ -171,7 +167,7 @@ impl CacheStats {
             second: 0,
             since_second: 0,
             rng,
-            charge: ledger.charge(Account::CommandLog, 0),
+            charge: ledger.charge_to(Account::CacheStats, 0),
         }
     }
 

@@ -7,6 +7,7 @@
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
 use crate::keyspace::{DbIndex, Keyspace};
+use crate::prelude::*;
 use crate::storage::alloc::good_size;
 use crate::storage::{EntryMut, Shared, Type, Value};
 use crate::types::string;
@@ -66,7 +67,7 @@ impl Keyspace {
             return false;
         }
         let plain = Shared::new(value.decompress());
-        entry.set_value(Type::String, string::new_bytes(&plain, Some(plain.clone())));
+        entry.replace_value(Type::String, string::new_bytes(&plain, Some(plain.clone())));
         if state.is_enabled() {
             entry.set_hot(true);
             entry.set_referenced(false);

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use crate::base::account::Charge;
 use crate::base::host::Host;
 use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
+use crate::prelude::*;
 use crate::storage::compressed::{Compressed, Predecessor};
 use crate::storage::{EntryRef, Object, Shared, Type, Value, alloc};
 use crate::types::compression::{Codec, prefix_hash};
@@ -127,7 +128,7 @@ impl Item {
 }
 
 fn may_replace(entry: EntryRef<'_>) -> bool {
-    entry.type_() == Type::String && !entry.is_raw() && !entry.is_hot()
+    entry.value_type() == Type::String && !entry.is_raw() && !entry.is_hot()
 }
 
 impl Job for CompressionJob {

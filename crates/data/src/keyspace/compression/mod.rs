@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::base::account::{Account, Ledger};
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
+use crate::prelude::*;
 use crate::storage::compressed::{Predecessor, Totals};
 use crate::storage::{EntryMut, NewValue, Object, Type, Value};
 use crate::types::compression::{Codec, Thresholds};
@@ -269,7 +270,12 @@ impl Keyspace {
         state.sends_partial_batch &= !state.pending.is_empty();
         if let Some(worker) = state.worker.as_mut().filter(|_| !items.is_empty()) {
             let bytes = items.capacity() * size_of::<Item>() + items.iter().map(Item::memory_bytes).sum::<usize>();
-            worker.send(Batch { codec, items, plain_bytes, charge: state.ledger.charge(Account::Compression, bytes) });
+            worker.send(Batch {
+                codec,
+                items,
+                plain_bytes,
+                charge: state.ledger.charge_to(Account::Compression, bytes),
+            });
         }
         true
     }
@@ -360,7 +366,7 @@ impl Keyspace {
         let Record { db, hash, .. } = item.record;
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return };
         let Some(compressed) = item.into_result_for(entry.read()) else { return };
-        if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
+        if let Some(blob) = entry.replace_value(Type::String, NewValue::Compressed(compressed.read())) {
             // A snapshot or a reply may still refer to the uncompressed string, so let `garbage` account for it.
             self.garbage.discard_object(entry.read().key(), blob, false);
         }

@@ -176,19 +176,19 @@ impl Miniature {
         let first = first.min(keys.saturating_sub(count));
         let run = &self.residents[first..keys.min(first + count)];
         let mut eligible = (first..).zip(run).filter(|(_, key)| key.is_evictable);
-        if let Some(model) = &mut self.model {
-            if let Some(ticks) = model.begin_observation() {
-                run.iter().for_each(|key| model.observe(key.bits, ticks * keys as f64 / run.len() as f64));
-            }
-            let (position, key) = eligible.max_by_key(|(_, key)| model.score(key.bits, key.bytes as usize))?;
-            model.evicted(cx.sample[key.record].id, key.bits);
-            return Some(position);
-        }
         let victim = match cx.eviction.order {
             VictimOrder::Lru => eligible.max_by_key(|(_, key)| lru::idle_ms(key.bits, cx.now)),
             VictimOrder::Lfu => eligible.min_by_key(|(_, key)| lru::lfu_counter(key.bits, &cx.access, cx.now)),
             VictimOrder::Ttl => eligible.min_by_key(|(_, key)| key.expire_at),
             VictimOrder::Random => eligible.nth(cx.rng.below(run.len() as u64) as usize),
+            VictimOrder::Adaptive => {
+                let model = self.model.as_mut()?;
+                if let Some(ticks) = model.begin_observation() {
+                    run.iter().for_each(|key| model.observe(key.bits, ticks * keys as f64 / run.len() as f64));
+                }
+                let victim = eligible.max_by_key(|(_, key)| model.score(key.bits, key.bytes as usize));
+                victim.inspect(|(_, key)| model.evicted(cx.sample[key.record].id, key.bits))
+            }
             VictimOrder::Queues => {
                 eligible
                     .for_each(|(_, key)| self.queues.add_candidate(key.bits, DbIndex(0), || cx.sample[key.record].id));

@@ -11,7 +11,7 @@ mod miniature;
 mod sample;
 
 use super::adaptive::Model;
-use super::evict::EvictionPolicy;
+use super::evict::{EvictionPolicy, VictimOrder};
 use super::{KeyspacePolicy, KeyspaceStats};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
@@ -66,7 +66,6 @@ pub(crate) struct Item {
 pub(crate) struct Setup {
     pub eviction: Option<EvictionPolicy>,
     pub access: KeyspacePolicy,
-    pub is_adaptive: bool,
     pub limit_bytes: usize,
     /// The part of the memory limit that a server without keys uses.
     pub fixed_bytes: usize,
@@ -211,7 +210,7 @@ impl Sizing {
 
 impl Setup {
     fn resembles(&self, other: &Setup) -> bool {
-        let policy = |setup: &Setup| (setup.eviction, setup.access.access, setup.is_adaptive);
+        let policy = |setup: &Setup| (setup.eviction, setup.access.access);
         let change = self.limit_bytes.abs_diff(other.limit_bytes).max(self.fixed_bytes.abs_diff(other.fixed_bytes));
         policy(self) == policy(other) && change <= self.limit_bytes / 16
     }
@@ -233,7 +232,7 @@ impl Simulation {
                 // Allow twice the proportional number of keys: if the server's fixed overhead dominates, a larger limit
                 // holds disproportionately more keys.
                 let keys_max = FACTORS[number] * KEYS_MAX as f64 * if number == CURRENT { 1.0 } else { 2.0 };
-                Miniature::new(number, keys_max as usize, setup.is_adaptive.then(Model::new))
+                Miniature::new(number, keys_max as usize, (eviction.order == VictimOrder::Adaptive).then(Model::new))
             }),
             turnovers: 0.0,
             window: Window::default(),

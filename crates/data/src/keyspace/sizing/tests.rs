@@ -1,6 +1,5 @@
 use super::*;
 use crate::base::hash::KeyOrder;
-use crate::keyspace::adaptive::set_adaptive;
 use crate::keyspace::evict::VictimOrder;
 use crate::keyspace::{AccessPolicy, DbIndex, KeepTtl, Keyspace};
 use crate::storage::{NewValue, Type};
@@ -10,17 +9,16 @@ const ITEM: Item = Item { bytes: BYTES, expire_at: None, is_exempt: false };
 
 fn setups(limit_bytes: usize) -> [Setup; 6] {
     let policies = [
-        (VictimOrder::Lru, AccessPolicy::Lru, false),
-        (VictimOrder::Lfu, AccessPolicy::Lfu, true),
-        (VictimOrder::Lfu, AccessPolicy::Lfu, false),
-        (VictimOrder::Queues, AccessPolicy::Queues, false),
-        (VictimOrder::Random, AccessPolicy::Lru, false),
-        (VictimOrder::Ttl, AccessPolicy::Lru, false),
+        (VictimOrder::Lru, AccessPolicy::Lru),
+        (VictimOrder::Adaptive, AccessPolicy::Lfu),
+        (VictimOrder::Lfu, AccessPolicy::Lfu),
+        (VictimOrder::Queues, AccessPolicy::Queues),
+        (VictimOrder::Random, AccessPolicy::Lru),
+        (VictimOrder::Ttl, AccessPolicy::Lru),
     ];
-    policies.map(|(order, access, is_adaptive)| Setup {
+    policies.map(|(order, access)| Setup {
         eviction: Some(EvictionPolicy { order, volatile_only: order == VictimOrder::Ttl, samples: 5 }),
         access: KeyspacePolicy { access, ..KeyspacePolicy::default() },
-        is_adaptive,
         limit_bytes,
         fixed_bytes: 0,
         keys: 0,
@@ -35,7 +33,7 @@ fn id_of(key: u64) -> u64 {
 fn replay(setup: Setup, factor: f64, ttl_ms: i64, sizing: &mut Sizing) -> f64 {
     let (mut keyspace, mut rng) = (Keyspace::new(1, 1, KeyOrder::ByHash), Rng::new(1));
     keyspace.set_access(setup.access.access);
-    set_adaptive(&mut keyspace, setup.is_adaptive);
+    keyspace.set_adaptive(setup.eviction.unwrap().order == VictimOrder::Adaptive);
     for step in 0..20_000 {
         if step == 10_000 {
             keyspace.stats = KeyspaceStats::default();
@@ -47,11 +45,11 @@ fn replay(setup: Setup, factor: f64, ttl_ms: i64, sizing: &mut Sizing) -> f64 {
         sizing.read(id, found.map(|expire_at| Item { expire_at, ..ITEM }), now, &keyspace.stats);
         if found.is_none() {
             let at = now.0 + ttl_ms;
-            keyspace.db(DbIndex(0)).set_value(&id.to_le_bytes(), Type::String, NewValue::Int(1), KeepTtl::At(at));
+            keyspace.db(DbIndex(0)).set_key(&id.to_le_bytes(), Type::String, NewValue::Int(1), KeepTtl::At(at));
             sizing.write(id, Item { expire_at: Some(at), ..ITEM }, now);
         }
         while (keyspace.total_keys() * BYTES) as f64 > setup.limit_bytes as f64 * factor {
-            assert!(keyspace.evict_one(setup.eviction.unwrap()));
+            assert!(keyspace.evict_key(setup.eviction.unwrap()));
         }
     }
     keyspace.stats.keyspace_hits as f64 / 10_000.0

@@ -11,6 +11,7 @@ use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
 use crate::persistence::snapshot::PieceSink;
+use crate::prelude::*;
 use crate::search::catalog::{Catalog, Words};
 use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;
@@ -160,7 +161,7 @@ impl CommandSink {
 
     fn entry(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let key = entry.key();
-        match entry.type_() {
+        match entry.value_type() {
             Type::Stream => self.stream(key, entry)?,
             Type::Array => self.array(key, entry)?,
             Type::Bloom => self.filter::<Bloom>(b"BF.LOADCHUNK", entry)?,
@@ -253,9 +254,9 @@ impl CommandSink {
     /// Writes a RESTORE command, for a value that no other command can recreate.
     fn restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let Some(value) = module::value(entry) else { return Ok(()) };
-        let payload = encode::dump_snapshot(entry.type_(), value);
+        let payload = encode::dump_snapshot(entry.value_type(), value);
         if payload.len() as u64 > ARGUMENT_MAX {
-            let name = entry.type_().name();
+            let name = entry.value_type().name();
             let why = format!("a value of type {name} is too large for a command: set aof-use-rdb-preamble yes");
             return Err(io::Error::other(why));
         }
@@ -369,8 +370,8 @@ impl PieceSink for CommandSink {
         self.written.clone()
     }
 
-    fn serializes_whole(&self, type_: Type) -> bool {
-        matches!(type_, Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
+    fn serializes_whole(&self, type_: russet_core::released::Type) -> bool {
+        matches!(type_.into(), Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
     }
 
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {

@@ -84,7 +84,7 @@ pub struct Head<'a> {
 
 impl Head<'_> {
     fn entry(self, type_: Type, value: NewValue<'_>) -> OwnedEntry {
-        OwnedEntry::new(self.key, value, type_, self.expire, self.lru)
+        OwnedEntry::create(self.key, value, type_, self.expire, self.lru)
     }
 }
 
@@ -130,7 +130,13 @@ pub struct Building<'l> {
 impl<'l> Building<'l> {
     /// Starts a collection of this type with about `count` elements. `first` is one of them, and helps to choose the
     /// encoding.
-    pub fn new(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l> {
+    pub(crate) fn start(
+        limits: &'l BuildLimits,
+        head: Head<'_>,
+        type_: Type,
+        count: usize,
+        first: &[u8],
+    ) -> Building<'l> {
         let seed = limits.seed;
         let value = match type_ {
             Type::Set => set::new_value(first, count, limits.set, seed),
@@ -172,13 +178,13 @@ impl<'l> Building<'l> {
         }
         let is_empty = matches!(entry.value(), Value::Bytes(held) if listpack::count(held) == 0);
         if whole && is_empty {
-            entry.set_value(Type::List, NewValue::Bytes(Encoding::Listpack, bytes));
+            entry.replace_value(Type::List, NewValue::Bytes(Encoding::Listpack, bytes));
             return;
         }
         if whole && let Value::Bytes(held) = entry.value() {
             let mut list = Quicklist::from_listpack(held.to_vec());
             list.push_listpack(bytes.to_vec());
-            entry.set_value(Type::List, NewValue::Object(Encoding::Quicklist, Box::new(Object::List(list))));
+            entry.replace_value(Type::List, NewValue::Object(Encoding::Quicklist, Box::new(Object::List(list))));
             return;
         }
         for element in listpack::iter(bytes) {
@@ -238,7 +244,7 @@ impl<'l> BuildingZset<'l> {
     /// A sorted set that will have `count` members.
     pub(super) fn new(limits: &'l BuildLimits, head: Head<'_>, count: usize) -> BuildingZset<'l> {
         let run = (count > limits.zset.entries).then(|| ZsetBuilder::new(limits.seed));
-        BuildingZset { building: Building::new(limits, head, Type::Zset, count, b""), run }
+        BuildingZset { building: Building::start(limits, head, Type::Zset, count, b""), run }
     }
 
     /// Adds a member. A duplicate may be reported by a later call, or by `finish`.
@@ -258,7 +264,7 @@ impl<'l> BuildingZset<'l> {
     fn end_run(&mut self) -> Result<(), Duplicate> {
         if let Some(run) = self.run.take() {
             let zset = Object::Zset(Box::new(run.finish().ok_or(Duplicate)?));
-            self.building.entry.edit().set_value(Type::Zset, NewValue::Object(Encoding::Tree, Box::new(zset)));
+            self.building.entry.edit().replace_value(Type::Zset, NewValue::Object(Encoding::Tree, Box::new(zset)));
         }
         Ok(())
     }

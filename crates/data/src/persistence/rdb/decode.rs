@@ -372,7 +372,7 @@ impl Decoder {
         mut read: impl FnMut(&mut Reader<'_>, &mut Building<'_>, &mut Vec<u8>) -> Result<(), BadFormat>,
         reader: &mut Reader<'_>,
     ) -> Result<Option<OwnedEntry>, BadFormat> {
-        let mut building = Building::new(&self.limits, head, Type::List, parts, b"");
+        let mut building = Building::start(&self.limits, head, Type::List, parts, b"");
         for _ in 0..parts {
             read(reader, &mut building, &mut self.blob)?;
         }
@@ -384,7 +384,7 @@ impl Decoder {
     /// Builds a set from `self.elements`. None if there are no elements.
     fn set(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
         let Some(first) = self.elements.iter().next() else { return Ok(None) };
-        let mut building = Building::new(&self.limits, head, Type::Set, self.elements.len(), first);
+        let mut building = Building::start(&self.limits, head, Type::Set, self.elements.len(), first);
         for member in self.elements.iter() {
             building.member(member).map_err(|Duplicate| reader.bad("duplicate set member"))?;
         }
@@ -402,7 +402,7 @@ impl Decoder {
             self.blob.clear();
             reader.string_to(&mut self.blob)?;
             let building =
-                building.get_or_insert_with(|| Building::new(&self.limits, head, Type::Set, count, &self.blob));
+                building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Set, count, &self.blob));
             building.member(&self.blob).map_err(|Duplicate| reader.bad("duplicate set member"))?;
         }
         Ok(building.map(Building::finish))
@@ -426,7 +426,7 @@ impl Decoder {
         if let Some(made) = build::small_zset(&self.limits, head, &members, &self.scores) {
             return made.map(Some).map_err(twice);
         }
-        let mut building = Building::new(&self.limits, head, Type::Zset, members.len(), b"");
+        let mut building = Building::start(&self.limits, head, Type::Zset, members.len(), b"");
         for (member, &score) in members.iter().zip(&self.scores) {
             building.scored(member, score).map_err(twice)?;
         }
@@ -468,7 +468,7 @@ impl Decoder {
         if let Some(made) = build::small_hash(&self.limits, head, &self.elements, &mut self.blob) {
             return made.map(Some).map_err(twice);
         }
-        let mut building = Building::new(&self.limits, head, Type::Hash, self.elements.len() / 2, b"");
+        let mut building = Building::start(&self.limits, head, Type::Hash, self.elements.len() / 2, b"");
         let mut all = self.elements.iter();
         while let (Some(name), Some(value)) = (all.next(), all.next()) {
             building.field(name, value, None).map_err(twice)?;
@@ -489,7 +489,7 @@ impl Decoder {
             }
             let expire = (at > 0).then_some(at);
             let count = self.elements.len() / 3;
-            let building = building.get_or_insert_with(|| Building::new(&self.limits, head, Type::Hash, count, b""));
+            let building = building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Hash, count, b""));
             let added = building.field(name, value, expire);
             added.map_err(|Duplicate| reader.bad("Hash listpack with dup elements"))?;
         }
@@ -516,7 +516,7 @@ impl Decoder {
             for expire in &self.expiries {
                 let (Some(name), Some(value)) = (all.next(), all.next()) else { break };
                 let building =
-                    building.get_or_insert_with(|| Building::new(&self.limits, head, Type::Hash, count, b""));
+                    building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Hash, count, b""));
                 let added = building.field(name, value, *expire);
                 added.map_err(|Duplicate| reader.bad("duplicate hash field"))?;
             }

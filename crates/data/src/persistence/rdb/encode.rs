@@ -1,6 +1,7 @@
 //! Encodes values as RDB bytes, using the oldest RDB type that can represent each value.
 
 use crate::base::{crc, lzf};
+use crate::prelude::*;
 use crate::storage::array::Item;
 use crate::storage::listpack::{self, Element};
 use crate::storage::module::{Fidelity, ModuleValue};
@@ -86,7 +87,7 @@ pub fn dump(entry: EntryRef<'_>) -> Vec<u8> {
 
 /// Like `dump`, in the most widely readable format that preserves the whole value.
 pub fn dump_widely(entry: EntryRef<'_>) -> Vec<u8> {
-    let has_extras = entry.type_() == Type::Stream && stream::read(entry).is_some_and(stream::has_extras);
+    let has_extras = entry.value_type() == Type::Stream && stream::read(entry).is_some_and(stream::has_extras);
     dump_as(
         entry,
         match next_field_expiry(entry) {
@@ -120,7 +121,7 @@ fn with_footer(mut out: Vec<u8>, kind: u8) -> Vec<u8> {
 
 /// The type byte under which a value is written.
 pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
-    match entry.type_() {
+    match entry.value_type() {
         Type::String => code::STRING,
         Type::Stream if form == Form::Redis70 => code::STREAM_2,
         Type::Stream if form == Form::Redis && stream::read(entry).is_some_and(stream::has_extras) => code::STREAM_5,
@@ -150,7 +151,7 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
 /// Appends the body of a value. `kind` is the type byte that `kind_of` returned for it.
 pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Compression) {
     let mut writer = Writer { out, compression };
-    match entry.type_() {
+    match entry.value_type() {
         Type::String => writer.string_value(entry),
         Type::Stream => writer.stream(entry, kind),
         Type::Array => writer.array(entry),
@@ -174,7 +175,7 @@ pub fn value_of_copy(
     fidelity: Fidelity,
 ) {
     let entry = copy.entry();
-    let (type_, soonest) = (entry.type_(), next_field_expiry(entry).unwrap_or(0));
+    let (type_, soonest) = (entry.value_type(), next_field_expiry(entry).unwrap_or(0));
     if !matches!(entry.encoding(), Encoding::Dict | Encoding::Tree | Encoding::Module) {
         return value(out, entry, kind, compression);
     }

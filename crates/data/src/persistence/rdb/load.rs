@@ -11,6 +11,7 @@ use crate::keyspace::load::LoadedKey;
 use crate::keyspace::lru::AccessNotes;
 use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
 use crate::persistence::pinned;
+use crate::prelude::*;
 use crate::search::catalog::Catalog;
 use crate::types::module;
 
@@ -565,7 +566,7 @@ impl<'a> RdbLoader<'a> {
         self.reader.string_to(&mut self.key)?;
         self.doing = Doing::ReadValue;
         if kind == code::MODULE_2
-            && let Some(id) = self.reader.peek_wide_number().filter(|id| module::ModuleType::find(*id).is_none())
+            && let Some(id) = self.reader.peek_wide_number().filter(|id| module::ModuleType::by_rdb_id(*id).is_none())
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }

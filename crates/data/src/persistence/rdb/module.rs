@@ -1,6 +1,7 @@
 //! The RDB envelope of module values: the type's id, tagged fields, and an end tag.
 
 use crate::base::lzf;
+use crate::prelude::*;
 use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue};
 use crate::storage::paged::PagedBytes;
 use crate::storage::{EntryRef, Type};
@@ -23,7 +24,8 @@ const CONTIGUOUS_BYTES_MAX: usize = 64 * 1024;
 
 /// Appends the body of a module value.
 pub(super) fn write(out: &mut impl Out, entry: EntryRef<'_>, compression: Compression) {
-    let (module_type, value) = ModuleType::of(entry.type_()).zip(module::value(entry)).expect("a module value");
+    let (module_type, value) =
+        ModuleType::for_type(entry.value_type()).zip(module::value(entry)).expect("a module value");
     length(out, module_type.rdb_id);
     value.save(&mut TaggedWriter { out, compression });
     length(out, END);
@@ -37,7 +39,7 @@ pub(super) fn write_snapshot(
     compression: Compression,
     fidelity: Fidelity,
 ) {
-    length(out, ModuleType::of(type_).expect("a module type").rdb_id);
+    length(out, ModuleType::for_type(type_).expect("a module type").rdb_id);
     value.save_snapshot(&mut TaggedWriter { out, compression }, fidelity);
     length(out, END);
 }
@@ -45,7 +47,7 @@ pub(super) fn write_snapshot(
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.
 pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
     let id = Reader::of_bytes(payload.strip_prefix(&[code::MODULE_2])?).peek_wide_number()?;
-    ModuleType::find(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
+    ModuleType::by_rdb_id(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
 }
 
 /// Reads a module value.
@@ -55,7 +57,7 @@ pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
 pub(super) fn read(reader: &mut Reader<'_>, limits: &BuildLimits) -> Result<(Type, Box<dyn ModuleValue>), BadFormat> {
     let id = reader.number()?;
     let (type_, module_type) =
-        ModuleType::find(id).ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
+        ModuleType::by_rdb_id(id).ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
     let mut fields = TaggedReader { reader, bytes_left: limits.paged_bytes_max };
     let value = (module_type.load)(&mut fields, module::version_of(id), limits.salt())
         .and_then(|value| fields.expect(END).map(|()| value));

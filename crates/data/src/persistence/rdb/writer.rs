@@ -23,6 +23,7 @@ use crate::keyspace::{DbIndex, KeyspacePolicy, SnapshotPiece, SnapshotSize, lru}
 use crate::persistence::pinned;
 use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::persistence::workers::{Pending, Workers};
+use crate::prelude::*;
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
@@ -314,7 +315,7 @@ impl RdbWriter {
         if self.options.omits_module_types {
             return false;
         }
-        let (mut piece, mut charge) = (piece.take(), ledger.charge(Account::Snapshots, 0));
+        let (mut piece, mut charge) = (piece.take(), ledger.charge_to(Account::Snapshots, 0));
         self.pending.push_back(workers.submit(move || {
             // The compressor's buffers are about as large as the output.
             charge.add(2 * bytes);
@@ -386,9 +387,9 @@ impl PieceSink for RdbWriter {
         self.write_pending(0)?;
         for (db, mut copy) in piece.iter_mut() {
             self.select(db);
-            let is_optional = copy.entry().encoding() == Encoding::Module && copy.entry().type_() != Type::Json;
+            let is_optional = copy.entry().encoding() == Encoding::Module && copy.entry().value_type() != Type::Json;
             if self.options.omits_module_types && is_optional {
-                *self.left_out.entry(copy.entry().type_().name()).or_default() += 1;
+                *self.left_out.entry(copy.entry().value_type().name()).or_default() += 1;
             } else {
                 options.write(self, &mut copy);
             }

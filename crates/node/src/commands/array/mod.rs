@@ -5,6 +5,7 @@ mod read;
 
 use crate::base::number::parse_i64;
 use crate::keyspace::{Db, Notify};
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -181,7 +182,7 @@ fn write<R>(
             let mut new = Array::new(array::slice_size(cx.config));
             let written = write(&mut new, limits)?;
             cx.db.keyspace().has_arrays = true;
-            cx.db.add(key, Type::Array, array::new_value(new), None);
+            cx.db.add_key(key, Type::Array, array::new_value(new), None);
             written
         }
     };

@@ -3,6 +3,7 @@
 use crate::commands::string::reply_string;
 use crate::dispatch::{gates, memory};
 use crate::keyspace::leases::Fallback;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};
@@ -70,7 +71,7 @@ fn get(cx: &mut DataContext<'_>) -> CommandResult {
         argv => _ = Options::parse(argv)?,
     }
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else { return Ok(Outcome::WithServer(miss)) };
-    if entry.type_() != Type::String {
+    if entry.value_type() != Type::String {
         return Err(CommandError::WrongType);
     }
     cx.reply.raw(b"*3\r\n+hit\r\n");

@@ -4,6 +4,7 @@
 //! since the epoch. The key expires at that moment.
 
 use crate::base::number::parse_i64;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
@@ -137,7 +138,7 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
 /// The stored theoretical arrival time. A time before the epoch counts as the epoch.
 fn arrival_time_ns(entry: EntryRef<'_>) -> Result<u64, CommandError> {
     let number = match entry.value() {
-        _ if entry.type_() != Type::String => return Err(CommandError::WrongType),
+        _ if entry.value_type() != Type::String => return Err(CommandError::WrongType),
         Value::Int(number) => number,
         _ => parse_i64(&types::string::bytes(entry)).ok_or(CommandError::NotInteger)?,
     };

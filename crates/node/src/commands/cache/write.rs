@@ -3,6 +3,7 @@
 use crate::base::time::{MonoTime, UnixMillis};
 use crate::commands::string::expiration::{Base, Expiration, Unit};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, Handler, Outcome, Propagation, ServerContext};
@@ -184,7 +185,7 @@ fn invalidate(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let (key, index, now) = (cx.argv[1], cx.db_index(), cx.now.mono);
     let mut db = cx.server.keyspace.db(index);
-    let type_ = db.peek(key).map(|entry| entry.type_());
+    let type_ = db.peek(key).map(|entry| entry.value_type());
     let copy = match type_ {
         Some(Type::String) => {
             let until = after_ms(now, stale_ms.or(db.stale_period_ms(key)).unwrap_or(STALE_DEFAULT_MS));

@@ -8,6 +8,7 @@ pub(in crate::commands) mod scan;
 mod sort;
 
 use crate::keyspace::{Db, DbIndex, Freeing, KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -255,7 +256,7 @@ fn touch(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn type_(cx: &mut DataContext<'_>) -> CommandResult {
-    let name = cx.db.lookup_untouched(cx.argv[1]).map_or("none", |entry| entry.type_().name());
+    let name = cx.db.lookup_untouched(cx.argv[1]).map_or("none", |entry| entry.value_type().name());
     cx.reply.simple(name);
     Ok(Outcome::Done)
 }
@@ -269,7 +270,7 @@ fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandEr
     if from == to {
         return Ok(false);
     }
-    let replaced = cx.db.peek(to).map(|entry| entry.type_());
+    let replaced = cx.db.peek(to).map(|entry| entry.value_type());
     if replaced.is_some() {
         if !replace {
             return Ok(false);
@@ -277,7 +278,7 @@ fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandEr
         cx.db.delete(to);
     }
     let Some(entry) = cx.db.take(from) else { return Err(CommandError::NoSuchKey) };
-    let type_ = entry.read().type_();
+    let type_ = entry.read().value_type();
     cx.db.put_back(to, entry);
     cx.db.modified(from);
     cx.db.modified_times(to, 0);
@@ -382,7 +383,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     };
-    let (type_, expire, is_raw): (Type, _, _) = (entry.type_(), entry.expire_at(), entry.is_raw());
+    let (type_, expire, is_raw): (Type, _, _) = (entry.value_type(), entry.expire_at(), entry.is_raw());
     let copied = match entry.value() {
         Value::Int(number) => Copied::Int(number),
         Value::Compressed(value) => Copied::Compressed(value.into()),
@@ -396,7 +397,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
         Value::Object(object) => Copied::Object(entry.encoding(), Box::new(object.clone())),
     };
     let mut other = cx.db.at(target);
-    let replaced = other.peek(to).map(|entry| entry.type_());
+    let replaced = other.peek(to).map(|entry| entry.value_type());
     if replaced.is_some() {
         if !replace {
             cx.reply.int(0);
@@ -406,10 +407,10 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let ttl = expire.map_or(KeepTtl::Clear, KeepTtl::At);
     match copied {
-        Copied::Int(number) => other.set_value(to, type_, NewValue::Int(number), ttl),
-        Copied::Bytes(encoding, bytes) => other.set_value(to, type_, NewValue::Bytes(encoding, &bytes), ttl),
-        Copied::Compressed(value) => other.set_value(to, type_, NewValue::Compressed(value.read()), ttl),
-        Copied::Object(encoding, object) => other.set_value(to, type_, NewValue::Object(encoding, object), ttl),
+        Copied::Int(number) => other.set_key(to, type_, NewValue::Int(number), ttl),
+        Copied::Bytes(encoding, bytes) => other.set_key(to, type_, NewValue::Bytes(encoding, &bytes), ttl),
+        Copied::Compressed(value) => other.set_key(to, type_, NewValue::Compressed(value.read()), ttl),
+        Copied::Object(encoding, object) => other.set_key(to, type_, NewValue::Object(encoding, object), ttl),
     }
     if is_raw && let Some(mut entry) = other.lookup_write(to) {
         entry.set_raw(true);

@@ -2,6 +2,7 @@
 
 use crate::commands::help;
 use crate::keyspace::{AccessPolicy, lru};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -106,7 +107,7 @@ const OBJECT_REFCOUNT: Command = Command {
 
 /// The name of a value's encoding, as OBJECT ENCODING reports it.
 pub(in crate::commands) fn encoding_name(entry: EntryRef<'_>) -> &'static str {
-    match entry.type_() {
+    match entry.value_type() {
         Type::String => types::string::encoding_name(entry),
         Type::List if entry.encoding() == Encoding::Listpack => "listpack",
         Type::List => "quicklist",

@@ -196,7 +196,7 @@ impl<'a> Walk<'a> {
         db.scan(cursor, |entry| {
             self.looked_at += 1;
             let is_wanted = self.pattern.is_none_or(|pattern| glob::is_match(pattern, entry.key(), Case::Sensitive))
-                && self.type_.is_none_or(|name| name.eq_ignore_ascii_case(entry.type_().name().as_bytes()));
+                && self.type_.is_none_or(|name| name.eq_ignore_ascii_case(entry.value_type().name().as_bytes()));
             if !is_wanted {
                 return;
             }

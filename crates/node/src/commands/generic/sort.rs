@@ -8,6 +8,7 @@ use crate::base::slot::Slot;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify, lru};
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -162,7 +163,7 @@ fn elements_of(
     direction: Direction,
 ) -> Result<(Option<Type>, Vec<Vec<u8>>), CommandError> {
     let Some(entry) = cx.db.lookup_read(key) else { return Ok((None, Vec::new())) };
-    let type_ = entry.type_();
+    let type_ = entry.value_type();
     let elements = match type_ {
         Type::List => {
             let Some(list) = ListRef::of(entry) else { return Ok((Some(type_), Vec::new())) };
@@ -196,7 +197,7 @@ fn lookup_by_pattern(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -
     let key = [&name[..star], element, &name[star + 1..]].concat();
     let entry = cx.db.lookup_read(&key)?;
     match field {
-        None if entry.type_() == Type::String => Some(string::bytes(entry).into_owned()),
+        None if entry.value_type() == Type::String => Some(string::bytes(entry).into_owned()),
         Some(field) => HashRef::of(entry)?.get(field).map(|field| bytes_of(field.value)),
         None => None,
     }
@@ -326,9 +327,9 @@ fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Vec<u
         let limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
         let lru = lru::initial(&cx.db.keyspace().policy, cx.now);
         let head = Head { key: destination, expire: None, lru };
-        let mut list = Building::new(&limits, head, Type::List, count, b"");
+        let mut list = Building::start(&limits, head, Type::List, count, b"");
         results.iter().for_each(|element| list.push(element.as_deref().unwrap_or_default()));
-        list.finish().into_value(|value| cx.db.set_value(destination, Type::List, value, KeepTtl::Clear));
+        list.finish().into_value(|value| cx.db.set_key(destination, Type::List, value, KeepTtl::Clear));
         cx.db.modified_times(destination, count as u64);
         cx.db.notify(Notify::LIST, "sortstore", destination);
     }

@@ -3,6 +3,7 @@
 
 use crate::keyspace::{KeepTtl, Notify};
 use crate::persistence::rdb::encode;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::client::fieldset::Fieldset;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
@@ -119,7 +120,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     let config = &cx.server.config;
     let limits = Limits::new(config.hash_max_listpack_entries, config.hash_max_listpack_value);
     let mut db = cx.server.keyspace.db(index);
-    if db.lookup_before_write(key).is_some_and(|entry| entry.type_() != Type::Hash) {
+    if db.lookup_before_write(key).is_some_and(|entry| entry.value_type() != Type::Hash) {
         return Err(CommandError::WrongType);
     }
     let fieldset = fieldset.ok_or(CommandError::err("no such fieldset"))?;
@@ -128,7 +129,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let seed = db.keyspace().hash_seed();
     let pairs = fieldset.pairs(values);
-    hash::with_value(pairs.clone(), limits, seed, |value| db.set_value(key, Type::Hash, value, KeepTtl::Clear));
+    hash::with_value(pairs.clone(), limits, seed, |value| db.set_key(key, Type::Hash, value, KeepTtl::Clear));
     db.modified(key);
     db.notify_subkeys(Notify::HASH, "hset", key, || pairs.map(|(name, _)| name.to_vec()).collect());
     if cx.server.propagation.enabled

@@ -7,6 +7,7 @@ mod read;
 use crate::base::long_double::LongDouble;
 use crate::base::number;
 use crate::keyspace::{Db, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -177,7 +178,7 @@ fn limits(cx: &DataContext<'_>) -> Limits {
 /// Runs `write` on a key's hash, creating the hash if it is missing. `write` must leave at least one field in it.
 #[inline]
 fn write<R>(cx: &mut DataContext<'_>, key: &[u8], write: impl Fn(&mut EntryMut<'_>) -> R) -> Result<R, CommandError> {
-    let written = cx.db.change_hash(key, |entry| (entry.type_() == Type::Hash).then(|| write(entry)));
+    let written = cx.db.change_hash(key, |entry| (entry.value_type() == Type::Hash).then(|| write(entry)));
     match written {
         Some(written) => written.ok_or(CommandError::WrongType),
         None => Ok(cx.db.add_hash(key, write)),
@@ -251,7 +252,7 @@ fn hdel(cx: &mut DataContext<'_>) -> CommandResult {
     let wants_names = cx.db.wants_subkeys(Notify::HASH);
     let mut count = 0;
     let found = cx.db.change_hash(key, |entry| {
-        if entry.type_() != Type::Hash {
+        if entry.value_type() != Type::Hash {
             return Err(CommandError::WrongType);
         }
         for name in names {

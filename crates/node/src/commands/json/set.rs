@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::keyspace::Db;
 use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MAX;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -250,7 +251,7 @@ fn write(
 /// Replaces or creates the document of a key that has no other type. The key keeps its expiry time.
 fn store(db: &mut Db<'_>, key: &[u8], mut document: Document) {
     let Some(mut entry) = db.lookup_write(key) else {
-        db.add(key, Type::Json, module::new_value(Box::new(document)), None);
+        db.add_key(key, Type::Json, module::new_value(Box::new(document)), None);
         return;
     };
     std::mem::swap(module::write(&mut entry).expect("a JSON key"), &mut document);

@@ -5,6 +5,7 @@ mod pop;
 mod transfer;
 
 use crate::keyspace::{Db, Notify};
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
@@ -280,7 +281,7 @@ fn read<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<ListRef<'a>>, Comma
 #[inline]
 fn write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryMut<'a>>, CommandError> {
     match db.lookup_write(key) {
-        Some(entry) if entry.type_() != Type::List => Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::List => Err(CommandError::WrongType),
         entry => Ok(entry),
     }
 }
@@ -343,7 +344,7 @@ fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
     let limits = limits(cx);
     let len = match write(&mut cx.db, key)? {
         Some(mut entry) => push_all(&mut entry, end, values, limits),
-        None if create => push_all(&mut cx.db.add(key, Type::List, list::EMPTY, None), end, values, limits),
+        None if create => push_all(&mut cx.db.add_key(key, Type::List, list::EMPTY, None), end, values, limits),
         None => {
             cx.reply.int(0);
             return Ok(Outcome::Done);

@@ -1,6 +1,7 @@
 //! Commands that move elements between lists or within one list, including the blocking forms.
 
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::timeout_ms;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -227,7 +228,9 @@ fn transfer(
     }
     match write(&mut cx.db, route.destination)? {
         Some(mut entry) => push_all(&mut entry, route.to, &moved, limits),
-        None => push_all(&mut cx.db.add(route.destination, Type::List, list::EMPTY, None), route.to, &moved, limits),
+        None => {
+            push_all(&mut cx.db.add_key(route.destination, Type::List, list::EMPTY, None), route.to, &moved, limits)
+        }
     };
     cx.db.ready(route.destination);
     cx.db.modified_times(route.source, count as u64);

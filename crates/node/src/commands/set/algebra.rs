@@ -4,6 +4,7 @@ use crate::base::number;
 use crate::commands::elements::reply_element;
 use crate::commands::store_empty_result;
 use crate::keyspace::{Db, KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -298,7 +299,7 @@ fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'stati
     combine(operation, &sets, &mut result);
     let count = result.view().len();
     if count > 0 {
-        result.store(|value| cx.db.set_value(destination, Type::Set, value, KeepTtl::Clear));
+        result.store(|value| cx.db.set_key(destination, Type::Set, value, KeepTtl::Clear));
         cx.db.modified(destination);
         cx.db.notify(Notify::SET, event, destination);
     } else {

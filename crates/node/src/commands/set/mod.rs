@@ -6,6 +6,7 @@ use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_scan, scan_cursor,
 };
 use crate::keyspace::{Db, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
@@ -268,20 +269,20 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
         added
     };
     if let Some(mut entry) = cx.db.lookup_write(key) {
-        if entry.type_() != Type::Set {
+        if entry.value_type() != Type::Set {
             return Err(CommandError::WrongType);
         }
         set::reserve(&mut entry, members.len(), limits, seed);
         return Ok(fill(&mut entry));
     }
     let value = set::new_value(members[0], members.len(), limits, seed);
-    Ok(fill(&mut cx.db.add(key, Type::Set, value, None)))
+    Ok(fill(&mut cx.db.add_key(key, Type::Set, value, None)))
 }
 
 /// Removes members from a key's set. Returns the number removed.
 fn remove_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Result<u64, CommandError> {
     let Some(mut entry) = cx.db.lookup_write(key) else { return Ok(0) };
-    if entry.type_() != Type::Set {
+    if entry.value_type() != Type::Set {
         return Err(CommandError::WrongType);
     }
     Ok(members.iter().map(|member| u64::from(set::remove(&mut entry, member))).sum())

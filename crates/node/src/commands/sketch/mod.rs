@@ -10,6 +10,7 @@ pub mod topk;
 use crate::base::number::parse_i64;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::Db;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::known_memory;
 use crate::server::{CommandResult, DataContext, Outcome};
@@ -61,12 +62,13 @@ impl MemoryLimit {
     #[inline]
     pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
         let is_repeated = cx.is_repeated();
+        let evicts = cx.settings().maxmemory_policy != MaxmemoryPolicy::NoEviction;
         let keyspace = cx.db.keyspace();
         MemoryLimit {
             system_memory: if is_repeated { keyspace.system_memory } else { keyspace.process_limit },
             working_memory: keyspace.working_memory,
             maxmemory: if is_repeated { 0 } else { cx.config.maxmemory as usize },
-            evicts: cx.config.maxmemory_policy != MaxmemoryPolicy::NoEviction,
+            evicts,
         }
     }
 
@@ -109,7 +111,7 @@ fn update<T: Sketch, R>(
 
 /// Adds the command's key, which does not exist.
 fn create<T: Sketch>(cx: &mut DataContext<'_>, value: T) {
-    cx.db.add(cx.argv[1], T::TYPE, sketch::new_value(value), None);
+    cx.db.add_key(cx.argv[1], T::TYPE.into(), sketch::new_value(value), None);
     cx.db.modified(cx.argv[1]);
 }
 

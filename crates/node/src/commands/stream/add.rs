@@ -2,6 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -275,7 +276,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     }
     if write_entry(&mut cx.db, key)?.is_none() {
         let stream = new_stream(cx);
-        cx.db.add(key, Type::Stream, stream::new_value(stream), None);
+        cx.db.add_key(key, Type::Stream, stream::new_value(stream), None);
     }
     let mut argv = Vec::new();
     if cx.propagates() && (options.trim.is_approximate() || !matches!(options.id, RequestedId::Exact(_))) {

@@ -2,6 +2,7 @@
 
 use crate::commands::help;
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -205,7 +206,7 @@ fn xgroup_create(cx: &mut DataContext<'_>) -> CommandResult {
         Some((_, false)) => {}
         None => {
             let stream = new_stream(cx);
-            cx.db.add(key, Type::Stream, stream::new_value(stream), None);
+            cx.db.add_key(key, Type::Stream, stream::new_value(stream), None);
         }
     }
     change(&mut cx.db, key, |stream| {

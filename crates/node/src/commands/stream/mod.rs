@@ -12,6 +12,7 @@ mod read;
 mod trim;
 
 use crate::keyspace::Db;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, DataContext};
 use crate::spec::*;
@@ -74,7 +75,7 @@ fn lookup_stream_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Opti
 /// Mutable access to the entry of a stream.
 fn write_entry<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryMut<'a>>, CommandError> {
     match db.lookup_write(key) {
-        Some(entry) if entry.type_() != Type::Stream => Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::Stream => Err(CommandError::WrongType),
         found => Ok(found),
     }
 }

@@ -1,5 +1,6 @@
 //! Conditions on the string that a command is about to replace or remove.
 
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::storage::{EntryRef, Type};
 use crate::types::string;
@@ -38,7 +39,7 @@ impl<'a> Condition<'a> {
         let Some(entry) = entry else {
             return Ok(matches!(self, Condition::Differs(_) | Condition::DigestDiffers(_)));
         };
-        if entry.type_() != Type::String {
+        if entry.value_type() != Type::String {
             return Err(CommandError::WrongType);
         }
         let is_digest = |given: &[u8]| {

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -66,7 +67,7 @@ impl Options {
 fn lcs(cx: &mut DataContext<'_>) -> CommandResult {
     let mut read = |key| match cx.db.lookup_read(key) {
         None => Ok(Vec::new()),
-        Some(entry) if entry.type_() != Type::String => {
+        Some(entry) if entry.value_type() != Type::String => {
             Err(CommandError::err("The specified keys must contain string values"))
         }
         Some(entry) => Ok(types::string::bytes(entry).into_owned()),

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use russet_core::internal::spill_excess_reply;
 
+use crate::prelude::*;
 use crate::resp::{Output, Reply};
 use crate::server::sliced::{Header, SlicedReply, Step};
 use crate::server::{CommandResult, DataContext, Outcome};
@@ -27,7 +28,7 @@ pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
         }
         spill_excess_reply(&mut cx.reply);
         match cx.db.lookup_read(key) {
-            Some(entry) if entry.type_() == Type::String => {
+            Some(entry) if entry.value_type() == Type::String => {
                 decompressed += if entry.encoding() == Encoding::Compressed { string::len(entry) } else { 0 };
                 reply_string(&mut cx.reply, entry);
             }
@@ -44,7 +45,7 @@ fn slice_from(cx: &mut DataContext<'_>, first: usize) -> Outcome {
     let (mut parts, mut others) = (VecDeque::new(), Output::default());
     for key in &cx.argv[first..] {
         let mut reply = Reply::new(&mut others, cx.reply.proto());
-        match cx.db.lookup_read(key).filter(|entry| entry.type_() == Type::String) {
+        match cx.db.lookup_read(key).filter(|entry| entry.value_type() == Type::String) {
             Some(entry) if let Value::Compressed(value) = entry.value() => {
                 parts.push_back((std::mem::take(&mut others), Some(Compressed::from(value))));
             }

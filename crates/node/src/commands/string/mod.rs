@@ -11,6 +11,7 @@ mod set;
 use std::ops::Range;
 
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::integer as parse_integer;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -204,7 +205,7 @@ pub(super) fn reply_string(reply: &mut Reply<'_>, entry: EntryRef<'_>) {
 #[inline]
 fn string_of(entry: Option<EntryRef<'_>>) -> Result<Option<EntryRef<'_>>, CommandError> {
     match entry {
-        Some(entry) if entry.type_() != Type::String => Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::String => Err(CommandError::WrongType),
         entry => Ok(entry),
     }
 }
@@ -213,7 +214,7 @@ fn string_of(entry: Option<EntryRef<'_>>) -> Result<Option<EntryRef<'_>>, Comman
 #[inline]
 fn string_mut(entry: Option<EntryMut<'_>>) -> Result<Option<EntryMut<'_>>, CommandError> {
     match entry {
-        Some(entry) if entry.type_() != Type::String => Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::String => Err(CommandError::WrongType),
         entry => Ok(entry),
     }
 }
@@ -283,7 +284,7 @@ fn append(cx: &mut DataContext<'_>) -> CommandResult {
     let len = match old_len {
         None => {
             let value = types::string::new_value(more, cx.big_arg(2));
-            cx.db.add(key, Type::String, value, None);
+            cx.db.add_key(key, Type::String, value, None);
             more.len()
         }
         Some(old_len) => {
@@ -313,7 +314,7 @@ fn setrange(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let end = grown_len(cx, offset, part.len())?;
     if old_len.is_none() {
-        cx.db.add(key, Type::String, new_bytes(&[]), None);
+        cx.db.add_key(key, Type::String, new_bytes(&[]), None);
     }
     if let Some(mut entry) = cx.db.lookup_write(key) {
         change_bytes(&mut entry, end, |bytes| bytes[offset..end].copy_from_slice(part));

@@ -3,6 +3,7 @@
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::keyspace::{KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -175,7 +176,7 @@ fn add_integer(cx: &mut DataContext<'_>, by: i64) -> CommandResult {
     let key = cx.argv[1];
     let new = match string_mut(cx.db.lookup_write(key))? {
         None => {
-            cx.db.add(key, Type::String, NewValue::Int(by), None);
+            cx.db.add_key(key, Type::String, NewValue::Int(by), None);
             by
         }
         Some(mut entry) => {
@@ -196,7 +197,7 @@ fn put_integer(entry: &mut EntryMut<'_>, number: i64) {
     if entry.encoding() == Encoding::Int {
         entry.set_int(number);
     } else {
-        entry.set_value(Type::String, NewValue::Int(number));
+        entry.replace_value(Type::String, NewValue::Int(number));
     }
 }
 
@@ -223,10 +224,10 @@ fn put_text(cx: &mut DataContext<'_>, key: &[u8], text: &[u8]) {
     let value = NewValue::Bytes(Encoding::Inline, text);
     match cx.db.lookup_write(key) {
         Some(mut entry) => {
-            entry.set_value(Type::String, value);
+            entry.replace_value(Type::String, value);
         }
         None => {
-            cx.db.add(key, Type::String, value, None);
+            cx.db.add_key(key, Type::String, value, None);
         }
     }
 }
@@ -417,7 +418,7 @@ fn finish_increx(
         Number::Int(number) => {
             match cx.db.lookup_write(key) {
                 Some(mut entry) => put_integer(&mut entry, *number),
-                None => cx.db.set_value(key, Type::String, NewValue::Int(*number), KeepTtl::Clear),
+                None => cx.db.set_key(key, Type::String, NewValue::Int(*number), KeepTtl::Clear),
             }
             (digits.format(*number), "incrby")
         }

@@ -2,6 +2,7 @@
 //! variants.
 
 use crate::keyspace::{Db, Freeing, KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -379,7 +380,7 @@ impl<'a> Options<'a> {
 #[inline]
 fn store(cx: &mut DataContext<'_>, key: &[u8], value: usize, ttl: KeepTtl) {
     let bytes = types::string::new_value(cx.argv[value], cx.big_arg(value));
-    cx.db.set_value(key, Type::String, bytes, ttl);
+    cx.db.set_key(key, Type::String, bytes, ttl);
     cx.db.modified(key);
 }
 
@@ -671,7 +672,7 @@ fn delex(cx: &mut DataContext<'_>) -> CommandResult {
             false
         }
         (Some(_), None) => true,
-        (Some(entry), Some(_)) if entry.type_() != Type::String => {
+        (Some(entry), Some(_)) if entry.value_type() != Type::String => {
             return Err(CommandError::err("Key should be of string type if conditions are specified"));
         }
         (entry, Some((word, operand))) => Condition::parse(word, operand)

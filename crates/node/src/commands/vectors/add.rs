@@ -2,6 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::commands::elements::fork_rng;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::workers::LongWork;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -129,7 +130,7 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
         let mut set = VectorSet::new(Shape { dim: reduce.unwrap_or(given), quantization, m, projection });
         let stored = set.store(&vector.components);
         set.insert(element, &stored, attributes, options.ef, &mut rng);
-        cx.db.add(key, Type::VectorSet, vectors::new_value(set), None);
+        cx.db.add_key(key, Type::VectorSet, vectors::new_value(set), None);
         cx.db.modified(key);
         propagate(cx, &options);
         cx.reply.bool(true);

@@ -12,6 +12,7 @@ use crate::commands::elements::{
     scan_cursor,
 };
 use crate::keyspace::{Db, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -384,13 +385,13 @@ fn add_scores(
         Ok::<(), CommandError>(())
     };
     match cx.db.lookup_write(key) {
-        Some(entry) if entry.type_() != Type::Zset => return Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::Zset => return Err(CommandError::WrongType),
         Some(mut entry) => {
             zset::reserve(&mut entry, count, limits, seed);
             fill(&mut entry)?;
         }
         None if flags.xx => return Ok(outcome),
-        None => fill(&mut cx.db.add(key, Type::Zset, zset::new_value(count, limits, seed), None))?,
+        None => fill(&mut cx.db.add_key(key, Type::Zset, zset::new_value(count, limits, seed), None))?,
     }
     if outcome.added + outcome.updated > 0 {
         cx.db.modified_times(key, outcome.added + outcome.updated);
@@ -442,7 +443,7 @@ fn zrem(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, members) = (cx.argv[1], &cx.argv[2..]);
     let removed = match cx.db.lookup_write(key) {
         None => 0,
-        Some(entry) if entry.type_() != Type::Zset => return Err(CommandError::WrongType),
+        Some(entry) if entry.value_type() != Type::Zset => return Err(CommandError::WrongType),
         Some(mut entry) => {
             let mut removed = 0;
             for member in members {

@@ -6,6 +6,7 @@ use crate::base::number;
 use crate::commands::elements::{reply_double, reply_element};
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
@@ -502,7 +503,7 @@ pub(in crate::commands) fn store_sorted<M: AsRef<[u8]>>(
     if !members.is_empty() {
         let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
         zset::store_sorted(members, limits, seed, |value| {
-            cx.db.set_value(destination, Type::Zset, value, KeepTtl::Clear);
+            cx.db.set_key(destination, Type::Zset, value, KeepTtl::Clear);
         });
         cx.db.modified(destination);
         cx.db.notify(Notify::ZSET, event, destination);

@@ -10,6 +10,7 @@ use super::io_threads::Address;
 use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
 use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
+use crate::prelude::*;
 use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::replication::{ReplicationContext, in_sync, master};
@@ -436,7 +437,7 @@ impl MainLoop {
         let Some(mut connection) = slot.and_then(|slot| slot.take_if(|connection| connection.client == id)) else {
             return self.close_remote(index, id);
         };
-        let must_reset = russet_server::internal::must_reset(&self.node.server.memory, id);
+        let must_reset = self.node.server.clients.ext(index).is_some_and(|ext| ext.must_reset);
         connection.set_reset_on_close(must_reset || self.node.server.replication.replicas.tracked.contains(&id.0));
         connection.send_close_notify();
         // An error is ignored, because closing the socket deregisters it in any case.

@@ -4,6 +4,7 @@ use crate::base::account::Account;
 use crate::base::commit::CommitEpoch;
 pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
+use crate::prelude::*;
 use crate::pubsub::{Kind, Listener};
 use crate::resp::output::SHARE_MIN;
 use crate::resp::{Output, Proto, Reply};
@@ -103,7 +104,7 @@ fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, 
     };
     let count = listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, &mut write)).count();
     for encoded in encodings.into_iter().flatten().filter(|encoded| encoded.owners() > 1) {
-        server.keyspace.garbage.retention.keep_string(encoded, Account::Pushes);
+        server.keyspace.garbage.retention.retain_string(encoded, Account::Pushes);
     }
     count
 }
@@ -185,7 +186,7 @@ pub(crate) fn limit_pushes(server: &mut Server) {
         return;
     }
     let limit = &server.config.client_output_buffer_limit.normal;
-    let unlimited = server.memory.stalled.iter(&server.clients).filter(|client| {
+    let unlimited = server.clients.stalled().filter(|client| {
         client.flags.has(ClientFlags::PROXY_LINK)
             || !client.is_subscriber() && limit.hard_bytes == 0 && limit.soft_bytes == 0
     });

@@ -3,13 +3,14 @@
 
 pub mod blocking;
 pub mod describe;
+pub(crate) mod ext;
 pub mod fieldset;
 mod input;
 pub mod messages;
 pub(crate) mod output;
 pub(super) mod pause;
 mod queued;
-pub(super) mod stalled;
+mod stalled;
 pub mod tracking;
 pub mod transaction;
 mod usage;
@@ -31,6 +32,7 @@ use super::overload::{Consumption, UserIndex};
 use super::table::CommandId;
 use super::workers::Prepared;
 use blocking::Blocked;
+use ext::ClientExt;
 use fieldset::Fieldsets;
 pub use input::Partial;
 pub use queued::{Queued, QueuedRead};
@@ -110,16 +112,12 @@ bits! {
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
     }
-}
-
-/// Further `ClientFlags`, which are not part of the public API. Add new ones here.
-pub(crate) mod flags {
-    use super::ClientFlags;
-
-    /// A write waits among the requests of a client whose output is paused.
-    pub const WRITE_WAITS: ClientFlags = ClientFlags(1 << 47);
-    /// A link from another node's proxy port, authenticated as a user who may run ACL SETUSER.
-    pub const TRUSTED_LINK: ClientFlags = ClientFlags(1 << 48);
+    pub(crate) {
+        /// A write waits among the requests of a client whose output is paused.
+        WRITE_WAITS = 47;
+        /// A link from another node's proxy port, authenticated as a user who may run ACL SETUSER.
+        TRUSTED_LINK = 48;
+    }
 }
 
 impl ClientFlags {
@@ -158,7 +156,7 @@ pub struct MultiState {
     pub allocated: usize,
 }
 
-/// A connection.
+/// A connection, together with its `ClientExt`.
 #[derive(Debug, Default)]
 pub struct Client {
     pub id: ClientId,
@@ -370,6 +368,8 @@ impl Client {
 #[derive(Debug, Default)]
 pub struct Clients {
     by_index: Vec<Option<Box<Client>>>,
+    /// By index too, but only as long as needed.
+    exts: Vec<Option<Box<ClientExt>>>,
     free: Vec<ClientIndex>,
     /// The index of each client.
     by_id: std::collections::BTreeMap<ClientId, ClientIndex>,
@@ -401,6 +401,7 @@ impl Clients {
     pub fn remove(&mut self, id: ClientId) -> Option<Box<Client>> {
         let index = self.by_id.remove(&id)?;
         self.resume_output(index);
+        self.exts.get_mut(index.as_usize()).and_then(Option::take);
         self.free.push(index);
         self.by_index[index.as_usize()]
             .take()

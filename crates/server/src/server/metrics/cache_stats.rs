@@ -1,10 +1,9 @@
 //! The settings and the reply format of CACHE.STATS. The keyspace collects the figures.
 
-use russet_core::internal::{Extensions, split_prefixes};
+use russet_core::internal::{Settings, split_prefixes};
 use russet_data::internal::cache_stats::{self, Curve, Figure, Figures, Report};
 
 use crate::base::number::{parse_f64, parse_u64};
-use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::resp::Reply;
 use crate::server::peer::frame;
@@ -26,9 +25,8 @@ impl ReplyPart for &[u8] {
     }
 }
 
-pub(in crate::server) fn apply_config(keyspace: &mut Keyspace, config: &Config) {
-    let extensions = Extensions::of(config);
-    cache_stats::configure(keyspace, extensions.cache_stats, &split_prefixes(&extensions.cache_stats_prefixes));
+pub(in crate::server) fn apply_settings(keyspace: &mut Keyspace, settings: &Settings) {
+    cache_stats::configure(keyspace, settings.cache_stats, &split_prefixes(&settings.cache_stats_prefixes));
 }
 
 pub fn emit(reply: &mut Reply<'_>, report: &Report) {

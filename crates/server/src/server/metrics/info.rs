@@ -9,6 +9,7 @@ use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
+use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::memory::{Budget, UNLIMITED};
 use crate::server::metrics::history::History;
@@ -325,8 +326,8 @@ impl MemoryUse {
             ("data", self.data, server.memory.data_limit),
             ("working", budget.usage.working, shown(budget.bytes + budget.backlog_bytes)),
         ];
-        let accounts =
-            Account::ALL.map(|account| (account.name(), budget.usage.of(account), shown(budget.limit_of(account))));
+        let accounts = Account::ALL
+            .map(|account| (account.name(), budget.usage.bytes_of(account), shown(budget.limit_for(account))));
         totals.into_iter().chain(accounts)
     }
 
@@ -463,7 +464,7 @@ fn write_persistence(server: &Server, out: &mut String) {
         "loading": u8::from(persistence.loading.as_ref().is_some_and(|loading| !loading.serves()));
         "async_loading": u8::from(persistence.loading.as_ref().is_some_and(LoadingState::serves));
         "current_cow_peak": running.map_or(0, |running| running.copied_peak);
-        "current_cow_size": running.map_or(0, |_| server.keyspace.ledger().bytes(Account::Snapshots));
+        "current_cow_size": running.map_or(0, |_| server.keyspace.ledger().bytes_of(Account::Snapshots));
         "current_cow_size_age": 0;
         "current_fork_perc": format_args!("{:.2}", ratio(keys, keys_total) * 100.0);
         "current_save_keys_processed": keys;

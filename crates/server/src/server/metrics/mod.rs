@@ -14,6 +14,7 @@ mod sync_replication_info;
 
 use crate::base::time::Now;
 use crate::config::Config;
+use crate::server::ext::ServerExt;
 
 /// Statistics about commands and events, in addition to the plain counters in `stats`.
 pub struct Metrics {
@@ -24,6 +25,8 @@ pub struct Metrics {
     pub hotkeys: hotkeys::HotKeys,
     /// Resource usage per slot.
     pub slot_stats: slot_stats::SlotStats,
+    /// See `Server::ext`.
+    pub(crate) ext: ServerExt,
 }
 
 impl Metrics {
@@ -34,6 +37,7 @@ impl Metrics {
             latency: Default::default(),
             hotkeys: hotkeys::HotKeys::new(seed),
             slot_stats: Default::default(),
+            ext: Default::default(),
         }
     }
 

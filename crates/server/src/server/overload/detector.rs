@@ -4,7 +4,6 @@
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::server::Stats;
-use crate::time_share::Overrun;
 
 /// An episode begins when the delay has stayed above the target for this long.
 const INTERVAL_US: u64 = 100_000;
@@ -21,7 +20,6 @@ pub struct Detector {
     contradicted_since: Option<MonoTime>,
     peak_us: u64,
     peak_at: MonoTime,
-    pub(crate) overrun: Overrun,
 }
 
 #[derive(Debug)]

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lanes::{Arrival, Lane, Lanes};
 use crate::base::time::MonoTime;
 use crate::config::{UserLimit, UserLimits};
-use crate::server::client::flags::TRUSTED_LINK;
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex};
 
 /// A user that was idle may consume its `user-limit` allowance for this many microseconds in one burst.
@@ -102,7 +101,7 @@ impl Users {
         let user = &mut self.users[client.user_index.0 as usize];
         self.connected_count += usize::from(user.connections == 0);
         user.connections += 1;
-        if client.flags.has(TRUSTED_LINK) {
+        if client.flags.has(ClientFlags::TRUSTED_LINK) {
             user.links.insert(client.id);
         }
         if user.limit.commands_per_second > 0 || user.limit.bytes_per_second > 0 {

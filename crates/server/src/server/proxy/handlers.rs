@@ -67,11 +67,6 @@ pub fn subscriber_count(server: &Server, kind: Kind, name: &[u8]) -> usize {
         + relayed.filter(|all| all.channels.contains(name)).count()
 }
 
-/// Makes the scripts of a link return their messages instead of publishing them.
-pub fn return_messages(proxy: &mut Proxy, link: ClientId) {
-    proxy.returning_links.insert(link);
-}
-
 /// Handles CLUSTER RESET. Returns the clients to disconnect, so that they reconnect to a node that is still in the
 /// cluster.
 pub fn handle_reset(proxy: &mut Proxy) -> Vec<ClientId> {

@@ -46,6 +46,7 @@ use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeKey, Nodes};
 use crate::config::Config;
+use crate::prelude::*;
 use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::spec::Flags;
@@ -71,8 +72,6 @@ pub struct Proxy {
     pub guards: BTreeMap<ClientId, Guard>,
     /// Is the proxy's memory account near its budget? If so, all pipeline windows are reduced.
     pub is_short_of_memory: bool,
-    /// Incoming proxy links whose scripts return their messages to the proxy, which publishes them.
-    pub(crate) returning_links: BTreeSet<ClientId>,
     was_reset: bool,
     census: Census,
     /// The masters that had no slots in the last run of cron.
@@ -190,7 +189,6 @@ impl Proxy {
         Proxy {
             guards: BTreeMap::new(),
             is_short_of_memory: false,
-            returning_links: BTreeSet::new(),
             was_reset: false,
             census: Census::default(),
             empty_masters: Vec::new(),
@@ -222,7 +220,7 @@ impl Proxy {
     pub fn add_client(&mut self, index: ClientIndex, id: ClientId, local_ip: String) {
         let (by_index, backend) = (&mut self.sessions.by_index, &mut self.backend);
         by_index.resize_with(by_index.len().max(index.as_usize() + 1), || None);
-        let charge = backend.pool.ledger.charge(Account::Proxy, 0);
+        let charge = backend.pool.ledger.charge_to(Account::Proxy, 0);
         by_index[index.as_usize()] = Some(Box::new(Session::new(index, id, charge)));
         backend.owners.resize(SLOTS, None);
         backend.pool.local_ip = local_ip;
@@ -231,7 +229,6 @@ impl Proxy {
     /// Drops the client's unsent requests, and cancels its blocking requests.
     pub fn remove_client(&mut self, index: ClientIndex, id: ClientId) {
         self.guards.remove(&id);
-        self.returning_links.remove(&id);
         if let Some(session) = self
             .sessions
             .by_index

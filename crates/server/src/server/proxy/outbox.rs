@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use super::link::Ticket;
 use super::part::allocated;
 use crate::base::account::{Account, Charge, Ledger};
+use crate::prelude::*;
 use crate::server::ClientId;
 
 pub(crate) struct Message {
@@ -43,7 +44,7 @@ impl Message {
             channel: channel.to_vec(),
             payload: payload.to_vec(),
             position,
-            _charge: ledger.charge(Account::Proxy, bytes),
+            _charge: ledger.charge_to(Account::Proxy, bytes),
         }
     }
 }

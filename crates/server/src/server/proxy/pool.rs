@@ -11,6 +11,7 @@ use crate::base::account::{Account, Ledger};
 use crate::base::link::{LinkId, LinkOwner};
 use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
+use crate::prelude::*;
 use crate::server::{Action, peer};
 
 /// After `SHRINK_US` microseconds of idleness a link frees its buffers, and after `IDLE_US` it is closed.
@@ -90,7 +91,7 @@ impl Pool {
         self.last_number += 1;
         let number = self.last_number;
         self.actions.push(peer::connect(view.config, id(number), if key == MYSELF { &own } else { &node.address })?);
-        let charge = self.ledger.charge(if identity.is_internal { Account::Connections } else { Account::Proxy }, 0);
+        let charge = self.ledger.charge_to(if identity.is_internal { Account::Connections } else { Account::Proxy }, 0);
         self.links.insert(number, Box::new(Link::new(view, key, node.id, identity.clone(), charge)));
         if lane == Lane::Shared {
             group.shared = Some(number);

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::account::{Account, Charge, Ledger};
+use crate::prelude::*;
 use crate::scripting::Sha;
 
 /// If the cache exceeds this many bytes, arbitrary scripts are evicted. EVALSHA may then fail for them with NOSCRIPT.
@@ -16,7 +17,7 @@ pub(super) struct Scripts {
 
 impl Scripts {
     pub fn new(ledger: &Ledger) -> Scripts {
-        Scripts { sources: BTreeMap::new(), charge: ledger.charge(Account::Scripts, 0) }
+        Scripts { sources: BTreeMap::new(), charge: ledger.charge_to(Account::Scripts, 0) }
     }
 
     pub fn get(&self, sha: &Sha) -> Option<&[u8]> {

@@ -54,10 +54,10 @@ pub fn cron(server: &mut Server) {
     server.memory.bus_bytes = server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
     let usage = server.memory_usage();
     server.keyspace.working_memory = usage.working;
-    if server.clients.usage().unread + usage.of(Account::Pushes) >= WATCHED_OUTPUT_MIN {
-        server.memory.stalled.cron(&server.clients, server.config.hz.clamp(1, 500) as u32);
+    if server.clients.usage().unread + usage.bytes_of(Account::Pushes) >= WATCHED_OUTPUT_MIN {
+        server.clients.watch_readers(server.config.hz.clamp(1, 500) as u32);
     } else {
-        server.memory.stalled = Default::default();
+        server.clients.forget_readers();
     }
     if process_limit::read_limit(&mut server.memory, &mut *server.host, server.now.mono) {
         server.follow_memory_limits();

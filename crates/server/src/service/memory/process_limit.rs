@@ -14,8 +14,6 @@
 //! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap follows from the
 //! peaks of the resident memory and of the data, and nothing waits for the resident size to fall.
 
-use std::collections::BTreeSet;
-
 use russet_core::internal::spilled_bytes;
 
 use super::reply_spill;
@@ -24,11 +22,10 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
-use crate::server::client::flags::WRITE_WAITS;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::search::Search;
-use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server, Stats};
+use crate::server::{Action, Client, ClientFlags, Clients, Server, Stats};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
@@ -92,7 +89,6 @@ pub(super) fn probe(server: &mut Server) {
     resident += sockets;
     server.memory.has_unbounded_replies &=
         server.clients.usage().unread >= server.clients.paused_usage().unread + RELEASED_MIN;
-    server.memory.resets.retain(|&id| server.clients.get(id).is_some());
     let margin = (limit / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX).min(limit / 2);
     let (high, critical) = (limit - margin, limit - margin / 2);
     let target = high - margin / 2;
@@ -130,15 +126,15 @@ pub(super) fn probe(server: &mut Server) {
         return set_cap(server, cap.map(|cap| cap.max(allowed)));
     }
     let excess = close_cursors(&mut server.search, resident - target);
-    let Server { clients, actions, stats, memory, .. } = server;
+    let Server { clients, actions, stats, .. } = server;
     // The kernel reports only the total socket memory. Divide it among the clients with unsent output, because their
     // full send buffers hold most of it.
     let backlogged = clients.iter().filter(|client| !client.out.is_empty()).count();
     let send_buffer_bytes = (sockets / backlogged.max(1)).min(SEND_BUFFER_MAX);
-    let mut closer = Closer { actions, stats, resets: &mut memory.resets, send_buffer_bytes };
-    let mut excess = close_clients(&mut closer, clients, excess, |client| {
-        client.flags.of(ClientFlags::OUTPUT_PAUSED.or(WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
-            && (memory.stalled.contains(client) || client.usage.input > allowance)
+    let mut closer = Closer { actions, stats, send_buffer_bytes };
+    let mut excess = close_clients(&mut closer, clients, excess, |clients, client| {
+        client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
+            && (clients.is_stalled(client.id) || client.usage.input > allowance)
     });
     let (is_capped, has_grown) = (relieved > high, resident > relieved + margin / 16);
     if is_capped && resident > critical {
@@ -147,7 +143,7 @@ pub(super) fn probe(server: &mut Server) {
             // Use a lower threshold if unfinished requests exceed the allowance, because many small ones hold as much
             // memory as one large request.
             let bytes_min = if clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
-            excess = close_clients(&mut closer, clients, excess, |client| {
+            excess = close_clients(&mut closer, clients, excess, |_, client| {
                 held_bytes(client) + if client.out.is_empty() { 0 } else { send_buffer_bytes } >= bytes_min
             });
         }
@@ -202,7 +198,7 @@ fn lowered_cap(server: &Server, excess: usize, spare: usize, sockets: usize) -> 
     // These accounts shrink without eviction, because their budget has been reduced.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
-    let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
+    let draining: usize = draining.into_iter().map(|account| usage.bytes_of(account)).sum();
     // A paused client's replies and full socket buffers no longer grow, so they evict nothing while the process has room.
     let replies = if spare > 0 { server.clients.paused_usage().replies + sockets } else { 0 };
     let draining = draining + replies + server.replication.excess_bytes(&server.config);
@@ -239,7 +235,6 @@ fn held_bytes(client: &Client) -> usize {
 struct Closer<'a> {
     actions: &'a mut Vec<Action>,
     stats: &'a mut Stats,
-    resets: &'a mut BTreeSet<ClientId>,
     /// The estimated socket memory of a client with unsent output.
     send_buffer_bytes: usize,
 }
@@ -250,10 +245,11 @@ fn close_clients(
     closer: &mut Closer<'_>,
     clients: &mut Clients,
     mut excess: usize,
-    is_such: impl Fn(&Client) -> bool,
+    is_such: impl Fn(&Clients, &Client) -> bool,
 ) -> usize {
     let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
-    let candidates = clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared) && is_such(client));
+    let candidates =
+        clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared) && is_such(clients, client));
     let mut backlogs: Vec<_> = candidates.map(|client| (held_bytes(client), client.id)).collect();
     backlogs.sort_unstable();
     while excess > 0
@@ -263,8 +259,11 @@ fn close_clients(
             "Closing client id={} with a backlog of {bytes} bytes: the process is near its memory limit",
             id.0
         ));
-        if closer.send_buffer_bytes > 0 && clients.get(id).is_some_and(|client| !client.out.is_empty()) {
-            closer.resets.insert(id);
+        if closer.send_buffer_bytes > 0
+            && clients.get(id).is_some_and(|client| !client.out.is_empty())
+            && let Some(ext) = clients.index_of(id).and_then(|index| clients.ext_mut(index))
+        {
+            ext.must_reset = true;
             excess = excess.saturating_sub(closer.send_buffer_bytes);
         }
         clients.close(closer.actions, id, false);
@@ -279,11 +278,11 @@ fn abort_backlogs(server: &mut Server) {
     let usage = server.memory_usage();
     if server.replication.excess_bytes(&server.config) >= 2 * RELEASED_MIN {
         master::release_log(&mut ReplicationContext::of(server));
-    } else if usage.of(Account::SlotMigration) >= 2 * RELEASED_MIN
+    } else if usage.bytes_of(Account::SlotMigration) >= 2 * RELEASED_MIN
         && server.slot_moves.exports.values().any(|export| export.paused_at.is_none())
     {
         export::abort_for_memory(server);
-    } else if usage.of(Account::Snapshots) >= 2 * RELEASED_MIN {
+    } else if usage.bytes_of(Account::Snapshots) >= 2 * RELEASED_MIN {
         let event = snapshot::abort_for_memory(&mut PersistenceContext::of(server));
         commit::route(server, event);
     }

@@ -306,9 +306,9 @@ fn exceeded_memory_max(server: &Server) -> Option<usize> {
         return None;
     }
     let budget = server.memory_budget();
-    let others = budget.usage.of(Account::Replication).saturating_sub(bytes - backlog);
+    let others = budget.usage.bytes_of(Account::Replication).saturating_sub(bytes - backlog);
     let memory_max =
-        backlog + budget.limit_of(Account::Replication).saturating_sub(others).clamp(EXCESS_MIN, EXCESS_MAX);
+        backlog + budget.limit_for(Account::Replication).saturating_sub(others).clamp(EXCESS_MIN, EXCESS_MAX);
     (bytes > memory_max).then_some(memory_max)
 }
 

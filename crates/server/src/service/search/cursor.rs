@@ -3,6 +3,7 @@
 
 use crate::base::account::Account;
 use crate::keyspace::Keyspace;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};
@@ -47,7 +48,7 @@ impl Page {
         }
         let (idle_us_max, used_at) = (options.max_idle_ms * 1000, server.now.mono);
         // The query is charged for the rows until the first page is written.
-        let charge = server.keyspace.ledger().charge(Account::Queries, 0);
+        let charge = server.keyspace.ledger().charge_to(Account::Queries, 0);
         let cursor =
             Cursor { rows, index: index.to_vec(), index_id, user: user.to_vec(), idle_us_max, used_at, charge };
         // The ID fits in 53 bits, so that JavaScript and Lua clients can represent it exactly as a double.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
+use crate::prelude::*;
 use crate::resp::reply::write_command;
 use crate::server::Action;
 use crate::server::peer::{self, frame};
@@ -129,7 +130,7 @@ fn connect(cx: &mut SearchContext<'_>, node: NodeId) -> Option<u64> {
         masterauth,
         unsent: Some(unsent),
         received: Vec::new(),
-        charge: cx.keyspace.ledger().charge(Account::Queries, 0),
+        charge: cx.keyspace.ledger().charge_to(Account::Queries, 0),
         awaited,
         active_at: cx.now.mono,
     };

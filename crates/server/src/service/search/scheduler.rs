@@ -5,6 +5,7 @@ use crate::base::time::MonoTime;
 use crate::dispatch::memory::{self, Room};
 use crate::dispatch::unsynced::{Draft, Reveals, complete_reply};
 use crate::keyspace::Keyspace;
+use crate::prelude::*;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::Budget;
 use crate::server::client::messages::write_error;
@@ -37,7 +38,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) ->
     let (number, proto, may_wait) = (cx.server.search.next_number(), cx.reply.proto(), may_wait(cx));
     cx.server.search.current = number;
     let (mut out, mut steps) = (Output::default(), 0);
-    let charge = cx.server.keyspace.ledger().charge(Account::Queries, 0);
+    let charge = cx.server.keyspace.ledger().charge_to(Account::Queries, 0);
     let wakes_at = loop {
         steps += 1;
         match charged_step(cx.server, &mut task, &mut Reply::new(&mut out, proto), &charge)? {
@@ -70,7 +71,7 @@ pub(super) fn out_of_memory() -> CommandError {
 pub(crate) fn spawn(search: &mut Search, keyspace: &Keyspace, task: impl Task + 'static) -> u64 {
     let number = search.next_number();
     let (task, out) = (Box::new(task), Output::default());
-    let charge = keyspace.ledger().charge(Account::Queries, 0);
+    let charge = keyspace.ledger().charge_to(Account::Queries, 0);
     schedule(search, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None, charge });
     number
 }
@@ -134,8 +135,8 @@ fn may_backfill(server: &Server) -> bool {
 /// Chooses the next task, round-robin. When query memory is near its budget, only the oldest task runs, so that it
 /// finishes and frees its memory. Returns an index into `Search::runnable`.
 fn next_task(server: &Server) -> Option<usize> {
-    let is_near = server.keyspace.ledger().bytes(Account::Queries) >= SMALL_QUERY_BYTES
-        && server.memory_budget().is_near(Account::Queries);
+    let is_near = server.keyspace.ledger().bytes_of(Account::Queries) >= SMALL_QUERY_BYTES
+        && server.memory_budget().is_reached(Account::Queries);
     let runnable = &server.search.runnable;
     if is_near { (0..runnable.len()).min_by_key(|&index| runnable[index]) } else { Some(0) }
 }

@@ -3,6 +3,7 @@
 use super::IoThreads;
 use super::messages::{Address, Inbound, Instruction, Progress, Report};
 use crate::base::account::Account;
+use crate::prelude::*;
 use crate::reactor::net::clients::NOT_DRAINED;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, SHUTDOWN_WRITES_MAX, WRITTEN_PER_TURN};
@@ -249,12 +250,15 @@ impl MainLoop {
     pub(in crate::reactor::net) fn close_remote(&mut self, index: ClientIndex, client: ClientId) {
         let address = Address { index, client };
         if let Some(thread) = self.forget_remote(address) {
-            let must_reset = russet_server::internal::must_reset(&self.node.server.memory, client);
+            let must_reset = self.node.server.clients.ext(index).is_some_and(|ext| ext.must_reset);
             self.io.instruct(thread, address, if must_reset { Instruction::Reset } else { Instruction::Close });
             if self.node.awaits_argument(index) {
                 let server = &self.node.server;
                 let bytes = server.clients.get_at(index).map_or(0, |client| client.usage.input);
-                self.io.threads[thread].next.charges.push(server.keyspace.ledger().charge(Account::ClientInput, bytes));
+                self.io.threads[thread]
+                    .next
+                    .charges
+                    .push(server.keyspace.ledger().charge_to(Account::ClientInput, bytes));
             }
             self.node.detach(client);
         }
@@ -282,7 +286,7 @@ impl Remote {
 /// replies that they hold cannot be spilled.
 #[inline]
 fn window_bytes(server: &Server) -> usize {
-    let holds_many = || server.keyspace.ledger().bytes(Account::ClientOutput) > server.working_allowance() / 8;
+    let holds_many = || server.keyspace.ledger().bytes_of(Account::ClientOutput) > server.working_allowance() / 8;
     match time_share::stretch(server) as usize {
         _ if server.is_over => WINDOW_BYTES * SHUTDOWN_WRITES_MAX as usize,
         stretch if stretch > 1 && !holds_many() => WINDOW_BYTES * stretch,

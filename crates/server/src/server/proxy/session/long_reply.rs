@@ -5,6 +5,7 @@ use super::{COPIED_BYTES_MAX, Session, WINDOW_BYTES_MAX};
 use crate::base::account::Account;
 use crate::base::rng::Rng;
 use crate::keyspace::retention::Retention;
+use crate::prelude::*;
 use crate::resp::{Output, Reply};
 use crate::server::proxy::chain::Chain;
 use crate::server::proxy::frame::{self, Scanner};
@@ -42,7 +43,7 @@ impl Session {
             written += chunk.len();
             if !is_muted {
                 out.push_blob(chunk.clone());
-                retention.keep_string(chunk, Account::ClientOutput);
+                retention.retain_string(chunk, Account::ClientOutput);
             }
         };
         if self.requests[0].is_verbatim() {

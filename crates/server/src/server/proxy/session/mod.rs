@@ -27,6 +27,7 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeKey;
 use crate::keyspace::retention::Retention;
+use crate::prelude::*;
 use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Proto, Reply};
 use crate::server::{ClientId, ClientIndex};
@@ -291,7 +292,7 @@ impl Session {
             _ => {
                 let shared = Shared::new(reply);
                 out.push_blob(shared.clone());
-                retention.keep_string(shared, Account::ClientOutput);
+                retention.retain_string(shared, Account::ClientOutput);
                 self.recount();
             }
         }
