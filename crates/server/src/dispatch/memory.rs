@@ -136,13 +136,12 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let policy = eviction_policy(server);
     // A pause must not advance the replication offset, unless the process is near its limit. Cron evicts afterwards.
     let is_paused = server.pause.until.is_some_and(|until| server.now.mono < until);
-    if is_paused && policy.is_some() && server.memory.data_cap.is_none() {
+    if is_paused && policy.is_some() && !server.memory.pressure.is_capped() {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
         return Room::Coming;
     }
     // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
-    let is_urgent = request_bytes > limit / 4
-        && server.memory.allocatable.is_some_and(|total| total < alloc::used_memory() + request_bytes);
+    let is_urgent = request_bytes > limit / 4 && server.memory.pressure.lacks_room_for(request_bytes);
     let slice_us = if is_urgent { u64::MAX } else { slice_us(server.config.maxmemory_eviction_tenacity) };
     let start = server.host.mono_us();
     let before = server.eviction;
@@ -182,7 +181,9 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
             break match used.data > limit {
                 // One exception, as in Redis: writes are refused if further unread replies would get their client
                 // disconnected at the process's memory limit.
-                false if server.memory.has_unbounded_replies && super::backpressure::is_at_limit(server) => Room::None,
+                false if server.memory.has_unbounded_replies && super::backpressure::lacks_room_for_replies(server) => {
+                    Room::None
+                }
                 false => Room::Enough,
                 true if server.keyspace.garbage.pending() > 0 => Room::Coming,
                 true if used.data - limit <= server.keyspace.compression.bytes_in_flight() => Room::Coming,

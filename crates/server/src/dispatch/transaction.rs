@@ -71,7 +71,7 @@ fn run_commands(
                     client.flags = client.flags.or(ClientFlags::REPLY_OFF);
                 } else if refused_count.is_none()
                     && client.out.owned_bytes() >= CHECKED_OUTPUT_MIN
-                    && server.memory.is_process_full(&mut *server.host)
+                    && server.memory.pressure.is_fatal(&mut *server.host, server.memory.process_limit)
                 {
                     refused_count = Some(final_read_count(server, queue));
                 }

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use russet_core::internal::Spill;
 
 use crate::base::account::Account;
-use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::prelude::*;
 use crate::replication::log;
 use crate::resp::Output;
 use crate::storage::alloc;
 
+use super::pressure::Pressure;
 use super::{ClientId, Server};
 
 /// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
@@ -35,7 +35,7 @@ pub(crate) const UNLIMITED: usize = usize::MAX / 4;
 /// The current memory limits, and the state of the mechanisms that enforce them.
 #[derive(Debug, Default)]
 pub struct Memory {
-    /// The limit of the data: `maxmemory`, or `data_cap` if that is lower. Zero is no limit.
+    /// The limit of the data: `maxmemory`, or `Pressure::data_cap` if that is lower. Zero is no limit.
     pub data_limit: usize,
     /// The lowest of the machine's memory, the cgroup's limit and `process-memory-limit`. Zero if unknown.
     pub process_limit: usize,
@@ -43,12 +43,9 @@ pub struct Memory {
     pub host_limit: usize,
     /// Can the memory gates affect a request? Caches `data_limit > 0 || delays_writers()`.
     pub is_gated: bool,
-    /// A reduced data limit, set while the process is near its memory limit.
-    pub(crate) data_cap: Option<usize>,
+    pub(crate) pressure: Pressure,
     /// The peak size of the data since the process came near its memory limit.
     pub(crate) resident_data: usize,
-    /// The allocator's total at which the process would come near its limit. None if unknown.
-    pub(crate) allocatable: Option<usize>,
     /// The state of each account in `BACKLOGGED`, in the same order.
     pub(crate) backlogs: [Backlog; 3],
     /// Clients whose writes wait for a backlog to shrink.
@@ -61,8 +58,7 @@ pub struct Memory {
     pub(crate) spill: Arc<Spill>,
     /// `Disk::full_errors`, as cron last read it.
     pub(crate) disk_full_errors: u64,
-    /// The bytes of socket buffers that count toward the process's limit. They are measured again at `socket_read_due`.
-    pub(crate) socket_bytes: usize,
+    /// When `Pressure::socket_bytes` is measured again.
     pub(crate) socket_read_due: MonoTime,
     /// The `total_net_output_bytes` above which socket buffers are measured without waiting for cron.
     pub(crate) probe_above_sent: u64,
@@ -143,17 +139,6 @@ impl Memory {
     /// The bytes that the scan of a snapshot or a slot migration may have in flight.
     pub(crate) fn scan_window(&self) -> usize {
         (self.budget_bytes / 8).clamp(SCAN_WINDOW_MIN, SCAN_WINDOW_MAX)
-    }
-
-    /// Whether the process is so close to its memory limit that the kernel is about to kill it. Meant for work that
-    /// keeps allocating without reaching the regular check at the end of a turn.
-    pub(crate) fn is_process_full(&self, host: &mut dyn Host) -> bool {
-        let reserve = (self.process_limit / 128).max(1 << 20);
-        // If the process has already survived exceeding its limit, the limit is evidently not fatal, and the result is
-        // false.
-        self.probe.relieved_bytes <= self.process_limit
-            && self.allocatable.is_some_and(|bytes| alloc::used_memory() > bytes)
-            && host.anonymous_memory() + self.socket_bytes + reserve > self.process_limit
     }
 
     /// Allows a connection's output to spill unsent replies to the files of `spill`.
@@ -252,10 +237,7 @@ impl Server {
         let usage = self.memory_usage();
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
         let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
-        let process_bytes = self
-            .memory
-            .allocatable
-            .map_or(UNLIMITED, |bytes| bytes.saturating_sub(usage.data + backlog_bytes + cache_stats_bytes));
+        let process_bytes = self.memory.pressure.room_beside(usage.data + backlog_bytes + cache_stats_bytes);
         let cache_stats_bytes = cache_stats_bytes.min(process_bytes.saturating_sub(BUDGET_MIN));
         let (firm, unused) = match self.memory.data_limit {
             0 => (UNLIMITED, 0),
@@ -297,7 +279,7 @@ impl Server {
             return 0;
         }
         // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
-        let spare = self.memory.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(usage.data + usage.working));
+        let spare = self.memory.pressure.room_beside(usage.data + usage.working);
         // Unbounded buffers must leave free memory for the next large request or reply.
         let exempt = if is_unbounded { spare.saturating_sub(allowance) } else { spare };
         bytes.saturating_sub(allowance.min(exempt / 2))
@@ -309,13 +291,13 @@ impl Server {
         let (config, memory) = (&mut self.config, &mut self.memory);
         let process_limit = lowest(memory.host_limit, config.process_memory_limit as usize);
         if std::mem::replace(&mut memory.process_limit, process_limit) != process_limit {
-            // Probe in this turn, so that `allocatable` and the spill threshold follow the new limit at once.
+            // Probe in this turn, so that `pressure` and the spill threshold follow the new limit at once.
             memory.probe.above = 0;
         }
         if config.maxmemory_percent > 0 {
             config.maxmemory = (memory.process_limit as u128 * u128::from(config.maxmemory_percent) / 100) as u64;
         }
-        memory.data_limit = lowest(config.maxmemory as usize, memory.data_cap.map_or(0, |cap| cap.max(1)));
+        memory.data_limit = lowest(config.maxmemory as usize, memory.pressure.data_cap.map_or(0, |cap| cap.max(1)));
         memory.update_gate();
         self.keyspace.process_limit = memory.process_limit;
         self.eviction.safe_below = 0;

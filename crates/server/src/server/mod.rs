@@ -16,6 +16,7 @@ pub mod migrate;
 pub mod overload;
 pub(crate) mod peer;
 pub mod permission;
+pub(crate) mod pressure;
 pub mod propagation;
 pub mod proxy;
 pub mod scripting;

@@ -7,7 +7,6 @@ use crate::keyspace::DbIndex;
 use crate::replication::Replication;
 use crate::server::propagation::{Listeners, drain_in_chunks};
 use crate::server::{Propagation, Server};
-use crate::storage::alloc;
 
 use super::slot_migration::export;
 
@@ -29,8 +28,7 @@ pub(super) fn end(server: &mut Server) {
     }
     let is_logged = server.replication.is_active && server.replication.master.is_none();
     let is_only_logged = is_logged && aof.writer.is_none() && server.slot_moves.exports.is_empty();
-    let lacks_memory =
-        || server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + 4 * run.bytes.len());
+    let lacks_memory = || server.memory.pressure.lacks_room_for(4 * run.bytes.len());
     if is_only_logged && lacks_memory() && run.parts().all(|(listeners, _)| listeners != Listeners::AppendOnlyFile) {
         drain_in_chunks(run.bytes, |chunk| server.replication.log.append(chunk));
     } else if is_logged {

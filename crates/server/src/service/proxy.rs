@@ -37,7 +37,7 @@ pub fn run(server: &mut Server) {
         let (used, free_limit) = (budget.usage.bytes_of(Account::Proxy), budget.free_limit_for(Account::Proxy));
         proxy.is_short_of_memory = budget.is_reached(Account::Proxy) || used > free_limit / 4;
         // Replies that cannot be requested again may use the process's free memory.
-        let is_exhausted = used > free_limit && server.memory.probe.relieved_bytes > 0;
+        let is_exhausted = used > free_limit && server.memory.pressure.is_near();
         let victim = (used > free_limit / 2).then(|| proxy.abort_largest(view, is_exhausted)).flatten();
         let Some((bytes, index, id)) = victim else { break };
         log::warning(&format!(

@@ -2,7 +2,9 @@
 //! themselves (`server::memory`) and eviction (`dispatch::memory`). Called by `node`.
 
 mod backlog;
+mod decision;
 mod process_limit;
+mod relief;
 mod reply_spill;
 
 use crate::base::account::Account;

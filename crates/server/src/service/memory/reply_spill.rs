@@ -9,8 +9,8 @@ use crate::server::memory::Memory;
 use crate::server::{Action, ClientFlags, Clients, Server};
 use crate::storage::alloc;
 
-/// Makes growing outputs spill once the allocator's total exceeds `threshold`.
-pub(super) fn configure(server: &Server, threshold: usize) {
+/// Makes growing outputs spill once they take the process into the margin below its limit.
+pub(super) fn configure(server: &Server) {
     let settings = SpillSettings {
         disk: server.host.disk(),
         name: format!("temp-{}.replies", server.identity.process_id).into(),
@@ -18,7 +18,7 @@ pub(super) fn configure(server: &Server, threshold: usize) {
         bytes_max: server.memory.process_limit as u64,
         reserved_bytes: 2 * (alloc::used_memory() + server.keyspace.compression.saved_bytes()) as u64,
     };
-    server.memory.spill.configure(threshold, Some(settings));
+    server.memory.spill.configure(server.memory.pressure.room_beside(0), Some(settings));
 }
 
 /// Spills the largest outputs until `excess` bytes of memory are freed. Returns whether any were freed.

@@ -444,7 +444,7 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
 fn may_overshoot(server: &Server) -> bool {
     let limit = server.memory.data_limit;
     memory::eviction_policy(server).is_some_and(|policy| !policy.volatile_only)
-        && server.memory.data_cap.is_none()
+        && !server.memory.pressure.is_capped()
         && server.memory_usage().data.saturating_sub(limit) <= server.working_allowance().min(limit / 4)
 }
 

@@ -1,0 +1,62 @@
+//! How close the process is to its memory limit. Every protection that depends on that limit asks `Pressure`; only
+//! `service::memory` computes it.
+
+use super::memory::UNLIMITED;
+use crate::base::host::Host;
+use crate::storage::alloc;
+
+/// The result of the last reading of the resident memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pressure {
+    pub(crate) level: Level,
+    /// The allocator's total at which the process would enter the margin below its limit. None without a limit. Between
+    /// readings, the allocator's total stands in for the resident memory, because it is far cheaper to read.
+    pub(crate) allocatable: Option<usize>,
+    /// The socket buffers that count toward the limit.
+    pub(crate) socket_bytes: usize,
+    /// A reduced data limit. It is set within the margin, and lifted only well below it.
+    pub(crate) data_cap: Option<usize>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// The process is below the margin, or has no limit.
+    #[default]
+    Low,
+    /// The process is within the margin.
+    Near,
+    /// The process has exceeded its limit and survived, so the limit is evidently not fatal.
+    Exceeded,
+}
+
+impl Pressure {
+    /// Was the process within the margin, or beyond it, at the last reading?
+    pub(crate) fn is_near(&self) -> bool {
+        self.level != Level::Low
+    }
+
+    /// Has the data limit been reduced?
+    pub(crate) fn is_capped(&self) -> bool {
+        self.data_cap.is_some()
+    }
+
+    /// The bytes that can be allocated beside `bytes` before the process enters the margin.
+    #[inline]
+    pub(crate) fn room_beside(&self, bytes: usize) -> usize {
+        self.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(bytes))
+    }
+
+    /// Would allocating `bytes` more take the process into the margin?
+    pub(crate) fn lacks_room_for(&self, bytes: usize) -> bool {
+        self.allocatable.is_some_and(|total| total < alloc::used_memory() + bytes)
+    }
+
+    /// Whether the kernel is about to kill the process at `limit`. It reads the resident memory itself, for work that
+    /// keeps allocating without reaching the regular reading at the end of a turn.
+    pub(crate) fn is_fatal(&self, host: &mut dyn Host, limit: usize) -> bool {
+        let reserve = (limit / 128).max(1 << 20);
+        self.level != Level::Exceeded
+            && self.lacks_room_for(0)
+            && host.anonymous_memory() + self.socket_bytes + reserve > limit
+    }
+}

@@ -1,0 +1,351 @@
+//! Decides what to do about the process's memory, as pure functions of a `Reading`. `process_limit` measures and acts.
+//!
+//! ```text
+//! target       high        critical     limit
+//!   |------------|------------|------------|      each step is half of the margin, which begins at `high`
+//! ```
+//! Above `target` the allocator's unused pages are purged. Above `high`, unsent replies are spilled to a file. If that
+//! is not enough, cursors and paused clients that do not read are closed, and then the data are capped: evicted if the
+//! policy allows, and otherwise kept from growing. If the process still grows above `critical`, the clients that hold
+//! the most memory are closed. Lagging replicas, slot migrations and the snapshot are aborted last.
+//!
+//! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap follows from the
+//! peaks of the resident memory and of the data, and nothing waits for the resident size to fall.
+
+use crate::server::client::messages::BACKLOG_MIN;
+use crate::server::pressure::Level;
+
+/// The margin is `1 / MARGIN_DIVISOR` of the limit, clamped to `MARGIN_MIN..=MARGIN_MAX`.
+const MARGIN_DIVISOR: usize = 16;
+const MARGIN_MIN: usize = 4 << 20;
+const MARGIN_MAX: usize = 512 << 20;
+/// The shortest interval between two purges below `high`.
+const PURGE_US: u64 = 100_000;
+/// Cursors, client backlogs and background work that hold fewer bytes than this are not closed or aborted to free
+/// memory.
+pub(super) const RELEASED_MIN: usize = 2 << 20;
+/// Spilling blocks the event loop, so one probe frees at most this much beyond the excess over `high`.
+const SPILL_STEP_MAX: usize = 8 << 20;
+
+/// The measurements and settings that a decision depends on. All sizes are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) limit: usize,
+    /// The anonymous memory and `sockets`.
+    pub(super) resident: usize,
+    /// The socket buffers that the kernel charges to the limit.
+    pub(super) sockets: usize,
+    /// The allocator's total.
+    pub(super) allocated: usize,
+    /// Partly received requests and queued transactions.
+    pub(super) unfinished: usize,
+    /// Will those requests be copied for the replicas or the AOF?
+    pub(super) is_propagating: bool,
+    /// `Memory::data_limit`.
+    pub(super) data_limit: usize,
+    /// `Server::working_allowance`.
+    pub(super) allowance: usize,
+    /// `Decision::relieved` of the previous probe.
+    pub(super) relieved: usize,
+    pub(super) since_purge_us: u64,
+}
+
+/// The steps of one probe, cheapest first. A purge or a spill changes the reading, so decide again after each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Decision {
+    /// Purge the allocator's unused pages, if they take at least this many bytes.
+    pub(super) purge_min: Option<usize>,
+    /// Spill this many bytes of unsent replies.
+    pub(super) spill_bytes: usize,
+    /// Like `purge_min`, on another thread: the process is beyond `maxmemory` plus `working-memory`, and the allocator
+    /// would keep the pages for ten seconds.
+    pub(super) background_purge_min: Option<usize>,
+    pub(super) response: Response,
+    pub(super) level: Level,
+    /// See `Pressure::allocatable`.
+    pub(super) allocatable: usize,
+    /// The resident size for which memory has been released, so that each excess is relieved once. Zero below `high`.
+    pub(super) relieved: usize,
+    /// Probe again, without waiting for cron, once this many more bytes are allocated.
+    pub(super) probe_after_allocated: usize,
+    /// The same for sent bytes, because sending shared values fills socket buffers without any allocation.
+    pub(super) probe_after_sent: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Response {
+    /// Remove the cap on the data, if there is one.
+    LiftCap,
+    /// If there is a cap, let the data grow by this many bytes.
+    AllowGrowth(usize),
+    Relieve(Relief),
+}
+
+/// The response above `high`. Large cursors and paused clients that do not read are always closed first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Relief {
+    /// The bytes to free.
+    pub(super) excess: usize,
+    /// Also close any client that holds at least this many bytes.
+    pub(super) client_bytes_min: Option<usize>,
+    /// Abort background work, unless closing such clients has freed memory.
+    pub(super) may_abort: bool,
+    /// Set if the resident memory is at a new peak. The remaining excess then lowers the cap (see `lowered_cap`).
+    pub(super) peak: Option<Peak>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Peak {
+    /// The process has just risen above `high`.
+    First,
+    /// It has grown since the last relief.
+    Higher,
+}
+
+/// What the allocated memory consists of, after clients were closed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Holdings {
+    /// The bytes that eviction compares with the cap.
+    pub(super) data: usize,
+    /// `Cap::peak_data` of the previous peak.
+    pub(super) peak_data: usize,
+    /// The gaps in partly used pages. They stay resident until new data fill them or defragmentation closes them.
+    pub(super) gaps: usize,
+    /// Buffers that shrink without eviction, because their budget has been reduced.
+    pub(super) draining: usize,
+    /// The replies of paused clients.
+    pub(super) paused_replies: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cap {
+    /// The peak size of the data since the process rose above `high`.
+    pub(super) peak_data: usize,
+    /// The size of the data that releases the excess. None if there is no excess.
+    pub(super) bytes: Option<usize>,
+}
+
+/// The levels of the diagram above.
+struct Marks {
+    margin: usize,
+    target: usize,
+    high: usize,
+    critical: usize,
+}
+
+pub(super) fn decide(reading: &Reading) -> Decision {
+    let &Reading { limit, resident, allocated, unfinished, data_limit, allowance, .. } = reading;
+    let marks = Marks::of(limit);
+    let Marks { margin, target, high, critical } = marks;
+    let is_purge_due = reading.since_purge_us >= PURGE_US;
+    // Unfinished requests count twice, because a large request is copied before the next probe.
+    let expected = resident + 2 * unfinished;
+    let purges = expected > target && (is_purge_due || expected > reading.relieved.clamp(high, critical));
+    let with_copies = resident + if reading.is_propagating { unfinished } else { 0 };
+    let is_beyond_budget = data_limit > 0 && resident - reading.sockets > data_limit.saturating_add(allowance);
+
+    let (response, relieved) = if resident + margin <= target {
+        (Response::LiftCap, 0)
+    } else if resident <= high {
+        (Response::AllowGrowth(target.saturating_sub(resident)), 0)
+    } else {
+        let relief = relief(reading, &marks);
+        (Response::Relieve(relief), if relief.peak.is_some() { resident } else { reading.relieved })
+    };
+    Decision {
+        purge_min: purges.then_some(margin / 8),
+        spill_bytes: if with_copies > high { with_copies - high + (margin / 2).min(SPILL_STEP_MAX) } else { 0 },
+        background_purge_min: (is_beyond_budget && is_purge_due).then_some(allowance / 4),
+        response,
+        level: match relieved {
+            0 => Level::Low,
+            _ if relieved <= limit => Level::Near,
+            _ => Level::Exceeded,
+        },
+        allocatable: (allocated + high).saturating_sub(with_copies),
+        relieved,
+        probe_after_allocated: margin.min(allowance) / 8,
+        probe_after_sent: high.saturating_sub(resident).max(margin / 4) / 2,
+    }
+}
+
+fn relief(reading: &Reading, marks: &Marks) -> Relief {
+    let &Reading { resident, relieved, .. } = reading;
+    let peak = match relieved > marks.high {
+        false => Some(Peak::First),
+        true => (resident > relieved + marks.margin / 16).then_some(Peak::Higher),
+    };
+    // The cap gets its chance first: ordinary clients are closed only if the process has grown in spite of it.
+    let closes_clients = resident > marks.critical && peak == Some(Peak::Higher);
+    // Many small unfinished requests hold as much memory as one large request.
+    let client_bytes_min = if reading.unfinished > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
+    Relief {
+        excess: resident - marks.target,
+        client_bytes_min: closes_clients.then_some(client_bytes_min),
+        may_abort: resident > marks.critical && relieved > marks.critical,
+        peak,
+    }
+}
+
+/// The cap on the data that releases the `excess` which remains at a peak.
+pub(super) fn lowered_cap(reading: &Reading, peak: Peak, excess: usize, holdings: &Holdings) -> Cap {
+    let Marks { margin, critical, .. } = Marks::of(reading.limit);
+    let peak_data = match peak {
+        Peak::First => holdings.data + holdings.gaps.min(excess.saturating_sub(margin)),
+        Peak::Higher => holdings.peak_data.max(holdings.data),
+    };
+    // Paused clients' replies and full socket buffers no longer grow, so they evict nothing below `critical`.
+    let spare = critical.saturating_sub(reading.resident);
+    let transient = holdings.draining + if spare > 0 { holdings.paused_replies + reading.sockets } else { 0 };
+    let bytes = (peak_data + transient.min(excess + spare / 2)).saturating_sub(excess);
+    Cap { peak_data, bytes: (excess > 0).then_some(bytes) }
+}
+
+impl Marks {
+    fn of(limit: usize) -> Marks {
+        let margin = (limit / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX).min(limit / 2);
+        let high = limit - margin;
+        Marks { margin, target: high - margin / 2, high, critical: limit - margin / 2 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Peak::{First, Higher};
+    use super::Response::{AllowGrowth, LiftCap};
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    /// With this limit, `target` is 928 MB, `high` 960 MB and `critical` 992 MB.
+    fn at(resident_mb: usize, relieved_mb: usize) -> Reading {
+        Reading {
+            limit: 1024 * MB,
+            resident: resident_mb * MB,
+            sockets: 0,
+            allocated: 800 * MB,
+            unfinished: 0,
+            is_propagating: false,
+            data_limit: 0,
+            allowance: 64 * MB,
+            relieved: relieved_mb * MB,
+            since_purge_us: PURGE_US,
+        }
+    }
+
+    fn relieve(excess_mb: usize, client_mb_min: Option<usize>, may_abort: bool, peak: Option<Peak>) -> Response {
+        let client_bytes_min = client_mb_min.map(|mb| mb * MB);
+        Response::Relieve(Relief { excess: excess_mb * MB, client_bytes_min, may_abort, peak })
+    }
+
+    #[test]
+    fn the_margin_is_a_sixteenth_of_the_limit_within_bounds() {
+        for (limit_mb, margin_mb) in [(4, 2), (16, 4), (64, 4), (1024, 64), (8192, 512), (65_536, 512)] {
+            assert_eq!(Marks::of(limit_mb * MB).margin, margin_mb * MB, "{limit_mb}");
+        }
+    }
+
+    #[test]
+    fn responses_escalate_with_the_resident_memory_and_act_once_per_peak() {
+        let table = [
+            // Resident and relieved before; the response; relieved afterwards and the level.
+            (864, 0, LiftCap, 0, Level::Low),
+            (865, 0, AllowGrowth(63 * MB), 0, Level::Low),
+            (929, 0, AllowGrowth(0), 0, Level::Low),
+            (960, 1000, AllowGrowth(0), 0, Level::Low),
+            (961, 0, relieve(33, None, false, Some(First)), 961, Level::Near),
+            (965, 961, relieve(37, None, false, None), 961, Level::Near),
+            (966, 961, relieve(38, None, false, Some(Higher)), 966, Level::Near),
+            (992, 961, relieve(64, None, false, Some(Higher)), 992, Level::Near),
+            (993, 961, relieve(65, Some(2), false, Some(Higher)), 993, Level::Near),
+            (993, 992, relieve(65, None, false, None), 992, Level::Near),
+            (993, 993, relieve(65, None, true, None), 993, Level::Near),
+            (992, 1000, relieve(64, None, false, None), 1000, Level::Near),
+            (1000, 0, relieve(72, None, false, Some(First)), 1000, Level::Near),
+            (1024, 993, relieve(96, Some(2), true, Some(Higher)), 1024, Level::Near),
+            (1025, 993, relieve(97, Some(2), true, Some(Higher)), 1025, Level::Exceeded),
+            (970, 1025, relieve(42, None, false, None), 1025, Level::Exceeded),
+        ];
+        for (resident, before, response, after, level) in table {
+            let decision = decide(&at(resident, before));
+            let outcome = (decision.response, decision.relieved, decision.level);
+            assert_eq!(outcome, (response, after * MB, level), "{resident} after {before}");
+        }
+    }
+
+    #[test]
+    fn small_clients_are_closed_only_if_unfinished_requests_exceed_the_allowance() {
+        for (unfinished_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
+            let reading = Reading { unfinished: unfinished_mb * MB, ..at(1000, 961) };
+            assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
+        }
+    }
+
+    #[test]
+    fn purges_and_spills_anticipate_the_copies_of_unfinished_requests() {
+        let just_purged = |reading| Reading { since_purge_us: PURGE_US - 1, ..reading };
+        let receiving = |mb: usize, is_propagating| Reading { unfinished: mb * MB, is_propagating, ..at(900, 0) };
+        let table = [
+            // The reading; whether it purges; the spilled and the allocatable MB.
+            (at(928, 0), false, 0, 832),
+            (at(929, 0), true, 0, 831),
+            (just_purged(at(960, 0)), false, 0, 800),
+            (just_purged(at(961, 0)), true, 9, 799),
+            (just_purged(at(970, 970)), false, 18, 790),
+            (just_purged(at(993, 1000)), true, 41, 767),
+            (receiving(14, true), false, 0, 846),
+            (receiving(15, false), true, 0, 860),
+            (receiving(61, false), true, 0, 860),
+            (receiving(61, true), true, 9, 799),
+        ];
+        for (reading, purges, spilled, allocatable) in table {
+            let decision = decide(&reading);
+            let outcome = (decision.purge_min, decision.spill_bytes, decision.allocatable);
+            assert_eq!(outcome, (purges.then_some(8 * MB), spilled * MB, allocatable * MB), "{reading:?}");
+        }
+    }
+
+    #[test]
+    fn unused_pages_are_purged_in_the_background_only_beyond_the_budget() {
+        let cache = |resident_mb| Reading { data_limit: 500 * MB, ..at(resident_mb, 0) };
+        let table = [
+            (at(800, 0), false),
+            (cache(564), false),
+            (cache(565), true),
+            (Reading { sockets: MB, ..cache(565) }, false),
+            (Reading { since_purge_us: 0, ..cache(565) }, false),
+        ];
+        for (reading, purges) in table {
+            assert_eq!(decide(&reading).background_purge_min, purges.then_some(16 * MB), "{reading:?}");
+        }
+    }
+
+    #[test]
+    fn the_next_probe_comes_before_the_margin_could_be_used_up() {
+        for (resident, allowance, allocated, sent) in [(500, 64, 8, 230), (950, 64, 8, 8), (1000, 16, 2, 8)] {
+            let decision = decide(&Reading { allowance: allowance * MB, ..at(resident, 0) });
+            assert_eq!((decision.probe_after_allocated, decision.probe_after_sent), (allocated * MB, sent * MB));
+        }
+    }
+
+    #[test]
+    fn the_cap_releases_only_the_excess_that_nothing_else_will() {
+        let plain = Holdings { data: 700 * MB, ..Holdings::default() };
+        let table = [
+            // Resident MB, the peak, the excess and the holdings; the peak of the data and the cap.
+            (970, First, 0, plain, 700, None),
+            (970, First, 42, plain, 700, Some(658)),
+            (970, First, 42, Holdings { gaps: 50 * MB, ..plain }, 700, Some(658)),
+            (1008, First, 80, Holdings { gaps: 50 * MB, ..plain }, 716, Some(636)),
+            (970, Higher, 42, Holdings { peak_data: 750 * MB, ..plain }, 750, Some(708)),
+            (970, First, 42, Holdings { draining: 30 * MB, ..plain }, 700, Some(688)),
+            (970, First, 42, Holdings { draining: 200 * MB, ..plain }, 700, Some(711)),
+            (970, First, 42, Holdings { paused_replies: 42 * MB, ..plain }, 700, Some(700)),
+            (992, First, 64, Holdings { paused_replies: 64 * MB, ..plain }, 700, Some(636)),
+        ];
+        for (resident, peak, excess, holdings, peak_data, cap) in table {
+            let expected = Cap { peak_data: peak_data * MB, bytes: cap.map(|mb| mb * MB) };
+            assert_eq!(lowered_cap(&at(resident, 0), peak, excess * MB, &holdings), expected, "{holdings:?}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Frees memory near the process's limit by closing cursors and clients, and by aborting background work.
+
+use russet_core::internal::spilled_bytes;
+
+use super::decision::{RELEASED_MIN, Relief};
+use crate::base::account::Account;
+use crate::base::log;
+use crate::server::search::Search;
+use crate::server::{Client, ClientFlags, ClientId, Server};
+use crate::service::replication::{ReplicationContext, master};
+use crate::service::slot_migration::export;
+use crate::service::{PersistenceContext, commit, snapshot};
+
+/// The default maximum of `net.ipv4.tcp_wmem`.
+const SEND_BUFFER_MAX: usize = 4 << 20;
+
+/// Closes and aborts what `relief` allows. Returns the bytes of its excess that remain to be freed.
+pub(super) fn apply(server: &mut Server, relief: &Relief) -> usize {
+    // The kernel reports only the total socket memory. Divide it among the clients with unsent output, because their
+    // full send buffers hold most of it.
+    let backlogged = server.clients.iter().filter(|client| !client.out.is_empty()).count();
+    let send_buffer_bytes = (server.memory.pressure.socket_bytes / backlogged.max(1)).min(SEND_BUFFER_MAX);
+    let socket_bytes = |client: &Client| if client.out.is_empty() { 0 } else { send_buffer_bytes };
+
+    let excess = close_cursors(&mut server.search, relief.excess);
+    let stuck = candidates(server, socket_bytes, |client| is_stuck(server, client));
+    let excess = close_clients(server, stuck, excess);
+    let large = relief.client_bytes_min.map_or_else(Vec::new, |bytes_min| {
+        candidates(server, socket_bytes, |client| held_bytes(client) + socket_bytes(client) >= bytes_min)
+    });
+    let remaining = close_clients(server, large, excess);
+    if relief.may_abort && remaining == excess {
+        abort_backlogs(server);
+    }
+    remaining
+}
+
+/// Closes search cursors, largest first, to free `excess` bytes. Returns the bytes that remain to be freed.
+fn close_cursors(search: &mut Search, mut excess: usize) -> usize {
+    while excess > 0
+        && let Some((bytes, id)) = search.cursors.iter().map(|(id, cursor)| (cursor.charge.bytes(), *id)).max()
+        && bytes >= RELEASED_MIN
+    {
+        log::warning(&format!("Closing search cursor {id} of {bytes} bytes: the process is near its memory limit"));
+        search.cursors.remove(&id);
+        excess = excess.saturating_sub(bytes);
+    }
+    excess
+}
+
+/// Whether a client is paused with only reads waiting, and has stopped reading or keeps sending.
+fn is_stuck(server: &Server, client: &Client) -> bool {
+    client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
+        && (server.clients.is_stalled(client.id) || client.usage.input > server.working_allowance())
+}
+
+/// The memory of a client's unexecuted input and unsent output.
+fn held_bytes(client: &Client) -> usize {
+    let output = (client.out.len() - spilled_bytes(&client.out)).max(client.out.owned_bytes());
+    client.usage.input + output + client.detached_bytes()
+}
+
+/// A client that may be closed. The order is by size.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    held_bytes: usize,
+    id: ClientId,
+    socket_bytes: usize,
+}
+
+fn candidates(
+    server: &Server,
+    socket_bytes: impl Fn(&Client) -> usize,
+    is_such: impl Fn(&Client) -> bool,
+) -> Vec<Candidate> {
+    let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
+    let clients =
+        server.clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared) && is_such(client));
+    clients
+        .map(|client| Candidate { held_bytes: held_bytes(client), id: client.id, socket_bytes: socket_bytes(client) })
+        .collect()
+}
+
+/// Closes candidates, largest first, to free `excess` bytes. Returns the bytes that remain to be freed.
+fn close_clients(server: &mut Server, mut candidates: Vec<Candidate>, mut excess: usize) -> usize {
+    candidates.sort_unstable();
+    while excess > 0
+        && let Some(Candidate { held_bytes, id, socket_bytes }) = candidates.pop()
+    {
+        log::warning(&format!(
+            "Closing client id={} with a backlog of {held_bytes} bytes: the process is near its memory limit",
+            id.0
+        ));
+        if socket_bytes > 0
+            && let Some(ext) = server.clients.index_of(id).and_then(|index| server.clients.ext_mut(index))
+        {
+            ext.must_reset = true;
+        }
+        server.close_client(id, false);
+        server.stats.evicted_clients += 1;
+        excess = excess.saturating_sub(held_bytes + socket_bytes);
+    }
+    excess
+}
+
+/// Aborts one kind of background work that holds much memory, a snapshot last.
+fn abort_backlogs(server: &mut Server) {
+    let usage = server.memory_usage();
+    if server.replication.excess_bytes(&server.config) >= 2 * RELEASED_MIN {
+        master::release_log(&mut ReplicationContext::of(server));
+    } else if usage.bytes_of(Account::SlotMigration) >= 2 * RELEASED_MIN
+        && server.slot_moves.exports.values().any(|export| export.paused_at.is_none())
+    {
+        export::abort_for_memory(server);
+    } else if usage.bytes_of(Account::Snapshots) >= 2 * RELEASED_MIN {
+        let event = snapshot::abort_for_memory(&mut PersistenceContext::of(server));
+        commit::route(server, event);
+    }
+}
