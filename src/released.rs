@@ -129,6 +129,13 @@ pub mod replication {
 
     #[doc(hidden)]
     pub use crate::replication::{master_link as master, retention as places, sync_replication as quorum};
+
+    /// See [`russet_protocols::replication::temp_file`].
+    pub mod temp_file {
+        pub use russet_protocols::replication::temp_file::*;
+
+        pub use russet_core::internal::TempFile;
+    }
 }
 
 /// See [`russet_lua::scripting`].

@@ -19,6 +19,7 @@ use russet_core::base::slot::Slot;
 use russet_core::base::texts::Texts;
 use russet_core::base::time::UnixMillis;
 use russet_core::config::Config;
+use russet_core::prelude::*;
 use russet_core::resp::parser::{RequestLimits, Status};
 use russet_core::resp::{Parser, Proto};
 use russet_core::storage::array::{Array, INDEX_MAX, SliceLimits};
@@ -463,7 +464,7 @@ fn compare_table(data: &[u8], order: KeyOrder) {
                 model.insert(key, step);
             }
             _ => {
-                table.insert(hash, &key, NewValue::Int(step), Type::String, None, 0);
+                table.insert_new(hash, &key, NewValue::Int(step), Type::String, None, 0);
                 model.insert(key, step);
             }
         }
@@ -515,7 +516,7 @@ fn use_for_long(table: &mut Table, model: &mut BTreeMap<Vec<u8>, i64>, choices: 
     let mut keys: Vec<Vec<u8>> = Vec::new();
     for n in 0..size * times {
         let key = if n % 2 == 0 { format!("k{n}") } else { format!("{{tag}}{n}") }.into_bytes();
-        table.insert(table.hash(&key), &key, NewValue::Int(n as i64), Type::String, None, 0);
+        table.insert_new(table.hash(&key), &key, NewValue::Int(n as i64), Type::String, None, 0);
         model.insert(key.clone(), n as i64);
         if n < size {
             keys.push(key);
@@ -663,14 +664,14 @@ pub fn entry(data: &[u8]) {
     let key = choices.text();
     let hash = table.hash(&key);
     let mut model = choices.text();
-    table.insert(hash, &key, NewValue::Bytes(Encoding::Packed, &model), Type::Hash, None, 3);
+    table.insert_new(hash, &key, NewValue::Bytes(Encoding::Packed, &model), Type::Hash, None, 3);
     for _ in 0..STEPS_MAX {
         let Some(verb) = choices.byte() else { break };
         let mut entry = table.get_mut(hash, &key).expect("it is never removed");
         if verb % 7 == 0 {
             // A string just below a size class may get a separate allocation.
             model = vec![verb; 1024 - choices.below(64)];
-            entry.set_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
+            entry.replace_value(Type::String, NewValue::Bytes(Encoding::Inline, &model));
         }
         if verb % 8 == 0 {
             entry.set_expire((verb > 100).then_some(i64::from(verb)));

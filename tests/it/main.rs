@@ -9,6 +9,7 @@ mod clock;
 mod cluster;
 mod commands;
 mod compression;
+mod disk_budget;
 #[path = "../support/environment.rs"]
 mod environment;
 mod eviction;

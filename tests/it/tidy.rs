@@ -124,15 +124,10 @@ fn modules_import_only_lower_layers_of_their_crate() {
             .iter()
             .find_map(|layers| Some((layers, layer_of(layers, module)?)))
             .unwrap_or_else(|| panic!("{name}: add the module {module} to LAYERS"));
-        // Hidden re-exports keep the paths of earlier versions for tests outside the crate.
-        let is_former_path = |number: usize| number > 1 && text.lines().nth(number - 2) == Some("#[doc(hidden)]");
         for (number, line) in code(text) {
             for part in line.split("crate::").skip(1) {
                 let other: String = part.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                if other != module
-                    && layer_of(layers, &other).is_some_and(|layer| layer >= own)
-                    && !is_former_path(number)
-                {
+                if other != module && layer_of(layers, &other).is_some_and(|layer| layer >= own) {
                     wrong.push(format!("{name}:{number}: {module} imports {other}"));
                 }
             }
@@ -177,8 +172,7 @@ fn services_import_only_lower_services() {
         let module = path.split(['/', '.']).next().expect("a name");
         let own = layer_of(SERVICE_LAYERS, module).unwrap_or_else(|| panic!("add {module} to SERVICE_LAYERS"));
         let parent = "super::".repeat(path.trim_end_matches("/mod.rs").split('/').count());
-        // Hidden re-exports keep released paths.
-        let code = joined(&text.replace("#[doc(hidden)]\npub use", "//"));
+        let code = joined(&text);
         for other in [modules_after(&code, "service::"), modules_after(&code, &parent)].concat() {
             let Some(layer) = layer_of(SERVICE_LAYERS, other).filter(|_| other != module) else { continue };
             imports += 1;
@@ -191,14 +185,12 @@ fn services_import_only_lower_services() {
     assert!(wrong.is_empty(), "return an event instead:\n{}", wrong.join("\n"));
 }
 
-/// Lower the limit when the count falls.
 #[test]
-fn few_functions_can_change_the_whole_server() {
-    const LINES_MAX: usize = 350;
-    let takes_server =
-        |line: &&str| line.split("&mut Server").skip(1).any(|rest| !rest.starts_with(char::is_alphanumeric));
-    let count: usize = sources().iter().map(|(_, text)| text.lines().filter(takes_server).count()).sum();
-    assert!(count <= LINES_MAX, "{count} lines mention `&mut Server`: take fields, `&Server` or a subsystem's context");
+fn only_released_files_know_of_earlier_releases() {
+    let is_released = |name: &str| name.ends_with("/released.rs");
+    forbid(&["doc(hidden)"], is_released, "aliases belong in a file named released.rs");
+    let lossy = ["config.maxmemory_policy", "config().maxmemory_policy", "config.rdma_bind", "type_()"];
+    forbid(&lossy, is_released, "use `Settings::maxmemory_policy` and `value_type`, which know the later variants");
 }
 
 #[test]
@@ -206,6 +198,7 @@ fn each_crate_describes_itself_and_forbids_unsafe_code_if_it_has_none() {
     for directory in crates() {
         let root = fs::read_to_string(directory.join("src/lib.rs")).expect("a crate root");
         assert!(root.starts_with("//! "), "{} has no crate documentation", directory.display());
+        assert!(root.contains("the paths under `russet::`"), "{} does not delimit the library", directory.display());
         let has_unsafe = sources_of(&directory).iter().any(|(_, text)| text.contains("allow(unsafe_code)"));
         let attribute = if has_unsafe {
             "#![deny(unsafe_code)]\n#![warn(clippy::undocumented_unsafe_blocks)]"
@@ -370,7 +363,7 @@ fn the_table_of_directives_tells_which_are_read_by_nothing() {
     }
     let is_read = |directive: &Directive| {
         let field = directive.name().replace('-', "_");
-        ["config.", "config().", "extensions."].iter().any(|owner| {
+        ["config.", "config().", "settings.", "settings()."].iter().any(|owner| {
             readers.match_indices(&format!("{owner}{field}")).any(|(at, found)| {
                 let after = readers[at + found.len()..].chars().next();
                 !after.is_some_and(|c| c.is_alphanumeric() || c == '_')

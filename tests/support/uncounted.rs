@@ -120,6 +120,11 @@ impl Disk for UncountedDisk {
         self.0.free_bytes(dir)
     }
 
+    /// A disk that reports its free space stands for a real one, to which replies may spill.
+    fn is_in_memory(&self, dir: &Path) -> bool {
+        self.0.free_bytes(dir).is_none()
+    }
+
     fn full_errors(&self) -> u64 {
         self.0.full_errors()
     }

@@ -1,7 +1,13 @@
 //! Methods that Russet's other crates call, but that are not part of the library. Each is a `pub(crate)` method of its
 //! type, and is documented there. Each crate's prelude includes those of the crates below it.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use crate::base::account::{Account, Charge, Ledger};
+use crate::base::disk::Disk;
+use crate::base::disk_budget::{Content, DiskBudget};
+use crate::base::temp_file::TempFile;
 use crate::resp::Reply;
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
@@ -70,5 +76,9 @@ workspace_methods! {
         fn insert_new<'a>(
             self: &'a mut Self, hash: u64, key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32
         ) -> EntryMut<'a>;
+    }
+    TempFileMethods for TempFile {
+        fn budgeted_bytes(self: &Self) -> u64;
+        fn with_budget(disk: Arc<dyn Disk>, path: PathBuf, budget: Option<(Arc<DiskBudget>, Content)>) -> Arc<TempFile>;
     }
 }

@@ -3,7 +3,12 @@
 //! Programs can match a released enum, so it cannot gain a variant. Each enum here is a frozen copy of the current enum
 //! of the same name. A released method that takes or returns a copy wraps a current method of another name.
 
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+
 use crate::base::account::{self, Charge, Ledger};
+use crate::base::disk::Disk;
+use crate::base::disk_budget::SpillBudget;
 use crate::storage::{self, EntryMut, EntryRef, NewValue, Object, OwnedEntry, Table};
 use crate::types::module::ModuleType;
 
@@ -108,6 +113,14 @@ impl Ledger {
     /// The sum of an account's charges.
     pub fn bytes(&self, account: Account) -> usize {
         parts_of(account).map(|part| self.bytes_of(part)).sum()
+    }
+}
+
+impl SpillBudget {
+    /// Updates `is_low`. May block.
+    pub fn probe(&self, disk: &dyn Disk, dir: &Path) {
+        self.is_low.store(disk.free_bytes(dir).is_some_and(|free| free < self.margin() / 2), Relaxed);
+        self.is_probing.store(false, Relaxed);
     }
 }
 

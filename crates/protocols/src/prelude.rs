@@ -1,10 +1,18 @@
 //! Methods that Russet's other crates call, but that are not part of the library. See `russet_core::prelude`.
 
+use std::sync::Arc;
+
+use russet_core::internal::DiskBudget;
+pub use russet_core::prelude::*;
+
+use crate::base::job::Wake;
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
+use crate::replication::Replication;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Replica;
+use crate::replication::temp_file::{DiskQueue, DiskWorker};
 
 russet_core::workspace_methods! {
     ClusterMethods for Cluster {
@@ -13,6 +21,9 @@ russet_core::workspace_methods! {
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
     }
+    DiskQueueMethods for DiskQueue {
+        fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker);
+    }
     MasterMethods for Master {
         fn has_pinning_conflict(self: &Self) -> bool;
         fn set_loads_directly(self: &mut Self, loads_directly: bool);
@@ -20,5 +31,8 @@ russet_core::workspace_methods! {
     ReplicaMethods for Replica {
         fn rdb_no_compress(self: &Self) -> bool;
         fn set_rdb_no_compress(self: &mut Self, rdb_no_compress: bool);
+    }
+    ReplicationMethods for Replication {
+        fn disk_budget(self: &Self) -> &Arc<DiskBudget>;
     }
 }

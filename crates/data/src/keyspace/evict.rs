@@ -290,7 +290,6 @@ mod tests {
     use super::*;
     use crate::base::hash::KeyOrder;
     use crate::base::time::UnixMillis;
-    use crate::config::MaxmemoryPolicy;
     use crate::storage::{Encoding, NewValue, Type};
 
     fn filled(policy: EvictionPolicy) -> Keyspace {

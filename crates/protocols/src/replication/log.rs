@@ -9,10 +9,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use russet_core::internal::{Content, TempFile};
+
 use crate::base::commit::ReplOffset;
 use crate::base::disk::Disk;
+use crate::prelude::*;
 
-use super::temp_file::{DiskQueue, ReadBack, TempFile};
+use super::temp_file::{DiskQueue, ReadBack};
 
 /// The size of a block. All blocks except the last are full, so an offset maps directly to a block.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -304,7 +307,8 @@ impl Overflow {
         if needs_file && self.files.len() < FILES_MAX {
             let mut path = path.as_os_str().to_owned();
             path.push(format!(".{}", self.queued_end));
-            let file = TempFile::with_budget(disk.clone(), path.into(), Some(self.queue.budget.clone()));
+            let file =
+                TempFile::with_budget(disk.clone(), path.into(), Some((self.queue.disk_budget.clone(), Content::Log)));
             self.files.push_back((self.queued_end, file));
         }
         debug_assert_eq!(bytes.len(), BLOCK_BYTES, "only full blocks are spilled");

@@ -22,6 +22,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use russet_core::internal::DiskBudget;
+
 use crate::base::commit::{PropagationOffset, ReplOffset};
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
@@ -113,6 +115,7 @@ pub struct Replication {
     pub spill_suspended_until: MonoTime,
     /// `Disk::full_errors` at the last cron.
     pub disk_full_errors: u64,
+    disk_budget: Arc<DiskBudget>,
     /// When the replicas that wait for a snapshot were last sent a keepalive.
     pub last_sign: MonoTime,
     /// Is a client waiting for acknowledgements from replicas?
@@ -160,12 +163,18 @@ impl Replication {
             spill_again_at: MonoTime(0),
             spill_suspended_until: MonoTime(0),
             disk_full_errors: 0,
+            disk_budget: Arc::default(),
             last_sign: MonoTime(0),
             wants_ack: false,
             ask_at: ReplOffset::MAX,
             last_question: Range::default(),
             syncs: [0; 3],
         }
+    }
+
+    /// The budget of all spill files. Replies use what replication leaves.
+    pub(crate) fn disk_budget(&self) -> &Arc<DiskBudget> {
+        &self.disk_budget
     }
 
     /// Does this server follow a master?

@@ -10,12 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use russet_core::internal::{Content, TempFile};
+
 use crate::base::disk::{Disk, reason};
 use crate::base::log;
+use crate::prelude::*;
 use crate::storage::Shared;
 use crate::storage::alloc::good_size;
 
-use super::temp_file::{DiskQueue, ReadBack, TempFile};
+use super::temp_file::{DiskQueue, ReadBack};
 
 /// The maximum size of the chunks in memory. Beyond it, chunks are written to the file, or the snapshot pauses.
 const MEMORY_MAX: usize = 8 << 20;
@@ -148,7 +151,8 @@ impl Spool {
     /// A spool with its temporary file, which is made only if it is needed.
     pub fn new(disk: Arc<dyn Disk>, path: PathBuf, queue: Arc<DiskQueue>, delivery: Delivery) -> (Spool, SpoolSink) {
         let (sender, receiver) = channel();
-        let file = TempFile::with_budget(disk, path, (delivery != Delivery::Whole).then(|| queue.budget.clone()));
+        let budget = (delivery != Delivery::Whole).then(|| (queue.disk_budget.clone(), Content::Snapshot));
+        let file = TempFile::with_budget(disk, path, budget);
         let (in_memory, chunks) = (Arc::<AtomicUsize>::default(), VecDeque::new());
         let sink = SpoolSink {
             sender,

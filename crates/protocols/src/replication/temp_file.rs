@@ -1,15 +1,13 @@
-//! Temporary files of replication. A background thread reads and writes them, since disk I/O can block.
+//! The background thread that reads and writes replication's temporary files, since disk I/O can block.
 
 use std::io;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, OnceLock};
 
-use crate::base::disk::{Disk, DiskFile, append_all, parent};
+use russet_core::internal::{DiskBudget, SpillBudget};
+
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
-
-use super::spill_budget::SpillBudget;
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -18,6 +16,8 @@ pub struct DiskQueue {
     sender: Sender<Work>,
     wake: Wake,
     /// Bounds the spill files that are written through this queue.
+    pub(super) disk_budget: Arc<DiskBudget>,
+    /// Replication's part of that budget.
     pub budget: Arc<SpillBudget>,
 }
 
@@ -27,8 +27,13 @@ pub struct DiskWorker(Receiver<Work>);
 impl DiskQueue {
     /// Creates a queue and the job that executes it. `wake` wakes the node's event loop.
     pub fn new(wake: Wake) -> (Arc<DiskQueue>, DiskWorker) {
-        let (sender, receiver) = channel();
-        (Arc::new(DiskQueue { sender, wake, budget: Arc::default() }), DiskWorker(receiver))
+        DiskQueue::with_budget(wake, Arc::default())
+    }
+
+    /// Like `new`, within a budget that other files share.
+    pub(crate) fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker) {
+        let ((sender, receiver), budget) = (channel(), disk_budget.replication.clone());
+        (Arc::new(DiskQueue { sender, wake, disk_budget, budget }), DiskWorker(receiver))
     }
 
     /// Queues work.
@@ -51,90 +56,6 @@ impl Job for DiskWorker {
                 Received::Empty => return Progress::Idle,
                 Received::Closed => return Progress::Done,
             }
-        }
-    }
-}
-
-/// A file that is unlinked on creation, so that it is freed with its last owner, however the process exits.
-pub struct TempFile {
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
-    file: OnceLock<Arc<dyn DiskFile>>,
-    len: AtomicU64,
-    /// Did a failed write leave bytes that could not be truncated?
-    is_broken: AtomicBool,
-    budget: Option<Arc<SpillBudget>>,
-}
-
-impl TempFile {
-    /// A file of unlimited size, which the first write creates.
-    pub fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<TempFile> {
-        TempFile::with_budget(disk, path, None)
-    }
-
-    /// A file that is made by the first write, and that stays within `budget`.
-    pub(crate) fn with_budget(disk: Arc<dyn Disk>, path: PathBuf, budget: Option<Arc<SpillBudget>>) -> Arc<TempFile> {
-        Arc::new(TempFile {
-            disk,
-            path,
-            file: OnceLock::new(),
-            len: AtomicU64::new(0),
-            is_broken: AtomicBool::new(false),
-            budget,
-        })
-    }
-
-    /// Bytes of this file that count against a budget.
-    pub(crate) fn budgeted_bytes(&self) -> u64 {
-        if self.budget.is_some() { self.len.load(Ordering::Relaxed) } else { 0 }
-    }
-
-    /// Writes at the end, all or nothing. Only one thread writes.
-    ///
-    /// # Errors
-    /// Any disk error.
-    pub fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        if let Some(budget) = &self.budget {
-            budget.admit(&*self.disk, parent(&self.path), bytes.len() as u64)?;
-        }
-        let file = match self.file.get() {
-            Some(file) => file,
-            None => {
-                let file = self.disk.create(&self.path)?;
-                self.disk.remove(&self.path)?;
-                self.file.get_or_init(|| file)
-            }
-        };
-        let len = self.len.load(Ordering::Relaxed);
-        if self.is_broken.load(Ordering::Relaxed) {
-            return Err(io::Error::other("cannot truncate the file after a failed write"));
-        }
-        if let Err(error) = append_all(&**file, bytes) {
-            if file.truncate(len).is_err() {
-                self.is_broken.store(true, Ordering::Relaxed);
-            }
-            return Err(error);
-        }
-        self.len.store(len + bytes.len() as u64, Ordering::Relaxed);
-        if let Some(budget) = &self.budget {
-            budget.used.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-        }
-        Ok(())
-    }
-
-    /// Reads `len` bytes at offset `at`.
-    ///
-    /// # Errors
-    /// On a disk error, or if the file is too short.
-    pub fn read(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
-        self.file.get().ok_or(io::ErrorKind::NotFound)?.read_at(at, len)
-    }
-}
-
-impl Drop for TempFile {
-    fn drop(&mut self) {
-        if let Some(budget) = &self.budget {
-            budget.used.fetch_sub(self.budgeted_bytes(), Ordering::Relaxed);
         }
     }
 }
@@ -212,6 +133,8 @@ impl ReadBack {
 
 #[cfg(test)]
 mod tests {
+    use russet_core::internal::TempFile;
+
     use super::*;
     use crate::base::disk::MemoryDisk;
 

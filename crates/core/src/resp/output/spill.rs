@@ -13,8 +13,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{HEADER_MAX, Output, Piece};
-use crate::base::disk::{self, Disk, DiskFile};
+use crate::base::disk::{self, Disk};
+use crate::base::disk_budget::{Content, DiskBudget};
 use crate::base::log;
+use crate::base::temp_file::TempFile;
 use crate::resp::Reply;
 use crate::storage::alloc;
 
@@ -55,8 +57,7 @@ pub struct SpillSettings {
     pub name: PathBuf,
     /// The maximum total size of the spill files in use. Each file may exceed its share by one piece.
     pub bytes_max: u64,
-    /// The disk space to leave for saves and the AOF.
-    pub reserved_bytes: u64,
+    pub budget: Arc<DiskBudget>,
 }
 
 #[derive(Default)]
@@ -65,9 +66,6 @@ struct State {
     settings: Option<SpillSettings>,
     /// The open spill files, oldest first. Only the last is appended to.
     files: Vec<Arc<SpillFile>>,
-    /// The length of the last file, where the next bytes are appended. None if that file accepts no more bytes, for
-    /// example after a failed append.
-    append_offset: Option<u64>,
     total_bytes: u64,
     /// Whether the last append succeeded. None if no append has been tried since the last call of `release_unused`.
     is_available: Option<bool>,
@@ -75,7 +73,7 @@ struct State {
 }
 
 struct SpillFile {
-    file: Arc<dyn DiskFile>,
+    file: Arc<TempFile>,
     is_unreadable: AtomicBool,
 }
 
@@ -119,9 +117,6 @@ impl Spill {
     /// to be tried again after a failure.
     pub fn release_unused(&self) -> Vec<impl Send + use<>> {
         let mut state = self.state();
-        if state.files.last().is_some_and(|file| !is_in_use(file)) {
-            state.append_offset = None;
-        }
         state.is_available = None;
         state.files.extract_if(.., |file| !is_in_use(file)).collect()
     }
@@ -219,7 +214,7 @@ impl Extent {
             return None;
         }
         let len = (self.range.end - self.range.start).min(READ_BYTES_MAX);
-        match self.file.file.read_at(self.range.start, len as usize) {
+        match self.file.file.read(self.range.start, len as usize) {
             Ok(bytes) => {
                 self.range.start += len;
                 Some(bytes)
@@ -269,30 +264,28 @@ impl State {
     }
 
     fn try_append(&mut self, settings: &SpillSettings, bytes: &[u8]) -> io::Result<Extent> {
-        let (dir, len) = (Path::new("."), bytes.len() as u64);
-        let file_bytes_max = settings.bytes_max / FILES_MAX as u64;
-        if settings.disk.free_bytes(dir).is_some_and(|free| free < settings.reserved_bytes + len) {
-            return Err(io::Error::other("too little free disk space"));
-        }
-        let (file, start) = match self.files.last().zip(self.append_offset.take()) {
-            Some((file, offset)) if offset < file_bytes_max && !file.is_unreadable.load(Relaxed) => {
-                (file.clone(), offset)
-            }
+        let has_room = |last: &&Arc<SpillFile>| {
+            last.file.budgeted_bytes() < settings.bytes_max / FILES_MAX as u64 && !last.is_unreadable.load(Relaxed)
+        };
+        let file = match self.files.last().filter(has_room) {
+            Some(last) => last.clone(),
             _ if self.files.iter().filter(|file| is_in_use(file)).count() >= FILES_MAX => {
                 return Err(io::Error::other("the spilled replies have reached the size of that limit"));
             }
-            _ if settings.disk.is_in_memory(dir) => return Err(io::Error::other("its file system is in memory")),
-            _ => {
-                let file = settings.disk.create(&settings.name)?;
-                settings.disk.remove(&settings.name)?;
-                let file = Arc::new(SpillFile { file, is_unreadable: AtomicBool::new(false) });
-                self.files.push(file.clone());
-                (file, 0)
+            _ if settings.disk.is_in_memory(Path::new(".")) => {
+                return Err(io::Error::other("its file system is in memory"));
             }
+            _ => self.add_file(settings),
         };
-        disk::append_all(&*file.file, bytes)?;
-        self.append_offset = Some(start + len);
-        Ok(Extent { file, range: start..start + len })
+        let start = file.file.budgeted_bytes();
+        file.file.append(bytes)?;
+        Ok(Extent { file, range: start..start + bytes.len() as u64 })
+    }
+
+    fn add_file(&mut self, settings: &SpillSettings) -> Arc<SpillFile> {
+        let budget = Some((settings.budget.clone(), Content::Replies));
+        let file = TempFile::with_budget(settings.disk.clone(), settings.name.clone(), budget);
+        self.files.push_mut(Arc::new(SpillFile { file, is_unreadable: AtomicBool::new(false) })).clone()
     }
 }
 
@@ -326,11 +319,12 @@ mod tests {
     /// to create one on an in-memory file system such as `MemoryDisk`.
     fn spilling_output(disk: &MemoryDisk) -> (Arc<Spill>, Output) {
         let (spill, mut out) = (Arc::<Spill>::default(), Output::default());
-        let (disk, name) = (Arc::new(disk.clone()), PathBuf::from("replies"));
-        let file = SpillFile { file: disk.create(&name).unwrap(), is_unreadable: AtomicBool::new(false) };
-        spill.configure(0, Some(SpillSettings { disk, name, bytes_max: 256 << 20, reserved_bytes: 1 << 20 }));
-        spill.state().files.push(Arc::new(file));
-        spill.state().append_offset = Some(0);
+        let budget = Arc::<DiskBudget>::default();
+        budget.reply_reserve.store(1 << 20, Relaxed);
+        let settings =
+            SpillSettings { disk: Arc::new(disk.clone()), name: "replies".into(), bytes_max: 256 << 20, budget };
+        spill.state().add_file(&settings);
+        spill.configure(0, Some(settings));
         spill.attach(&mut out);
         (spill, out)
     }
@@ -434,7 +428,7 @@ mod tests {
         let expected = out.to_vec();
         spill_excess(&mut out);
         assert!(out.owned < SPILLED_OUTPUT_MIN);
-        disk.truncate(Path::new("replies"), 200_000).unwrap();
+        spill.state().files[0].file.file.get().unwrap().truncate(200_000).unwrap();
         let sent: Vec<u8> = (0..100).flat_map(|_| send(&mut out, usize::MAX, false)).collect();
         assert!(spill.is_unreadable());
         assert!(expected.starts_with(&sent));

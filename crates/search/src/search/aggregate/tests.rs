@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use super::*;
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
+use crate::prelude::*;
 use crate::resp::{Output, Proto, Reply};
 use crate::search::index::Index;
 use crate::search::{Budget, Progress, Scope, Shards};
@@ -165,7 +166,7 @@ fn replies_equal_those_of_redisearch() {
         Encoding::Module,
         Box::new(Object::Module(Box::new(Document::parse(text).expect("valid JSON")))),
     );
-    documents.add_key(OwnedEntry::create(b"j1", value, Type::Json, None, 0));
+    documents.add(OwnedEntry::create(b"j1", value, Type::Json, None, 0));
 
     let recorded = include_str!("../../../tests/data/aggregate-replies.txt");
     let cases: Vec<_> = recorded.split("\n> ").skip(1).filter_map(|case| case.trim_end().split_once('\n')).collect();

@@ -64,9 +64,7 @@ pub fn cron(server: &mut Server) {
     if process_limit::read_limit(&mut server.memory, &mut *server.host, server.now.mono) {
         server.follow_memory_limits();
     }
-    let Server { memory, clients, actions, host, keyspace, stats, .. } = server;
-    stats.evicted_clients += reply_spill::close_after_disk_error(memory, clients, actions, &*host.disk());
-    memory.spill.release_unused().into_iter().for_each(|file| keyspace.garbage.push_other(file, 0));
+    reply_spill::cron(server);
     process_limit::probe(server);
     backlog::regulate(server);
     messages::limit_pushes(server);

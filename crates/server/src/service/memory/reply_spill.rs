@@ -1,22 +1,26 @@
 //! Manages the files to which unsent replies are spilled near the process's limit. `resp::output::spill` reads and
 //! writes them.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use russet_core::internal::{SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
 
-use crate::base::disk::Disk;
 use crate::base::log;
-use crate::server::memory::Memory;
-use crate::server::{Action, ClientFlags, Clients, Server};
+use crate::prelude::*;
+use crate::server::{ClientFlags, Clients, Server};
 use crate::storage::alloc;
 
 /// Makes growing outputs spill once they take the process into the margin below its limit.
 pub(super) fn configure(server: &Server) {
+    let budget = server.replication.disk_budget().clone();
+    // Leave twice the plain size of the data, for saves and the AOF.
+    budget.reply_reserve.store(2 * (alloc::used_memory() + server.keyspace.compression.saved_bytes()) as u64, Relaxed);
     let settings = SpillSettings {
         disk: server.host.disk(),
         name: format!("temp-{}.replies", server.identity.process_id).into(),
         // Spill at most the process's memory limit: Redis could not hold more replies than that either.
         bytes_max: server.memory.process_limit as u64,
-        reserved_bytes: 2 * (alloc::used_memory() + server.keyspace.compression.saved_bytes()) as u64,
+        budget,
     };
     server.memory.spill.configure(server.memory.pressure.room_beside(0), Some(settings));
 }
@@ -37,22 +41,25 @@ pub(super) fn spill_largest(clients: &mut Clients, excess: usize) -> bool {
     freed > 0
 }
 
-/// Closes the clients with spilled replies if a file cannot be read, or if the disk has become full, because
-/// persistence needs the space. Returns their number.
-pub(super) fn close_after_disk_error(
-    memory: &mut Memory,
-    clients: &mut Clients,
-    actions: &mut Vec<Action>,
-    disk: &dyn Disk,
-) -> u64 {
-    let previous_errors = std::mem::replace(&mut memory.disk_full_errors, disk.full_errors());
-    if memory.disk_full_errors <= previous_errors && !memory.spill.is_unreadable() {
-        return 0;
+/// Closes the clients with spilled replies if a file cannot be read, or if persistence or the replication log needs the
+/// disk space. Deletes the files that are no longer used.
+pub(super) fn cron(server: &mut Server) {
+    let full_errors = server.host.disk().full_errors();
+    let was_full = std::mem::replace(&mut server.memory.disk_full_errors, full_errors) < full_errors;
+    let is_claimed = server.replication.disk_budget().take_claim();
+    if was_full || server.memory.spill.is_unreadable() {
+        close_spilled(server, "the disk is full or failing");
+    } else if is_claimed {
+        close_spilled(server, "replication needs the disk space");
     }
-    let ids: Vec<_> = clients.iter().filter(|client| spilled_bytes(&client.out) > 0).map(|client| client.id).collect();
-    for &id in &ids {
-        log::warning(&format!("Closing client id={} with spilled replies: the disk is full or failing", id.0));
-        clients.close(actions, id, false);
+    server.memory.spill.release_unused().into_iter().for_each(|file| server.keyspace.garbage.push_other(file, 0));
+}
+
+fn close_spilled(server: &mut Server, reason: &str) {
+    let spilled = server.clients.iter().filter(|client| spilled_bytes(&client.out) > 0);
+    for id in spilled.map(|client| client.id).collect::<Vec<_>>() {
+        log::warning(&format!("Closing client id={} with spilled replies: {reason}", id.0));
+        server.close_client(id, false);
+        server.stats.evicted_clients += 1;
     }
-    ids.len() as u64
 }

@@ -1,11 +1,13 @@
 //! Deletes replication's spill files when disk space runs low, or when any write fails for lack of it. The replicas that
-//! needed them get a full sync; persistence and the clients' writes continue.
+//! needed them get a full sync; persistence and the clients' writes continue. Spilled replies are deleted
+//! before these files (`service::memory`).
 
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::{Replica, Stage};
 use crate::replication::retention::Absent;
@@ -22,8 +24,12 @@ const SUSPENSION_US: u64 = 60_000_000;
 /// while spilling is suspended because its files were deleted.
 pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool {
     let (disk, now) = (cx.host.disk(), cx.now.mono);
-    let full_errors = disk.full_errors();
-    let was_full = std::mem::replace(&mut cx.replication.disk_full_errors, full_errors) != full_errors;
+    // Replies never cost replication its files: their failed writes do not count, and after any other failed write
+    // they are deleted first.
+    let shared = cx.replication.disk_budget().clone();
+    let full_errors = disk.full_errors().saturating_sub(shared.reply_full_errors());
+    let was_full = std::mem::replace(&mut cx.replication.disk_full_errors, full_errors) != full_errors
+        && shared.reply_bytes() == 0;
     let Some(queue) = cx.replication.disk_queue.clone() else { return false };
     let budget = queue.budget.clone();
     budget.reserve.store(reserved_bytes, Relaxed);
@@ -37,7 +43,7 @@ pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool
     budget.is_suspended.store(is_suspended, Relaxed);
     if has_files && !budget.is_probing.swap(true, Relaxed) {
         let dir = disk.absolute(Path::new("."));
-        queue.push(move || budget.probe(&*disk, &dir));
+        queue.push(move || shared.note_free_bytes(disk.free_bytes(&dir)));
     }
     is_suspended
 }
