@@ -32,12 +32,13 @@ def main() -> int:
 
     problems += listing.breaking_changes(released, current)
     if not problems and os.environ.get("RUSSET_REWRITE") == "1":
-        accepted = current - released
+        accepted = listing.accept_additions(released, accepted, current)
         ADDITIONS.write_text(listing.emit(accepted))
     problems += listing.unlisted_changes(released, accepted, current)
     if problems:
         print(*problems, sep="\n")
         print(f"\nRevert breaking changes. Hide new items, or list them in {ADDITIONS} with RUSSET_REWRITE=1.")
+        print(f"An addition that was never released can be withdrawn by deleting its line from {ADDITIONS}.")
         print('See "The public API" in docs/development.md.')
         return 1
 

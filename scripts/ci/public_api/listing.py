@@ -33,6 +33,11 @@ def breaking_changes(released: Listing, current: Listing) -> list[str]:
     ]
 
 
+def accept_additions(released: Listing, accepted: Listing, current: Listing) -> Listing:
+    """Accepted items stay listed even if they are gone, because a release may have shipped before it was recorded."""
+    return accepted | (current - released)
+
+
 def unlisted_changes(released: Listing, accepted: Listing, current: Listing) -> list[str]:
     """The differences between the actual and the accepted additions, except for those of `breaking_changes`."""
     broken = by_path(released - current)

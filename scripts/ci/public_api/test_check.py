@@ -74,3 +74,9 @@ class Comparison(unittest.TestCase):
         self.assertCountEqual([report.split()[1] for report in reports], [f"api::{path}:" for _, _, path in ADDITIONS])
         self.assertEqual(listing.unlisted_changes(released, current - released, current), [])
         self.assertEqual(len(listing.unlisted_changes(released, current - released, released)), len(ADDITIONS))
+
+    def test_accepting_additions_does_not_accept_a_removal(self) -> None:
+        released, accepted, current = {("old", "fn()")}, {("shipped", "fn()")}, {("old", "fn()"), ("new", "fn()")}
+        accepted = listing.accept_additions(released, accepted, current)
+        self.assertEqual(listing.unlisted_changes(released, accepted, current), ["no longer present: shipped: fn()"])
+        self.assertEqual(len(listing.breaking_changes(released, current - released)), 1)
