@@ -39,7 +39,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - run: scripts/test --extended
+      - run: scripts/test --extended --long
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -1,5 +1,5 @@
-# Sourced by `scripts/test --extended`. Installs the tools of the tests from Debian, conda-forge, PyPI and npm, and
-# exports their locations. Idempotent.
+# Sourced by `scripts/test` for its later tiers. Installs the tools of the tests from Debian, conda-forge, PyPI and
+# npm, and exports their locations. Idempotent.
 # shellcheck shell=bash
 
 need_packages=()
