@@ -11,7 +11,7 @@ const MB: usize = 1 << 20;
 /// A master that keeps its log on disk for a replica that reads nothing.
 fn master_with_spilled_log() -> (TestNode, ClientId) {
     alloc::count_from(0);
-    let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("save", ""), ("repl-timeout", "9999")]);
+    let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("save", "3600 1"), ("repl-timeout", "9999")]);
     node.host.disk.report_free_bytes(1 << 40);
     let (replica, index) = node.stop_reading("replica");
     node.node.receive(index, b"PSYNC ? -1\r\n");
@@ -22,12 +22,16 @@ fn master_with_spilled_log() -> (TestNode, ClientId) {
 }
 
 fn write_mb(node: &mut TestNode, count: usize) {
+    send_mb(node, count);
+    pass_time(node);
+}
+
+fn send_mb(node: &mut TestNode, count: usize) {
     let (writer, request) = (node.client("writer"), encode(&[b"SET".to_vec(), b"key".to_vec(), vec![b'v'; MB]]));
     for _ in 0..count {
         node.node.receive(writer, &request);
         node.turn();
     }
-    pass_time(node);
 }
 
 /// A client that reads nothing of a reply of 4 MB, while the process is near its limit for a moment.
@@ -36,8 +40,10 @@ fn spill_a_reply(node: &mut TestNode) -> ClientId {
     let (id, index) = node.stop_reading("non-reader");
     node.node.receive(index, format!("MGET{}\r\n", " v".repeat(4000)).as_bytes());
     node.turn();
-    node.host.resident_overhead.set(Some(961 * MB - alloc::used_memory()));
+    node.host.resident_overhead.set(Some(0));
     node.ask("CONFIG SET process-memory-limit 1gb");
+    node.host.resident_overhead.set(Some(961 * MB - alloc::used_memory()));
+    node.advance_ms(101);
     node.ask("CONFIG SET process-memory-limit 0");
     node.host.resident_overhead.set(None);
     id
@@ -78,11 +84,39 @@ fn a_full_disk_costs_the_replies_first_and_the_log_if_it_stays_full() {
     let (mut node, replica) = master_with_spilled_log();
     let client = spill_a_reply(&mut node);
     node.host.disk.set_full(true);
-    for is_replica_kept in [true, false] {
-        node.ask("BGSAVE");
-        pass_time(&mut node);
-        assert_eq!(are_open(&node, [replica, client]), [is_replica_kept, false]);
-    }
+    node.ask("BGSAVE");
+    pass_time(&mut node);
+    assert_eq!(are_open(&node, [replica, client]), [true, false]);
+    // The failed save is retried.
+    (0..12).for_each(|_| pass_time(&mut node));
+    assert_eq!(are_open(&node, [replica]), [false]);
+}
+
+#[test]
+fn a_save_that_failed_beside_spilled_replies_is_retried_without_them() {
+    let (mut node, replica) = master_with_spilled_log();
+    spill_a_reply(&mut node);
+    node.host.disk.set_full(true);
+    node.ask("BGSAVE");
+    pass_time(&mut node);
+    assert!(node.ask("SET key value").contains("MISCONF"));
+    node.host.disk.set_full(false);
+    (0..12).for_each(|_| pass_time(&mut node));
+    assert_eq!((node.ask("SET key value").contains("OK"), are_open(&node, [replica])), (true, [true]));
+}
+
+#[test]
+fn the_log_waits_for_the_space_of_replies_when_its_write_fails() {
+    let (mut node, replica) = master_with_spilled_log();
+    let client = spill_a_reply(&mut node);
+    node.host.disk.set_full(true);
+    send_mb(&mut node, 4);
+    assert!(node.node.server.replication.disk_budget().is_claimed());
+    node.host.disk.set_full(false);
+    let before = log_bytes(&node);
+    pass_time(&mut node);
+    assert!(log_bytes(&node) > before);
+    assert_eq!(are_open(&node, [replica, client]), [true, false]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-/* The hash of long Lua strings (see lua_patches.rs). It covers every byte, 16 at a time. */
+/* The hash of long Lua strings (see patches.rs). It covers every byte, 16 at a time. */
 
 #include <stdint.h>
 #include <string.h>

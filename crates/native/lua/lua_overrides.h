@@ -1,4 +1,4 @@
-/* Functions that Lua calls instead of the C library's (see lua_patches.rs), defined in src/scripting/ffi/c_strings.rs. */
+/* Functions that Lua calls instead of the C library's (see patches.rs), defined in russet-lua's ffi/c_strings.rs. */
 
 #include <stdio.h>
 

@@ -1,5 +1,9 @@
 //! The disk space that spill files may use. The AOF and the next snapshot come first, then the replication log, and
-//! then the rest. Deliberately absent: deleting the files (`service::replication::spill`, `service::memory`).
+//! last the snapshot spool and the replies. Deliberately absent: deleting the files (`service::replication::spill`,
+//! `service::memory`).
+//!
+//! Whoever lacks space that spilled replies occupy *claims* it. Until the replies are deleted, no more are spilled, and
+//! replication keeps its files in spite of failed writes.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ pub enum Content {
 #[derive(Debug, Default)]
 pub struct DiskBudget {
     pub replication: Arc<SpillBudget>,
-    /// Free bytes that replies must leave, if that is more than replication leaves.
+    /// Free bytes that replies must leave, if that is more than twice what replication leaves.
     pub reply_reserve: AtomicU64,
     reply_bytes: AtomicU64,
     reply_full_errors: AtomicU64,
@@ -48,16 +52,18 @@ impl DiskBudget {
         let (free, margin) = (free.unwrap_or(u64::MAX), self.replication.margin());
         let is_admitted = match content {
             Content::Log | Content::Snapshot if self.replication.is_suspended.load(Relaxed) => false,
-            Content::Log => self.claim(free, margin + bytes),
+            Content::Log => self.fits_or_claims(free, margin + bytes),
             Content::Snapshot => free >= margin + bytes,
-            Content::Replies => free >= margin.max(self.reply_reserve.load(Relaxed)) + bytes,
+            Content::Replies if self.is_claimed() => false,
+            // Twice the margin lets the log grow before it must claim their space.
+            Content::Replies => free >= (2 * margin).max(self.reply_reserve.load(Relaxed)) + bytes,
         };
         if is_admitted { Ok(()) } else { Err(io::Error::new(io::ErrorKind::StorageFull, "too little free disk space")) }
     }
 
     /// Records a reading of the free space, which other files may have used up.
     pub fn note_free_bytes(&self, free: Option<u64>) {
-        let is_low = free.is_some_and(|free| !self.claim(free, self.replication.margin() / 2));
+        let is_low = free.is_some_and(|free| !self.fits_or_claims(free, self.replication.margin() / 2));
         self.replication.is_low.store(is_low, Relaxed);
         self.replication.is_probing.store(false, Relaxed);
     }
@@ -72,14 +78,26 @@ impl DiskBudget {
         self.reply_full_errors.load(Relaxed)
     }
 
-    /// Has replication claimed the space of the spilled replies since the last call? They must be deleted then.
-    pub fn take_claim(&self) -> bool {
-        self.is_reply_space_claimed.swap(false, Relaxed)
+    /// Claims the space of the spilled replies, if there are any.
+    pub fn claim(&self) {
+        self.is_reply_space_claimed.fetch_or(self.reply_bytes() > 0, Relaxed);
+    }
+
+    /// Must the spilled replies be deleted?
+    pub fn is_claimed(&self) -> bool {
+        self.is_reply_space_claimed.load(Relaxed)
+    }
+
+    /// Ends the claim once the replies' files are closed.
+    pub fn end_claim_if_met(&self) {
+        self.is_reply_space_claimed.fetch_and(self.reply_bytes() > 0, Relaxed);
     }
 
     pub(super) fn note_full_errors(&self, content: Content, count: u64) {
         if content == Content::Replies {
             self.reply_full_errors.fetch_add(count, Relaxed);
+        } else if count > 0 {
+            self.claim();
         }
     }
 
@@ -91,10 +109,10 @@ impl DiskBudget {
     }
 
     /// Whether `needed` bytes are free, or would be without the spilled replies. Claims their space in that case.
-    fn claim(&self, free: u64, needed: u64) -> bool {
+    fn fits_or_claims(&self, free: u64, needed: u64) -> bool {
         let fits = free.saturating_add(self.reply_bytes()) >= needed;
         if fits && free < needed {
-            self.is_reply_space_claimed.store(true, Relaxed);
+            self.claim();
         }
         fits
     }
@@ -132,14 +150,13 @@ mod tests {
             (Snapshot, 309, 300, 500, false, false),
             (Replies, 210, 0, 500, true, false),
             (Replies, 209, 0, 500, false, false),
-            (Replies, 310, 300, 0, true, false),
-            (Replies, 309, 300, 0, false, false),
+            (Replies, 610, 300, 0, true, false),
+            (Replies, 609, 300, 0, false, false),
         ];
         for row @ (content, free, log_bytes, reply_bytes, is_admitted, is_claimed) in table {
             let budget = budget(log_bytes, reply_bytes);
-            let outcome = (budget.admit(content, Some(free), 10).is_ok(), budget.take_claim());
+            let outcome = (budget.admit(content, Some(free), 10).is_ok(), budget.is_claimed());
             assert_eq!(outcome, (is_admitted, is_claimed), "{row:?}");
-            assert!(budget.admit(content, None, 10).is_ok() && !budget.take_claim());
         }
     }
 
@@ -150,8 +167,20 @@ mod tests {
         {
             let budget = budget(300, reply_bytes);
             budget.note_free_bytes(Some(free));
-            assert_eq!((budget.replication.is_low.load(Relaxed), budget.take_claim()), (is_low, is_claimed), "{row:?}");
+            assert_eq!((budget.replication.is_low.load(Relaxed), budget.is_claimed()), (is_low, is_claimed), "{row:?}");
         }
+    }
+
+    #[test]
+    fn a_claim_stops_replies_until_they_are_deleted() {
+        let budget = budget(0, 500);
+        budget.claim();
+        budget.end_claim_if_met();
+        assert_eq!([Log, Replies].map(|content| budget.admit(content, None, 1).is_ok()), [true, false]);
+        budget.reply_bytes.store(0, Relaxed);
+        budget.end_claim_if_met();
+        budget.claim();
+        assert!(budget.admit(Replies, None, 1).is_ok());
     }
 
     #[test]

@@ -184,8 +184,7 @@ macro_rules! directives {
         /// The directives of the `settings` blocks, and the eviction policy. A server keeps them in `Server::settings`.
         #[derive(Clone, Debug, PartialEq)]
         pub struct Settings {
-            /// Which keys are evicted when memory is full.
-            pub maxmemory_policy: MaxmemoryPolicy,
+            pub(super) maxmemory_policy: MaxmemoryPolicy,
             $($($(
                 #[doc = $x_doc]
                 pub $x_field: $x_type,

@@ -9,7 +9,7 @@ use super::choice::{self, choices, not_one_of};
 use super::directive::Directive;
 use super::setting::{Origin, Setting, Shape, Text, only_word};
 use super::special::Addresses;
-use super::table::Config;
+use super::table::{Config, Settings};
 
 const POLICY: &str = "maxmemory-policy";
 const POLICY_SHAPE: Shape = choice::MaxmemoryPolicy::SHAPE;
@@ -56,12 +56,23 @@ macro_rules! carried {
 }
 pub(super) use carried;
 
-/// The value of `maxmemory-policy`. The carried policy counts only while the released field agrees with it, because a
-/// program may have assigned that field since.
+impl Settings {
+    /// Which keys are evicted when memory is full.
+    #[inline]
+    pub fn maxmemory_policy(&self, config: &Config) -> choice::MaxmemoryPolicy {
+        unless_reassigned(self.maxmemory_policy, config)
+    }
+}
+
+/// Parses the value of `maxmemory-policy`.
 pub(super) fn maxmemory_policy(config: &Config) -> choice::MaxmemoryPolicy {
-    let assigned = config.maxmemory_policy.into();
-    let carried = load(config, POLICY, assigned, &POLICY_SHAPE);
-    if config.maxmemory_policy == MaxmemoryPolicy::from(carried) { carried } else { assigned }
+    unless_reassigned(load(config, POLICY, config.maxmemory_policy.into(), &POLICY_SHAPE), config)
+}
+
+/// A program may assign the released field at any time. `policy` counts only while that field agrees with it.
+#[inline]
+fn unless_reassigned(policy: choice::MaxmemoryPolicy, config: &Config) -> choice::MaxmemoryPolicy {
+    if config.maxmemory_policy == MaxmemoryPolicy::from(policy) { policy } else { config.maxmemory_policy.into() }
 }
 
 /// Adapts the table row of `maxmemory-policy`, so that it accepts the later policies too.
@@ -122,7 +133,6 @@ fn value_in<'a>(text: &'a [u8], name: &str) -> Option<&'a [u8]> {
 mod tests {
     use super::*;
     use crate::config::Line;
-    use crate::config::table::Settings;
 
     #[test]
     fn a_later_policy_appears_as_the_closest_released_one_until_that_field_is_assigned() {
@@ -130,9 +140,12 @@ mod tests {
         assert_eq!(Settings::of(&config), Settings::default());
         Directive::find(POLICY.as_bytes()).unwrap().read(&mut config, &[b"allkeys-adaptive"], Origin::Set).unwrap();
         assert_eq!(config.maxmemory_policy, MaxmemoryPolicy::AllkeysLfu);
-        assert_eq!(Settings::of(&config).maxmemory_policy, choice::MaxmemoryPolicy::AllkeysAdaptive);
+        let settings = Settings::of(&config);
+        assert_eq!(settings.maxmemory_policy(&config), choice::MaxmemoryPolicy::AllkeysAdaptive);
         config.maxmemory_policy = MaxmemoryPolicy::VolatileTtl;
-        assert_eq!(Settings::of(&config).maxmemory_policy, choice::MaxmemoryPolicy::VolatileTtl);
+        for settings in [settings, Settings::of(&config)] {
+            assert_eq!(settings.maxmemory_policy(&config), choice::MaxmemoryPolicy::VolatileTtl);
+        }
     }
 
     #[test]

@@ -1,11 +1,10 @@
 //! The table that declares every directive. A new row goes into the `settings` block of its section. It adds the
 //! field of `Settings`, the name in files, support in CONFIG GET, SET and REWRITE, and the entry in the sample files.
 //!
-//! Defaults are those of Redis 8. Directives of Valkey
-//! and of older servers are listed too, so that their files load. A directive that Russet never reads is `UNUSED`, and
-//! one that enables a feature that Russet lacks is `ABSENT`; a test checks both flags against the source code.
-//! Immutable directives with either flag are hidden from CONFIG GET patterns, because they would break tools that pass
-//! the result of CONFIG GET back to CONFIG SET.
+//! Defaults are those of Redis 8. Directives of Valkey and of older servers are listed too, so that their files load. A
+//! directive that Russet never reads is `UNUSED`, and one that enables a feature that Russet lacks is `ABSENT`; a test
+//! checks both flags against the source code. Immutable directives with either flag are hidden from CONFIG GET patterns,
+//! because they would break tools that pass the result of CONFIG GET back to CONFIG SET.
 
 use crate::base::notify::Notify;
 use crate::base::pinned::PinnedDatabases;

@@ -5,8 +5,8 @@
 //! and costs almost nothing. The allocator publishes the balance of every other thread each time that thread has
 //! allocated or freed 64 KiB (`track_other_threads`).
 //!
-//! jemalloc is built with size classes 8 bytes apart (build.rs), so a class need not be 16-byte aligned: every alignment
-//! above 8 is asked for explicitly.
+//! jemalloc is built with size classes 8 bytes apart (`russet-native`), so a class need not be 16-byte aligned: every
+//! alignment above 8 is asked for explicitly.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -15,7 +15,7 @@ use std::ptr::NonNull;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-/// The jemalloc functions in use, with the symbol prefix that build.rs configures.
+/// The jemalloc functions in use, with the symbol prefix that `russet-native` configures.
 #[allow(non_snake_case)]
 pub(super) mod ffi {
     #[cfg(not(any(miri, fuzzing)))]

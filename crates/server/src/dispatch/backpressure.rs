@@ -57,13 +57,13 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
 /// process's memory limit, further replies would get the client disconnected, and its writes would be lost. Delaying
 /// the writes is cheaper, unless the waiting requests themselves take too much memory.
 fn may_hold_writes(server: &Server, client: &Client) -> bool {
-    client.usage.input < server.working_allowance() / 8 && lacks_room_for_replies(server)
+    client.usage.input < server.working_allowance() / 8 && lacks_headroom_for_replies(server)
 }
 
 /// Whether the process can allocate less than an eighth of `working-memory` before its memory limit, and spilling
 /// replies to disk would not free most of their memory.
-pub(super) fn lacks_room_for_replies(server: &Server) -> bool {
-    server.memory.pressure.lacks_room_for(server.working_allowance() / 8) && !can_spill(server)
+pub(super) fn lacks_headroom_for_replies(server: &Server) -> bool {
+    server.memory.pressure.lacks_headroom_for(server.working_allowance() / 8) && !can_spill(server)
 }
 
 /// Would spilling free most of the replies' memory? It cannot free the deleted values that replies share.

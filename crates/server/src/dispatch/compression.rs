@@ -117,7 +117,7 @@ fn free_bytes(server: &Server) -> usize {
     let state = &server.keyspace.compression;
     let has_reserve = state.is_enabled() && can_evict(&server.keyspace, super::memory::eviction_policy(server));
     let reserve = if has_reserve { server.memory.data_limit / HOT_RESERVE_DIVISOR } else { 0 };
-    let allocatable = server.memory.pressure.room_beside(0);
+    let allocatable = server.memory.pressure.headroom_beside(0);
     let in_process = (allocatable - allocatable / RESERVE_DIVISOR).saturating_sub(alloc::used_memory());
     below_limit.max(reserve.saturating_sub(state.hot_bytes())).min(in_process)
 }

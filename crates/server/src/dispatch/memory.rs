@@ -57,7 +57,8 @@ pub enum Room {
 
 /// The eviction policy in force; None for `noeviction`.
 pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
-    EvictionPolicy::of(server.settings().maxmemory_policy, server.config.maxmemory_samples.max(1) as usize)
+    let config = &server.config;
+    EvictionPolicy::of(server.settings().maxmemory_policy(config), config.maxmemory_samples.max(1) as usize)
 }
 
 /// Evicts keys until the data are within their limit, or the slice ends. The commands of a turn share one slice for
@@ -141,7 +142,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         return Room::Coming;
     }
     // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
-    let is_urgent = request_bytes > limit / 4 && server.memory.pressure.lacks_room_for(request_bytes);
+    let is_urgent = request_bytes > limit / 4 && server.memory.pressure.lacks_headroom_for(request_bytes);
     let slice_us = if is_urgent { u64::MAX } else { slice_us(server.config.maxmemory_eviction_tenacity) };
     let start = server.host.mono_us();
     let before = server.eviction;
@@ -181,7 +182,10 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
             break match used.data > limit {
                 // One exception, as in Redis: writes are refused if further unread replies would get their client
                 // disconnected at the process's memory limit.
-                false if server.memory.has_unbounded_replies && super::backpressure::lacks_room_for_replies(server) => {
+                false
+                    if server.memory.has_unbounded_replies
+                        && super::backpressure::lacks_headroom_for_replies(server) =>
+                {
                     Room::None
                 }
                 false => Room::Enough,

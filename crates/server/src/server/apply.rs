@@ -39,7 +39,7 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
 pub fn apply_config(server: &mut Server) {
     let (config, settings) = (&server.config, Settings::of(&server.config));
     log::hide_user_data(config.hide_user_data_from_log);
-    server.keyspace.set_maxmemory_policy(settings.maxmemory_policy, config.lfu_decay_time as u32);
+    server.keyspace.set_maxmemory_policy(settings.maxmemory_policy(config), config.lfu_decay_time as u32);
     let policy = &mut server.keyspace.policy;
     policy.lfu_log_factor = config.lfu_log_factor as u32;
     policy.lazyfree_lazy_expire = config.lazyfree_lazy_expire;

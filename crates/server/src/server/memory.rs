@@ -58,6 +58,8 @@ pub struct Memory {
     pub(crate) spill: Arc<Spill>,
     /// `Disk::full_errors`, as cron last read it.
     pub(crate) disk_full_errors: u64,
+    /// Until when a failed save is retried, because spilled replies may have caused its failure.
+    pub(crate) retries_save_until: MonoTime,
     /// When `Pressure::socket_bytes` is measured again.
     pub(crate) socket_read_due: MonoTime,
     /// The `total_net_output_bytes` above which socket buffers are measured without waiting for cron.
@@ -237,7 +239,7 @@ impl Server {
         let usage = self.memory_usage();
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
         let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
-        let process_bytes = self.memory.pressure.room_beside(usage.data + backlog_bytes + cache_stats_bytes);
+        let process_bytes = self.memory.pressure.headroom_beside(usage.data + backlog_bytes + cache_stats_bytes);
         let cache_stats_bytes = cache_stats_bytes.min(process_bytes.saturating_sub(BUDGET_MIN));
         let (firm, unused) = match self.memory.data_limit {
             0 => (UNLIMITED, 0),
@@ -279,7 +281,7 @@ impl Server {
             return 0;
         }
         // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
-        let spare = self.memory.pressure.room_beside(usage.data + usage.working);
+        let spare = self.memory.pressure.headroom_beside(usage.data + usage.working);
         // Unbounded buffers must leave free memory for the next large request or reply.
         let exempt = if is_unbounded { spare.saturating_sub(allowance) } else { spare };
         bytes.saturating_sub(allowance.min(exempt / 2))

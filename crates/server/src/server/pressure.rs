@@ -42,12 +42,12 @@ impl Pressure {
 
     /// The bytes that can be allocated beside `bytes` before the process enters the margin.
     #[inline]
-    pub(crate) fn room_beside(&self, bytes: usize) -> usize {
+    pub(crate) fn headroom_beside(&self, bytes: usize) -> usize {
         self.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(bytes))
     }
 
     /// Would allocating `bytes` more take the process into the margin?
-    pub(crate) fn lacks_room_for(&self, bytes: usize) -> bool {
+    pub(crate) fn lacks_headroom_for(&self, bytes: usize) -> bool {
         self.allocatable.is_some_and(|total| total < alloc::used_memory() + bytes)
     }
 
@@ -56,7 +56,7 @@ impl Pressure {
     pub(crate) fn is_fatal(&self, host: &mut dyn Host, limit: usize) -> bool {
         let reserve = (limit / 128).max(1 << 20);
         self.level != Level::Exceeded
-            && self.lacks_room_for(0)
+            && self.lacks_headroom_for(0)
             && host.anonymous_memory() + self.socket_bytes + reserve > limit
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn end(server: &mut Server) {
     }
     let is_logged = server.replication.is_active && server.replication.master.is_none();
     let is_only_logged = is_logged && aof.writer.is_none() && server.slot_moves.exports.is_empty();
-    let lacks_memory = || server.memory.pressure.lacks_room_for(4 * run.bytes.len());
+    let lacks_memory = || server.memory.pressure.lacks_headroom_for(4 * run.bytes.len());
     if is_only_logged && lacks_memory() && run.parts().all(|(listeners, _)| listeners != Listeners::AppendOnlyFile) {
         drain_in_chunks(run.bytes, |chunk| server.replication.log.append(chunk));
     } else if is_logged {

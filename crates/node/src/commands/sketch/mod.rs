@@ -62,7 +62,7 @@ impl MemoryLimit {
     #[inline]
     pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
         let is_repeated = cx.is_repeated();
-        let evicts = cx.settings().maxmemory_policy != MaxmemoryPolicy::NoEviction;
+        let evicts = cx.settings().maxmemory_policy(cx.config) != MaxmemoryPolicy::NoEviction;
         let keyspace = cx.db.keyspace();
         MemoryLimit {
             system_memory: if is_repeated { keyspace.system_memory } else { keyspace.process_limit },

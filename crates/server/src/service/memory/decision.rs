@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! target       high        critical     limit
-//!   |------------|------------|------------|      each step is half of the margin, which begins at `high`
+//!   |------------|------------|------------|      the margin is `limit - high`; each step is half of it
 //! ```
 //! Above `target` the allocator's unused pages are purged. Above `high`, unsent replies are spilled to a file. If that
 //! is not enough, cursors and paused clients that do not read are closed, and then the data are capped: evicted if the
@@ -50,7 +50,7 @@ pub(super) struct Reading {
     pub(super) since_purge_us: u64,
 }
 
-/// The steps of one probe, cheapest first. A purge or a spill changes the reading, so decide again after each.
+/// The steps of one probe, cheapest first. A purge or a spill changes the reading, so the probe then decides again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Decision {
     /// Purge the allocator's unused pages, if they take at least this many bytes.

@@ -8,7 +8,11 @@ use russet_core::internal::{SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spi
 use crate::base::log;
 use crate::prelude::*;
 use crate::server::{ClientFlags, Clients, Server};
+use crate::service::snapshot;
 use crate::storage::alloc;
+
+/// How long a failed save is retried after replies were deleted from a full disk. Writes are refused until one succeeds.
+const SAVE_RETRY_US: u64 = 60_000_000;
 
 /// Makes growing outputs spill once they take the process into the margin below its limit.
 pub(super) fn configure(server: &Server) {
@@ -22,7 +26,7 @@ pub(super) fn configure(server: &Server) {
         bytes_max: server.memory.process_limit as u64,
         budget,
     };
-    server.memory.spill.configure(server.memory.pressure.room_beside(0), Some(settings));
+    server.memory.spill.configure(server.memory.pressure.headroom_beside(0), Some(settings));
 }
 
 /// Spills the largest outputs until `excess` bytes of memory are freed. Returns whether any were freed.
@@ -44,13 +48,20 @@ pub(super) fn spill_largest(clients: &mut Clients, excess: usize) -> bool {
 /// Closes the clients with spilled replies if a file cannot be read, or if persistence or the replication log needs the
 /// disk space. Deletes the files that are no longer used.
 pub(super) fn cron(server: &mut Server) {
-    let full_errors = server.host.disk().full_errors();
+    let (full_errors, now) = (server.host.disk().full_errors(), server.now.mono);
     let was_full = std::mem::replace(&mut server.memory.disk_full_errors, full_errors) < full_errors;
-    let is_claimed = server.replication.disk_budget().take_claim();
+    let budget = server.replication.disk_budget();
+    if was_full && budget.reply_bytes() > 0 {
+        budget.claim();
+        server.memory.retries_save_until = now.plus_us(SAVE_RETRY_US);
+    }
     if was_full || server.memory.spill.is_unreadable() {
         close_spilled(server, "the disk is full or failing");
-    } else if is_claimed {
+    } else if budget.is_claimed() {
         close_spilled(server, "replication needs the disk space");
+    }
+    if now < server.memory.retries_save_until {
+        snapshot::retry_failed(server);
     }
     server.memory.spill.release_unused().into_iter().for_each(|file| server.keyspace.garbage.push_other(file, 0));
 }

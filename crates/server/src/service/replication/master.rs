@@ -321,7 +321,10 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
     if result.is_ok() && cx.replication.log.memory_bytes() > memory_max + BEHIND_MAX {
         cx.host.wait_for_jobs_at_most(DISK_WAIT_US);
     }
-    if let Err(error) = result {
+    // While spilled replies are being deleted to free the disk, the next turn simply tries again.
+    if let Err(error) = result
+        && !cx.replication.disk_budget().is_claimed()
+    {
         log::warning(&format!(
             "Cannot buffer the replication stream on disk for lagging replicas; keeping it in memory: {}",
             reason(&error)

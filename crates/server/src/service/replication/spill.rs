@@ -24,12 +24,12 @@ const SUSPENSION_US: u64 = 60_000_000;
 /// while spilling is suspended because its files were deleted.
 pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool {
     let (disk, now) = (cx.host.disk(), cx.now.mono);
-    // Replies never cost replication its files: their failed writes do not count, and after any other failed write
-    // they are deleted first.
+    // Failed writes of replies do not count. Nor do others while there are replies to delete, which may be enough.
     let shared = cx.replication.disk_budget().clone();
     let full_errors = disk.full_errors().saturating_sub(shared.reply_full_errors());
-    let was_full = std::mem::replace(&mut cx.replication.disk_full_errors, full_errors) != full_errors
-        && shared.reply_bytes() == 0;
+    let has_replies = shared.reply_bytes() > 0 || shared.is_claimed();
+    let was_full = std::mem::replace(&mut cx.replication.disk_full_errors, full_errors) != full_errors && !has_replies;
+    shared.end_claim_if_met();
     let Some(queue) = cx.replication.disk_queue.clone() else { return false };
     let budget = queue.budget.clone();
     budget.reserve.store(reserved_bytes, Relaxed);
