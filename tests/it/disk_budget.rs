@@ -17,6 +17,8 @@ fn master_with_spilled_log() -> (TestNode, ClientId) {
     node.node.receive(index, b"PSYNC ? -1\r\n");
     pass_time(&mut node);
     write_mb(&mut node, 40);
+    // Near the limit, the log spills all but its minimum. Do that now, while the disk has space.
+    approach_the_limit(&mut node);
     assert!(log_bytes(&node) > 8 << 20);
     (node, replica)
 }
@@ -40,13 +42,17 @@ fn spill_a_reply(node: &mut TestNode) -> ClientId {
     let (id, index) = node.stop_reading("non-reader");
     node.node.receive(index, format!("MGET{}\r\n", " v".repeat(4000)).as_bytes());
     node.turn();
+    approach_the_limit(node);
+    id
+}
+
+fn approach_the_limit(node: &mut TestNode) {
     node.host.resident_overhead.set(Some(0));
     node.ask("CONFIG SET process-memory-limit 1gb");
     node.host.resident_overhead.set(Some(961 * MB - alloc::used_memory()));
     node.advance_ms(101);
     node.ask("CONFIG SET process-memory-limit 0");
     node.host.resident_overhead.set(None);
-    id
 }
 
 fn pass_time(node: &mut TestNode) {
@@ -69,12 +75,12 @@ fn are_open<const N: usize>(node: &TestNode, ids: [ClientId; N]) -> [bool; N] {
 fn the_log_claims_the_space_of_replies_only_when_it_needs_it() {
     let (mut node, replica) = master_with_spilled_log();
     let client = spill_a_reply(&mut node);
-    write_mb(&mut node, 2);
+    write_mb(&mut node, 30);
     assert!(reply_bytes(&node) > 3 << 20);
     assert_eq!(are_open(&node, [replica, client]), [true, true]);
     let before = log_bytes(&node);
-    node.host.disk.report_free_bytes(before);
-    write_mb(&mut node, 2);
+    node.host.disk.report_free_bytes(before + (1 << 20));
+    write_mb(&mut node, 30);
     assert!(log_bytes(&node) > before);
     assert_eq!((are_open(&node, [replica, client]), reply_bytes(&node)), ([true, false], 0));
 }
@@ -110,7 +116,7 @@ fn the_log_waits_for_the_space_of_replies_when_its_write_fails() {
     let (mut node, replica) = master_with_spilled_log();
     let client = spill_a_reply(&mut node);
     node.host.disk.set_full(true);
-    send_mb(&mut node, 4);
+    send_mb(&mut node, 30);
     assert!(node.node.server.replication.disk_budget().is_claimed());
     node.host.disk.set_full(false);
     let before = log_bytes(&node);
@@ -122,10 +128,15 @@ fn the_log_waits_for_the_space_of_replies_when_its_write_fails() {
 #[test]
 fn a_reply_that_finds_the_disk_full_does_not_cost_the_log() {
     let (mut node, replica) = master_with_spilled_log();
+    // Without its disk job, the log attempts no write of its own.
+    node.host.held_job.set(Some("replica-disk"));
     node.host.disk.set_full(true);
     spill_a_reply(&mut node);
     pass_time(&mut node);
     assert!(node.node.server.replication.disk_budget().reply_full_errors() > 0);
+    node.host.disk.set_full(false);
+    node.host.held_job.set(None);
+    pass_time(&mut node);
     assert!(log_bytes(&node) > 8 << 20);
     assert_eq!(are_open(&node, [replica]), [true]);
 }
