@@ -2,14 +2,14 @@
 //! last the snapshot spool and the replies. Deliberately absent: deleting the files (`service::replication::spill`,
 //! `service::memory`).
 //!
-//! Whoever lacks space that spilled replies occupy *claims* it. Until the replies are deleted, no more are spilled, and
-//! replication keeps its files in spite of failed writes.
+//! The replication log, or a write that finds the disk full, *claims* the space of the spilled replies. Until the replies
+//! are deleted, no more are spilled, and replication keeps its files in spite of failed writes.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// What a spill file holds.
+/// The kind of data in a spill file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     /// The replication log, which spares a replica a full sync. It may claim the space of `Replies`.

@@ -24,7 +24,7 @@ pub const SCANDUMP_BYTES_MAX: usize = EXTENT_BYTES;
 /// A value of one of the five probabilistic types. It is stored as `Shared<Self>`: a snapshot takes a reference, and
 /// the next write clones the value, whose large arrays stay shared.
 pub trait Sketch: Clone + Send + Sync + 'static {
-    /// One of the five. Any other type implements `ModuleValue` itself.
+    /// The type of one of the five sketches. Any other type implements `ModuleValue` itself.
     const TYPE: Type;
     /// The current encoding version. Older ones are loaded too.
     const VERSION: u64;

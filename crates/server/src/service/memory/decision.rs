@@ -98,11 +98,11 @@ pub(super) struct Relief {
 pub(super) enum Peak {
     /// The process has just risen above `high`.
     First,
-    /// It has grown since the last relief.
+    /// The resident memory has grown since the last relief.
     Higher,
 }
 
-/// What the allocated memory consists of, after clients were closed.
+/// The parts of the allocated memory, measured after clients were closed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Holdings {
     /// The bytes that eviction compares with the cap.
