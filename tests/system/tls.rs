@@ -1,5 +1,7 @@
 //! Encrypted connections: real handshakes with the program, by clients of rustls.
 
+mod legacy;
+
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use std::time::Duration;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion, version};
 
 use crate::server::Server;
@@ -23,6 +26,7 @@ use crate::wait::wait_until;
 /// A certificate authority, and the directory of its certificates.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
+    name: DistinguishedName,
     certificate: CertificateDer<'static>,
     dir: PathBuf,
 }
@@ -39,7 +43,8 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.self_signed(&key).expect("a certificate");
         std::fs::write(dir.join("ca.crt"), certificate.pem()).expect("a file");
-        Authority { certificate: certificate.der().clone(), issuer: Issuer::new(params, key), dir }
+        let name = params.distinguished_name.clone();
+        Authority { certificate: certificate.der().clone(), name, issuer: Issuer::new(params, key), dir }
     }
 
     /// Writes a certificate for this name, and its key, as `{file}.crt` and `{file}.key`.
@@ -123,9 +128,11 @@ impl<'a> Client<'a> {
             None => builder.with_no_client_auth(),
             Some(file) => {
                 let path = |end: &str| self.authority.path(&format!("{file}.{end}"));
-                let certificate = CertificateDer::from_pem_file(Path::new(&path("crt"))).expect("a certificate");
+                let chain = CertificateDer::pem_file_iter(path("crt")).expect("a file").flatten().collect();
                 let key = PrivateKeyDer::from_pem_file(Path::new(&path("key"))).expect("a key");
-                builder.with_client_auth_cert(vec![certificate], key).expect("an identity")
+                // Unlike `with_client_auth_cert`, this presents any certificate with any key.
+                let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a supported key");
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))))
             }
         };
         let name = ServerName::try_from("localhost").expect("a name");

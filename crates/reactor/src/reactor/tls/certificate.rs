@@ -1,11 +1,13 @@
 //! Reads the fields of an X.509 certificate that rustls does not expose: names, serial number, validity, and whether it
 //! is a CA. The `x509-cert` and `der` crates decode them. A malformed field never grants any permission.
 
-use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UintRef, UtcTime};
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, Ia5String, OctetStringRef, UintRef, UtcTime};
 use der::oid::db::rfc4519::COMMON_NAME;
-use der::oid::db::rfc5280::ID_CE_BASIC_CONSTRAINTS;
+use der::oid::db::rfc5280::{ID_CE_BASIC_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME};
+use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1, SECP_384_R_1};
 use der::oid::{AssociatedOid, ObjectIdentifier};
-use der::{Decode, Sequence, Tag, Tagged};
+use der::{Decode, Encode, Sequence, Tag, Tagged};
+use rustls::pki_types::CertificateDer;
 use x509_cert::Version;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{KeyUsage, SubjectAltName};
@@ -13,6 +15,72 @@ use x509_cert::name::Name;
 
 /// The ASN.1 string types whose encoded bytes are the text itself.
 const STRINGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
+
+/// The names of the curves and keys that `ring` lacks, by their object identifiers.
+const UNSUPPORTED_CURVES: [(&str, &str); 8] = [
+    ("1.2.840.10045.3.1.1", "P-192 (prime192v1)"),
+    ("1.3.132.0.33", "P-224 (secp224r1)"),
+    ("1.3.132.0.35", "P-521 (secp521r1)"),
+    ("1.3.132.0.10", "secp256k1"),
+    ("1.3.36.3.3.2.8.1.1.7", "brainpoolP256r1"),
+    ("1.3.36.3.3.2.8.1.1.11", "brainpoolP384r1"),
+    ("1.3.36.3.3.2.8.1.1.13", "brainpoolP512r1"),
+    ("1.3.101.113", "Ed448"),
+];
+
+/// A certificate of version 3 that is no CA, in place of one that `webpki` would refuse as a client's (see `legacy`).
+#[derive(Debug)]
+pub(super) struct StandIn {
+    pub(super) certificate: CertificateDer<'static>,
+    pub(super) signed_part: Vec<u8>,
+    pub(super) original_signed_part: Vec<u8>,
+    /// Whether the key usage, if any, allows signing a handshake.
+    pub(super) may_sign: bool,
+}
+
+/// The stand-in for a certificate of version 1, or with `CA:TRUE`. None for any other certificate.
+pub(super) fn stand_in(certificate: &[u8]) -> Option<StandIn> {
+    // Name constraints apply to a common name that looks like a hostname, as in OpenSSL. `webpki` checks only
+    // alternative names.
+    let is_hostname_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._".contains(byte);
+    let hostname = common_name(certificate).filter(|name| name.contains(&b'.') && name.iter().all(is_hostname_byte));
+    let mut names = alternative_names(certificate)?;
+    let hostname = hostname.filter(|_| !has_dns_names(certificate)).and_then(|name| Ia5String::new(&name).ok());
+    let adds_name = hostname.is_some();
+    names.extend(hostname.map(GeneralName::DnsName));
+    let names = SubjectAltName(names).to_der().ok()?;
+    let mut parts = Certificate::from_der(certificate).ok()?;
+    let fields = &mut parts.signed;
+    let is_ca = fields.extension::<BasicConstraints<'_>>().ok()?.is_some_and(|found| found.ca == Some(true));
+    if !matches!((fields.version, &fields.extensions, is_ca), (None, None, _) | (Some(Version::V3), _, true)) {
+        return None;
+    }
+    let may_sign =
+        fields.extension::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|usage| usage.digital_signature()));
+    let original_signed_part = fields.to_der().ok()?;
+    let mut extensions = fields.extensions.take().unwrap_or_default();
+    let is_named = |extension: &Extension<'_>, id: ObjectIdentifier| extension.id.value() == id.as_bytes();
+    extensions
+        .retain(|old| !(is_named(old, ID_CE_BASIC_CONSTRAINTS) || adds_name && is_named(old, ID_CE_SUBJECT_ALT_NAME)));
+    let names_id = ID_CE_SUBJECT_ALT_NAME;
+    if adds_name {
+        extensions.push(Extension { id: (&names_id).into(), critical: None, value: OctetStringRef::new(&names).ok()? });
+    }
+    (fields.version, fields.extensions) = (Some(Version::V3), Some(extensions).filter(|all| !all.is_empty()));
+    let signed_part = fields.to_der().ok()?;
+    Some(StandIn { certificate: parts.to_der().ok()?.into(), signed_part, original_signed_part, may_sign })
+}
+
+/// If the certificate's key is on an unsupported curve, a message that names the curve and the remedy.
+pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
+    let key: PublicKey<'_> = parse(certificate)?.public_key.decode_as().ok()?;
+    let is_ec = key.algorithm.id == ID_EC_PUBLIC_KEY;
+    let id = if is_ec { key.algorithm.parameters?.decode_as().ok()? } else { key.algorithm.id };
+    let number = id.to_string();
+    let name = UNSUPPORTED_CURVES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
+    let name = name.or((is_ec && id != SECP_256_R_1 && id != SECP_384_R_1).then_some(&number))?;
+    Some(format!("the curve {name} is not supported; use P-256, P-384, Ed25519 or RSA"))
+}
 
 /// The first common name of the subject.
 pub(crate) fn common_name(certificate: &[u8]) -> Option<Vec<u8>> {
@@ -129,6 +197,18 @@ struct TbsCertificate<'a> {
     subject_id: Option<BitStringRef<'a>>,
     #[asn1(context_specific = "3", optional = "true")]
     extensions: Option<Vec<Extension<'a>>>,
+}
+
+#[derive(Sequence)]
+struct PublicKey<'a> {
+    algorithm: Algorithm<'a>,
+    bits: AnyRef<'a>,
+}
+
+#[derive(Sequence)]
+struct Algorithm<'a> {
+    id: ObjectIdentifier,
+    parameters: Option<AnyRef<'a>>,
 }
 
 #[derive(Sequence)]

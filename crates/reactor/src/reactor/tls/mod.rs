@@ -5,7 +5,8 @@
 //! is renewed. Existing connections keep the configuration that they started with.
 
 pub(super) mod certificate;
-pub(super) mod private_key;
+pub(super) mod legacy;
+mod private_key;
 pub(super) mod stream;
 pub(super) mod trust;
 
@@ -33,7 +34,7 @@ use crate::base::text::without_mark;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::server::certificates::{Certificate, Certificates};
 
-use trust::{ClientVerifier, Trusted, verify_peer_name};
+use trust::{ClientVerifier, Trusted, node_remedy, verify_peer_name, with_remedy};
 
 /// The maximum number of cached TLS sessions if `tls-session-cache-size` sets no limit.
 const SESSIONS_MAX: usize = 1 << 20;
@@ -276,10 +277,12 @@ impl ServerCertVerifier for PeerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let shown = ParsedCertificate::try_from(end_entity)?;
+        let explain = |error| with_remedy(error, node_remedy(end_entity, intermediates), now);
+        let shown = ParsedCertificate::try_from(end_entity).map_err(explain)?;
         if !self.trusted.is_root(end_entity, now) {
             let signers = self.trusted.signers(end_entity, now);
-            verify_server_cert_signed_by_trust_anchor(&shown, &signers, intermediates, now, self.algorithms.all)?;
+            verify_server_cert_signed_by_trust_anchor(&shown, &signers, intermediates, now, self.algorithms.all)
+                .map_err(explain)?;
         }
         verify_peer_name(end_entity, &self.names).map(|()| ServerCertVerified::assertion())
     }
@@ -459,6 +462,9 @@ fn read_identity(
 ) -> Result<CertifiedKey, String> {
     let path = certificate_file.display();
     let chain = certificates(&path).map_err(|why| format!("Failed to load certificate: {path}: {why}"))?;
+    if let Some(why) = chain.first().and_then(|first| certificate::unsupported_curve(first)) {
+        return Err(format!("Failed to load certificate: {path}: {why}"));
+    }
     let path = key_file.display();
     let failed = |why: &str| format!("Failed to load private key: {path}: {why}");
     let content = content_of(&path).map_err(|why| failed(&why))?;

@@ -158,7 +158,14 @@ impl TlsStream {
         // Send the session's responses or, after an error, the alert that reports the reason to the peer. A failure
         // here is ignored: it recurs at the next write, and must not discard the requests that have arrived.
         let _ = self.flush();
-        result.map(|_| counts).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        result.map(|_| counts).map_err(|error| match error {
+            // A client withholds a certificate whose key none of the offered signature schemes fits.
+            Error::NoCertificatesPresented => io::Error::new(
+                ErrorKind::InvalidData,
+                format!("{error}, or only one with an unsupported curve such as P-521 (secp521r1), secp256k1 or Ed448"),
+            ),
+            _ => io::Error::new(ErrorKind::InvalidData, error),
+        })
     }
 
     /// Encrypts bytes and sends as many as the socket accepts. Returns the number of bytes that the session has

@@ -8,6 +8,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::client::verify_server_name;
@@ -21,11 +22,14 @@ use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
 
-use super::certificate;
-use super::{FILE_BYTES_MAX, certificates};
+use super::certificate::{self, StandIn};
+use super::{FILE_BYTES_MAX, certificates, legacy};
 
 /// The most bytes read from all files of `tls-ca-cert-dir` together.
 const DIRECTORY_BYTES_MAX: u64 = 8 << 20;
+
+/// The minimum interval between two warnings about peers' certificates, in seconds.
+const WARNING_INTERVAL_SECONDS: u64 = 60;
 
 /// The certificates that the configuration trusts.
 #[derive(Debug, Default)]
@@ -93,6 +97,9 @@ impl Trusted {
         let mut store = RootCertStore::empty();
         store.add(certificate.clone())?;
         let Some(anchor) = store.roots.pop() else { return Ok(()) };
+        if let Some(why) = certificate::unsupported_curve(&certificate) {
+            log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
+        }
         if certificate::is_authority(&certificate) {
             self.authorities.push(Authority { certificate, anchor });
         } else if certificate::is_self_issued(&certificate) {
@@ -146,6 +153,29 @@ pub(crate) fn verify_peer_name(shown: &CertificateDer<'_>, expected: &[ServerNam
     result
 }
 
+/// Replaces the error for a peer's chain with the remedy, if the chain has a form that is not supported.
+pub(super) fn with_remedy(error: rustls::Error, remedy: Option<String>, now: UnixTime) -> rustls::Error {
+    static WARNED_AT: AtomicU64 = AtomicU64::new(0);
+    let Some(remedy) = remedy else { return error };
+    if now.as_secs().abs_diff(WARNED_AT.load(Ordering::Relaxed)) >= WARNING_INTERVAL_SECONDS {
+        WARNED_AT.store(now.as_secs(), Ordering::Relaxed);
+        log::warning(&format!("Refusing the TLS certificate of a peer: {remedy}"));
+    }
+    rustls::Error::General(remedy)
+}
+
+/// The remedy for a chain with a key on an unsupported curve.
+fn curve_remedy(leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Option<String> {
+    [leaf].into_iter().chain(intermediates).find_map(|shown| certificate::unsupported_curve(shown))
+}
+
+/// The remedy for a server's or a cluster node's chain that has a form that is not supported.
+pub(super) fn node_remedy(leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Option<String> {
+    const LEGACY: &str = "servers and cluster nodes need a certificate of X.509 version 3 without CA:TRUE; reissue it \
+                          with the extension basicConstraints=CA:FALSE";
+    curve_remedy(leaf, intermediates).or_else(|| certificate::stand_in(leaf).map(|_| LEGACY.to_owned()))
+}
+
 /// Checks the certificates of clients.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
@@ -156,6 +186,8 @@ pub(crate) struct ClientVerifier {
     names: Vec<DistinguishedName>,
     /// The names from `tls-expected-peer-name` for the cluster bus. Empty for the client port.
     expected_names: Vec<ServerName<'static>>,
+    /// The bus refuses the certificates that `legacy` accepts.
+    is_bus: bool,
 }
 
 impl ClientVerifier {
@@ -163,7 +195,7 @@ impl ClientVerifier {
         let anchors = trusted.authorities.iter().map(|authority| &authority.anchor);
         let roots = anchors.chain(trusted.alone.iter().map(|(_, anchor)| anchor)).cloned().collect();
         let names = RootCertStore { roots }.subjects();
-        ClientVerifier { trusted, provider, is_mandatory, names, expected_names: Vec::new() }
+        ClientVerifier { trusted, provider, is_mandatory, names, expected_names: Vec::new(), is_bus: false }
     }
 
     pub fn for_bus(
@@ -171,7 +203,39 @@ impl ClientVerifier {
         provider: Arc<CryptoProvider>,
         expected_names: Vec<ServerName<'static>>,
     ) -> ClientVerifier {
-        ClientVerifier { expected_names, ..ClientVerifier::new(trusted, provider, true) }
+        ClientVerifier { expected_names, is_bus: true, ..ClientVerifier::new(trusted, provider, true) }
+    }
+
+    fn stand_in(&self, shown: &CertificateDer<'_>) -> Option<StandIn> {
+        if self.is_bus { None } else { certificate::stand_in(shown) }
+    }
+
+    /// The certificate from which rustls reads the key of `shown`.
+    fn readable<'a>(&self, shown: &CertificateDer<'a>) -> CertificateDer<'a> {
+        self.stand_in(shown).map_or_else(|| shown.clone(), |stand_in| stand_in.certificate)
+    }
+
+    fn verify(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let stand_in = self.stand_in(end_entity);
+        verify_peer_name(stand_in.as_ref().map_or(end_entity, |stand_in| &stand_in.certificate), &self.expected_names)?;
+        if self.trusted.is_root(end_entity, now) {
+            return Ok(());
+        }
+        let signers = Arc::new(self.trusted.signers(end_entity, now));
+        if let Some(stand_in) = &stand_in {
+            let algorithms = &self.provider.signature_verification_algorithms;
+            return Ok(legacy::verify(stand_in, intermediates, &signers.roots, algorithms, now)?);
+        }
+        // Building the verifier fails if no CA certificate is currently valid, which is reported as an unknown issuer.
+        let verifier = WebPkiClientVerifier::builder_with_provider(signers, self.provider.clone())
+            .build()
+            .map_err(|_| CertificateError::UnknownIssuer)?;
+        verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
     }
 }
 
@@ -190,16 +254,13 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        verify_peer_name(end_entity, &self.expected_names)?;
-        if self.trusted.is_root(end_entity, now) {
-            return Ok(ClientCertVerified::assertion());
+        if let Some(remedy) = certificate::unsupported_curve(end_entity) {
+            return Err(with_remedy(CertificateError::BadEncoding.into(), Some(remedy), now));
         }
-        let signers = Arc::new(self.trusted.signers(end_entity, now));
-        // Building the verifier fails if no CA certificate is currently valid, which is reported as an unknown issuer.
-        let verifier = WebPkiClientVerifier::builder_with_provider(signers, self.provider.clone())
-            .build()
-            .map_err(|_| CertificateError::UnknownIssuer)?;
-        verifier.verify_client_cert(end_entity, intermediates, now)
+        self.verify(end_entity, intermediates, now).map(|()| ClientCertVerified::assertion()).map_err(|error| {
+            let remedy = if self.is_bus { node_remedy } else { curve_remedy };
+            with_remedy(error, remedy(end_entity, intermediates), now)
+        })
     }
 
     fn verify_tls12_signature(
@@ -208,7 +269,12 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            &self.readable(certificate),
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -217,7 +283,12 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            &self.readable(certificate),
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
