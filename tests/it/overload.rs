@@ -265,7 +265,8 @@ fn other_users_operators_and_sentinels_do_not_wait_for_a_backlog() {
         deliver(&mut node, &format!("default{number}"), "INCR n");
     }
     deliver(&mut node, "polite", "AUTH app x; EXISTS k");
-    (0..3).for_each(|_| node.turn());
+    // All three users begin level, so each of the two queues may serve the others once.
+    (0..5).for_each(|_| node.turn());
     assert_eq!(replies(&mut node, "polite"), "+OK :0");
     assert_eq!(ask(&mut node, "probe", "PING; CONFIG SET hz 20"), "+PONG +OK");
     assert_eq!(ask(&mut node, "sentinel", "CLIENT SETNAME sentinel-1-cmd; PUBLISH hello 1"), "+OK :0");

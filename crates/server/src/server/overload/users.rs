@@ -1,4 +1,7 @@
-//! Shares the event loop's time between ACL users by start-time fair queueing, and enforces `user-limit`.
+//! Shares the event loop's time between ACL users, and enforces `user-limit`.
+//!
+//! Two start-time fair queues get half of the time each. One gives every user the same time. The other serves users in
+//! proportion to their waiting connections, as Redis does. A user that was idle goes first in both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +12,12 @@ use crate::server::{Client, ClientFlags, ClientId, ClientIndex};
 
 /// A user that was idle may consume its `user-limit` allowance for this many microseconds in one burst.
 const BURST_US: u64 = 1_000_000;
+
+/// The indexes of the two queues.
+const BY_TIME: usize = 0;
+const BY_CONNECTIONS: usize = 1;
+/// The virtual time in which `BY_CONNECTIONS` serves each waiting connection once.
+const ROUND: u64 = 1 << 20;
 
 /// Identifies a user in `Users`. The default value stands for no user, and applies to other servers and to clients that
 /// have not authenticated.
@@ -36,11 +45,14 @@ pub struct Users {
     users: Vec<User>,
     /// The number of users that have connections.
     connected_count: usize,
-    /// The users with waiting clients: by virtual time, or by the time at which their limit lets them continue.
-    runnable: BTreeSet<(u64, UserIndex)>,
+    /// The users with waiting clients: in each queue by virtual time, or by the time at which their limit lets them
+    /// continue.
+    runnable: [BTreeSet<(u64, UserIndex)>; 2],
     throttled: BTreeSet<(MonoTime, UserIndex)>,
-    /// The virtual time of the user that was served last. A user that was idle continues from here.
-    virtual_us: u64,
+    /// For each queue, the virtual time of the user that it served last. A user that was idle continues from here.
+    virtual_times: [u64; 2],
+    /// The execution time that `BY_TIME` has received beyond `BY_CONNECTIONS`, in microseconds.
+    balance_us: i64,
     last_serial: u64,
     /// The user whose clients were most recently found to be timing out.
     timing_out: UserIndex,
@@ -53,8 +65,8 @@ struct User {
     /// their clients already count on the nodes that they have connected to.
     links: BTreeSet<ClientId>,
     lanes: Lanes,
-    /// The user's virtual time in fair queueing: the execution time that it has received, in microseconds.
-    virtual_us: u64,
+    /// The service that the user has received from each queue: microseconds, and fractions of a `ROUND`.
+    virtual_times: [u64; 2],
     limit: UserLimit,
     /// For commands and for bytes: the time, in nanoseconds, at which the user's consumption so far would be complete
     /// at exactly the permitted rate.
@@ -63,10 +75,20 @@ struct User {
 
 impl Default for Users {
     fn default() -> Users {
-        let (by_name, runnable, throttled) = Default::default();
+        let (by_name, connected_count, runnable, throttled, virtual_times, balance_us, last_serial, timing_out) =
+            Default::default();
         let users = vec![User::default()];
-        let timing_out = UserIndex::default();
-        Users { by_name, users, connected_count: 0, runnable, throttled, virtual_us: 0, last_serial: 0, timing_out }
+        Users {
+            by_name,
+            users,
+            connected_count,
+            runnable,
+            throttled,
+            virtual_times,
+            balance_us,
+            last_serial,
+            timing_out,
+        }
     }
 }
 
@@ -181,14 +203,17 @@ impl Users {
         while let Some(&(_, index)) = self.throttled.first().filter(|(until, _)| *until <= now) {
             self.update(index, now, |_| {});
         }
-        let &(virtual_us, index) = self.runnable.first()?;
-        self.virtual_us = virtual_us;
+        let queue = self.serving_queue();
+        let &(virtual_time, index) = self.runnable[queue].first()?;
+        self.virtual_times[queue] = virtual_time;
         self.user(index).lanes.next(now)
     }
 
     pub fn note_served(&mut self, ticket: Ticket, us: u64, now: MonoTime) {
+        let queue = self.serving_queue();
+        self.balance_us += if queue == BY_TIME { us as i64 } else { -(us as i64) };
         self.update(ticket.user, now, |user| {
-            user.virtual_us += us;
+            user.virtual_times[queue] += if queue == BY_TIME { us } else { ROUND / (user.lanes.len() as u64 + 1) };
             user.lanes.note_served(ticket.lane, us);
         });
     }
@@ -213,11 +238,11 @@ impl Users {
 
     #[inline]
     pub fn has_runnable(&self) -> bool {
-        !self.runnable.is_empty()
+        !self.runnable[BY_TIME].is_empty()
     }
 
     pub fn runnable_clients(&self) -> impl Iterator<Item = ClientIndex> {
-        self.runnable.iter().flat_map(|&(_, index)| self.user(index).lanes.clients())
+        self.runnable[BY_TIME].iter().flat_map(|&(_, index)| self.user(index).lanes.clients())
     }
 
     /// When the first throttled user may continue.
@@ -230,7 +255,7 @@ impl Users {
     /// count.
     pub fn waiting_since(&self) -> Option<MonoTime> {
         let since = |user: &User| Some(user.lanes.oldest()?.0.at.max(user.throttled_until()));
-        self.runnable.iter().filter_map(|&(_, index)| since(self.user(index))).min()
+        self.runnable[BY_TIME].iter().filter_map(|&(_, index)| since(self.user(index))).min()
     }
 
     pub(crate) fn check_invariants<'a>(&self, clients: impl Iterator<Item = &'a Client>) {
@@ -244,7 +269,15 @@ impl Users {
         assert_eq!(connections, self.users.iter().map(|user| user.connections).sum::<u64>());
         assert_eq!(tickets, self.users.iter().map(|user| user.lanes.len()).sum::<usize>());
         let waiting = self.users.iter().filter(|user| user.lanes.len() > 0).count();
-        assert_eq!(waiting, self.runnable.len() + self.throttled.len(), "every waiting user is scheduled once");
+        assert_eq!(
+            waiting,
+            self.runnable[BY_TIME].len() + self.throttled.len(),
+            "every waiting user is scheduled once"
+        );
+    }
+
+    fn serving_queue(&self) -> usize {
+        if self.balance_us <= 0 { BY_TIME } else { BY_CONNECTIONS }
     }
 
     fn user(&self, index: UserIndex) -> &User {
@@ -254,15 +287,19 @@ impl Users {
     /// Changes a user, and keeps `runnable` and `throttled` current.
     fn update<R>(&mut self, index: UserIndex, now: MonoTime, change: impl FnOnce(&mut User) -> R) -> R {
         let user = &mut self.users[index.0 as usize];
-        if !self.runnable.remove(&(user.virtual_us, index)) {
-            self.throttled.remove(&(user.throttled_until(), index));
-            user.virtual_us = user.virtual_us.max(self.virtual_us);
+        for queue in [BY_TIME, BY_CONNECTIONS] {
+            if !self.runnable[queue].remove(&(user.virtual_times[queue], index)) {
+                user.virtual_times[queue] = user.virtual_times[queue].max(self.virtual_times[queue]);
+            }
         }
+        self.throttled.remove(&(user.throttled_until(), index));
         let result = change(user);
         if user.lanes.len() > 0 && user.throttled_until() > now {
             self.throttled.insert((user.throttled_until(), index));
         } else if user.lanes.len() > 0 {
-            self.runnable.insert((user.virtual_us, index));
+            for (queue, virtual_time) in self.runnable.iter_mut().zip(user.virtual_times) {
+                queue.insert((virtual_time, index));
+            }
         }
         result
     }
@@ -295,5 +332,42 @@ impl Consumption {
     fn of(client: &Client) -> Consumption {
         let bytes = client.net_input_bytes + client.net_output_bytes + client.out.len() as u64;
         Consumption { commands: client.commands_processed, bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Serves users whose clients send a request again at once. Each user is given as its connections and the
+    /// microseconds of one request. Returns each user's percentage of the time.
+    fn shares(load: &[(u32, u64)]) -> Vec<u64> {
+        let (mut users, mut tickets, now) = (Users::default(), Vec::new(), MonoTime(0));
+        for (number, &(connections, us)) in load.iter().enumerate() {
+            let user = users.index_of(&[number as u8]);
+            for _ in 0..connections {
+                let ticket = Ticket { user, lane: Lane::Ordered, arrival: users.arrive(now) };
+                users.insert(ticket, ClientIndex(tickets.len() as u32), now);
+                tickets.push((ticket, number, us));
+            }
+        }
+        let mut times = vec![0; load.len()];
+        for _ in 0..100_000 {
+            let client = users.next_client(now).unwrap();
+            let (ticket, number, us) = &mut tickets[client.as_usize()];
+            users.remove(*ticket, now);
+            users.note_served(*ticket, *us, now);
+            ticket.arrival = users.arrive(now);
+            users.insert(*ticket, client, now);
+            times[*number] += *us;
+        }
+        times.iter().map(|us| (us * 200 / times.iter().sum::<u64>()).div_ceil(2)).collect()
+    }
+
+    #[test]
+    fn a_user_gets_the_mean_of_an_equal_share_and_its_share_on_redis() {
+        assert_eq!(shares(&[(40, 10), (2, 10), (2, 10), (2, 10), (2, 10)]), [52, 12, 12, 12, 12]);
+        assert_eq!(shares(&[(1, 970), (1, 10), (1, 10), (1, 10)]), [61, 13, 13, 13]);
+        assert_eq!(shares(&[(999, 10), (1, 10)]), [75, 25]);
     }
 }
