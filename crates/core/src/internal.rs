@@ -1,6 +1,7 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
 pub use crate::base::build_info::{build_commit, set_build_commit};
+pub use crate::base::contain::contain_panic;
 pub use crate::base::disk_budget::{Content, DiskBudget, SpillBudget};
 pub use crate::base::temp_file::TempFile;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};

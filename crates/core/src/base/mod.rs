@@ -6,6 +6,7 @@ pub mod account;
 pub mod bits;
 pub(crate) mod build_info;
 pub mod commit;
+pub(crate) mod contain;
 pub mod crc;
 pub mod disk;
 pub(crate) mod disk_budget;

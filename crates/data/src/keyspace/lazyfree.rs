@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::account::{Account, Ledger};
 use crate::base::hash::HashSeed;
 use crate::prelude::*;
@@ -192,7 +194,26 @@ impl Waste {
             Waste::Entry(_) | Waste::Object(_) => 1,
             Waste::Db(_, keys) | Waste::Other(_, keys) => keys,
         };
-        drop(self);
+        // The keys count as freed even after a panic, because clients and eviction wait for that.
+        drop(contain_panic(|| drop(self)));
         done.fetch_add(keys, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn panic_while_freeing_a_value_does_not_stop_the_thread() {
+        struct Faulty;
+        impl Drop for Faulty {
+            fn drop(&mut self) {
+                panic!("a bug");
+            }
+        }
+        let done = AtomicU64::new(0);
+        Waste::Other(Box::new(Faulty), 3).free(&done);
+        assert_eq!(done.into_inner(), 3);
     }
 }

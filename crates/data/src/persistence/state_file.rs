@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::disk::{Disk, append_all, parent, reason};
 use crate::base::host::Host;
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
@@ -128,7 +130,7 @@ impl Job for WriteJob {
                 Received::Item(request) => {
                     // Only the newest of the queued versions is written.
                     let request = self.requests.try_iter().last().unwrap_or(request);
-                    match self.write(&request) {
+                    match contain_panic(|| self.write(&request)).flatten() {
                         Ok(()) => self.results.written.store(request.number, Ordering::Release),
                         Err(error) => {
                             let (path, why, waiting) = (self.path.display(), reason(&error), self.waiting);

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::disk::{DiskFile, append_all};
 
 use super::temp_file::DiskQueue;
@@ -58,7 +60,7 @@ impl IncomingFile {
         unwritten.bytes.fetch_add(len, Ordering::Relaxed);
         queue.push(move || {
             if unwritten.failure.get().is_none()
-                && let Err(error) = work(&*file)
+                && let Err(error) = contain_panic(|| work(&*file)).flatten()
             {
                 let _ = unwritten.failure.set(error);
             }

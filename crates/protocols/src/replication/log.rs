@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use russet_core::internal::{Content, TempFile};
+use russet_core::internal::{Content, TempFile, contain_panic};
 
 use crate::base::commit::ReplOffset;
 use crate::base::disk::Disk;
@@ -65,7 +65,7 @@ impl Writing {
         if self.failure.get().is_some() {
             return;
         }
-        match file.append(bytes) {
+        match contain_panic(|| file.append(bytes)).flatten() {
             Ok(()) => drop(self.end.fetch_add(bytes.len() as u64, Ordering::Release)),
             Err(error) => drop(self.failure.set(error)),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
-use russet_core::internal::{DiskBudget, SpillBudget};
+use russet_core::internal::{DiskBudget, SpillBudget, contain_panic};
 
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 
@@ -52,7 +52,7 @@ impl Job for DiskWorker {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
             match receive(&self.0, wait) {
-                Received::Item(work) => work(),
+                Received::Item(work) => drop(contain_panic(work)),
                 Received::Empty => return Progress::Idle,
                 Received::Closed => return Progress::Done,
             }
@@ -90,7 +90,7 @@ impl ReadBack {
         let (wake, allocated) = (queue.wake(), self.allocated.clone());
         queue.push(move || {
             allocated.store(usize::MAX, Ordering::Relaxed);
-            let result = read();
+            let result = contain_panic(read).flatten();
             allocated.store(result.as_ref().map_or(0, Vec::capacity), Ordering::Relaxed);
             // Ignore the error: the reader may have been dropped.
             let _ = sender.send(result);

@@ -76,8 +76,8 @@ impl Endpoint {
             scrape_throttle: Mutex::default(),
             console: console::Console::default(),
         });
-        runtime.spawn(console::expire_sessions(shared.clone()));
-        let serve = connections::accept_forever(shared.clone());
+        runtime.spawn(restart_after_panics(shared.clone(), console::expire_sessions));
+        let serve = restart_after_panics(shared.clone(), connections::accept_forever);
         let endpoint =
             Endpoint { shared, runtime: runtime.handle().clone(), pending_clients, next_publish: MonoTime(0) };
         Ok((endpoint, move || runtime.block_on(serve)))
@@ -119,6 +119,16 @@ pub fn descriptors_max(server: &Server) -> usize {
     }
     let nodes = server.cluster.as_ref().map_or(1, |cluster| cluster.nodes().len());
     connections::CONNECTIONS_MAX + console::links_max(nodes) + SPARE_DESCRIPTORS
+}
+
+/// Runs a permanent task, and replaces it a second after each panic.
+async fn restart_after_panics<F: Future<Output = ()> + Send + 'static>(
+    shared: Arc<Shared>,
+    task: fn(Arc<Shared>) -> F,
+) {
+    while tokio::spawn(task(shared.clone())).await.is_err() {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -56,7 +56,7 @@ pub(super) fn configure(config: &Config) {
 }
 
 /// A panic of the main thread terminates the process. A background thread only unwinds, so that a bug in a save, for
-/// example, fails that save and does not lose the dataset.
+/// example, fails that save and does not lose the dataset. Long-lived threads continue (`contain_panic`).
 fn handle_panic(panic: &PanicHookInfo<'_>) {
     let log_cause = || {
         let thread = std::thread::current();

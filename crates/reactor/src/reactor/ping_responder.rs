@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::link::LinkId;
 use crate::base::log;
 
@@ -46,7 +48,7 @@ impl PingResponder {
 
     /// Starts the thread.
     pub(super) fn start(self: Arc<PingResponder>) -> io::Result<()> {
-        super::threads::spawn("ping-responder", move || self.run())
+        super::threads::spawn("ping-responder", move || while contain_panic(|| self.run()).is_err() {})
     }
 
     /// Records that a turn begins or ends.

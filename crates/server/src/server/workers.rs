@@ -6,6 +6,8 @@ use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::host::Host;
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::resp::{Output, Proto, Reply};
@@ -134,7 +136,10 @@ impl Job for WorkerJob {
             match receive(&self.requests, wait) {
                 Received::Item(Request { client, number, proto, work }) => {
                     let mut out = Output::default();
-                    (work.0)(&mut Reply::new(&mut out, proto));
+                    if let Err(error) = contain_panic(|| (work.0)(&mut Reply::new(&mut out, proto))) {
+                        out = Output::default();
+                        Reply::new(&mut out, proto).error(&format!("ERR {error}"));
+                    }
                     alloc::publish_thread();
                     // Sending fails only if the node has shut down, in which case no reply is needed.
                     let _ = self.found.send(Found { client, number, reply: out.into_vec(), worker: Some(self.worker) });

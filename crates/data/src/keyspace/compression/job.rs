@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::account::Charge;
 use crate::base::host::Host;
 use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
@@ -144,7 +146,8 @@ impl Job for CompressionJob {
                 // The temporary buffers and the result are charged before they are allocated.
                 let (before, reserved) = (item.memory_bytes(), 4 * item.record.len as usize);
                 batch.charge.add(reserved);
-                item.compress(&codec);
+                // After a panic, the value stays uncompressed.
+                drop(contain_panic(|| item.compress(&codec)));
                 batch.charge.add(item.memory_bytes() - before);
                 batch.charge.subtract(reserved);
                 unyielded += item.record.len as usize;
@@ -153,7 +156,7 @@ impl Job for CompressionJob {
                     (self.breathe)();
                 }
             }
-            codec.train();
+            drop(contain_panic(|| codec.train()));
             codec.totals().background_us.fetch_add((self.cpu_us)().saturating_sub(start_us), Relaxed);
             alloc::publish_thread();
             // Do not wake the event loop. It polls for results, which is cheaper than being woken for each batch.

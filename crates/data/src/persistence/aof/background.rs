@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use russet_core::internal::contain_panic;
+
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
@@ -373,7 +375,7 @@ impl Job for FreeingJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
             match receive(&self.contents, wait) {
-                Received::Item(content) => drop(content),
+                Received::Item(content) => drop(contain_panic(|| drop(content))),
                 Received::Empty => return Progress::Idle,
                 Received::Closed => return Progress::Done,
             }
