@@ -44,6 +44,21 @@ class Memory(unittest.TestCase):
             self.assertGreater(int(field(PORT, "client_output_spilled_bytes")), 100 * MB)
             print(cache.summary())
 
+    def test_freed_huge_pages_are_not_charged_to_the_cgroup(self) -> None:
+        run(f"systemd-run --unit huge -p Type=notify russet --port {PORT} --supervised systemd --save ''")
+        self.addCleanup(run, "systemctl stop huge")
+        with closing(Client(PORT)) as client:
+            client.fill(("SET", key, VALUE * 2) for key in range(30_000))
+            self.assertGreater(memory_stat("huge")["anon_thp"], 200 * MB)
+            client.fill(("DEL", key) for key in range(30_000) if key % 20)
+            client.call("MEMORY", "PURGE")
+            client.fill(("SET", key, VALUE * 2) for key in range(30_000, 58_500))
+            # Unlike "anon", these lists include the unmapped parts of huge pages.
+            stat, reported = memory_stat("huge"), int(client.info("memory")["used_memory_rss"])
+            charged = stat["active_anon"] + stat["inactive_anon"]
+            print(f"INFO reports {reported // MB} MB, and the cgroup is charged {charged // MB} MB")
+            self.assertLess(charged, reported * 1.1)
+
     def test_maxmemory_follows_the_lowest_limit(self) -> None:
         self.addCleanup(run, "systemctl stop russet; systemctl revert russet system.slice")
         run("echo 'maxmemory 75%' >>/etc/russet/russet.conf; systemctl start russet")
@@ -74,6 +89,11 @@ def failed_operations(program: str, limit: str) -> list[str]:
                 result = f"{error!r}; systemd reports {[unit_property(unit, 'Result') for unit in cache.units]}"
             print(f"  {operation.__name__}: {result}")
     return failed
+
+
+def memory_stat(unit: str) -> dict[str, int]:
+    text = Path(f"/sys/fs/cgroup/system.slice/{unit}.service/memory.stat").read_text()
+    return {name: int(value) for name, value in map(str.split, text.splitlines())}
 
 
 class Cache:
@@ -160,8 +180,7 @@ class Cache:
         wait_until("the operation to finish", step, timeout=600, interval=0.1)
 
     def sample(self) -> None:
-        text = Path(f"/sys/fs/cgroup/system.slice/{self.units[0]}.service/memory.stat").read_text()
-        stat = {name: int(value) for name, value in map(str.split, text.splitlines())}
+        stat = memory_stat(self.units[0])
         self.peak_bytes = max(self.peak_bytes, stat["anon"] + stat["sock"])
         self.peak_socket_bytes = max(self.peak_socket_bytes, stat["sock"])
         self.keys_min = min(self.keys_min, self.client.integer("DBSIZE"))

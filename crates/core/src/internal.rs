@@ -10,6 +10,6 @@ pub use crate::resp::output::spill::{
     SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
 };
 pub use crate::storage::arena::{
-    advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
+    Advice, advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
 };
 pub use crate::storage::prefetch::prefetch;

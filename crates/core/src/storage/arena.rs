@@ -6,19 +6,29 @@ use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 type Alloc = unsafe extern "C" fn(*mut Hooks, *mut c_void, usize, usize, *mut bool, *mut bool, c_uint) -> *mut c_void;
-/// A callback that receives the address and the length of each new memory mapping of the arena. It must not allocate.
-type Advise = fn(usize, usize);
+type Purge = unsafe extern "C" fn(*mut Hooks, *mut c_void, usize, usize, usize, c_uint) -> bool;
+
+/// Callbacks that receive the address and the length of some pages. They must not allocate.
+#[derive(Clone, Copy)]
+pub struct Advice {
+    /// Called for each new memory mapping of the data arena.
+    pub mapped: fn(usize, usize),
+    /// Called before the data arena returns unused pages to the system. Their content may be discarded.
+    pub purging: unsafe fn(usize, usize),
+}
 
 /// jemalloc's `extent_hooks_t`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Hooks {
     alloc: Alloc,
-    others: [Option<unsafe extern "C" fn()>; 8],
+    before: [Option<unsafe extern "C" fn()>; 5],
+    purge_forced: Option<Purge>,
+    after: [Option<unsafe extern "C" fn()>; 2],
 }
 
-/// The installed hooks, the allocator's original `alloc` hook, and the callback that runs after it.
-static HOOKS: OnceLock<(Hooks, Alloc, Advise)> = OnceLock::new();
+/// The installed hooks, the allocator's original ones, and the callbacks.
+static HOOKS: OnceLock<(Hooks, Hooks, Advice)> = OnceLock::new();
 
 /// Makes the calling thread allocate from the data's arena, so that later writes can reuse the pages of loaded keys.
 pub fn use_data_arena() {
@@ -57,14 +67,15 @@ pub fn decay_idle_arenas() {
     }
 }
 
-/// Passes every future memory mapping of the data arena to `advise`. Returns false if the allocator rejects the hook.
-pub fn advise_data_arena(advise: fn(usize, usize)) -> bool {
+/// Installs callbacks in the data arena. Returns false if the allocator rejects the hooks.
+pub fn advise_data_arena(advice: Advice) -> bool {
     const NAME: &CStr = c"arena.0.extent_hooks";
     let mut defaults: *const Hooks = std::ptr::null();
     // SAFETY: the control reads or writes a pointer to hooks that live as long as the process.
     unsafe {
         control(NAME, &mut defaults, null_mut()) && {
-            let (hooks, ..) = HOOKS.get_or_init(|| (Hooks { alloc, ..*defaults }, (*defaults).alloc, advise));
+            let own = Hooks { alloc, purge_forced: Some(purge_forced), ..*defaults };
+            let (hooks, ..) = HOOKS.get_or_init(|| (own, *defaults, advice));
             control(NAME, null_mut(), &mut std::ptr::from_ref(hooks))
         }
     }
@@ -79,13 +90,31 @@ unsafe extern "C" fn alloc(
     commit: *mut bool,
     arena: c_uint,
 ) -> *mut c_void {
-    let Some((_, default, advise)) = HOOKS.get() else { return null_mut() };
+    let Some((_, defaults, advice)) = HOOKS.get() else { return null_mut() };
     // SAFETY: these are the arguments with which the allocator would have called its own function.
-    let mapping = unsafe { default(hooks, address, size, alignment, zero, commit, arena) };
+    let mapping = unsafe { (defaults.alloc)(hooks, address, size, alignment, zero, commit, arena) };
     if !mapping.is_null() {
-        advise(mapping.addr(), size);
+        (advice.mapped)(mapping.addr(), size);
     }
     mapping
+}
+
+/// Returns true on failure, like the allocator's own hook.
+unsafe extern "C" fn purge_forced(
+    hooks: *mut Hooks,
+    address: *mut c_void,
+    size: usize,
+    offset: usize,
+    length: usize,
+    arena: c_uint,
+) -> bool {
+    let Some((_, Hooks { purge_forced: Some(default), .. }, advice)) = HOOKS.get() else { return true };
+    // SAFETY: the pages hold no allocation, and these are the arguments with which the allocator would have called its
+    // own function.
+    unsafe {
+        (advice.purging)(address.addr() + offset, length);
+        default(hooks, address, size, offset, length, arena)
+    }
 }
 
 /// Reads the jemalloc control `name` into `old`, and sets it to `new`. Either pointer may be null. Returns true on

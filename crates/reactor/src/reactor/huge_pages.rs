@@ -2,6 +2,8 @@
 //! and since Russet does not fork, they are never copied on write. Disabling them does not split existing huge pages.
 //! See docs/design/memory.md.
 
+use russet_core::internal::{Advice, advise_data_arena};
+
 use crate::config::Config;
 use crate::server::Server;
 use crate::storage::alloc;
@@ -46,7 +48,7 @@ impl HugePages {
     pub(super) fn start(config: &Config) -> HugePages {
         let is_available = sys::allow_huge_pages(false)
             && !config.disable_thp
-            && russet_core::internal::advise_data_arena(sys::advise_huge_pages);
+            && advise_data_arena(Advice { mapped: sys::advise_huge_pages, purging: sys::split_huge_pages });
         HugePages { check_at_us: if is_available { 0 } else { u64::MAX }, ..HugePages::default() }
     }
 

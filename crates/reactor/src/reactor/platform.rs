@@ -116,6 +116,12 @@ mod linux {
         }
     }
 
+    /// The CPUs on which the main thread may run, in the form of `server-cpulist`.
+    pub fn allowed_cpus() -> Option<String> {
+        let status = fs::read_to_string("/proc/self/status").ok()?;
+        status.lines().find_map(|line| Some(line.strip_prefix("Cpus_allowed_list:")?.trim().to_owned()))
+    }
+
     /// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
     pub fn start_sync(file: &fs::File) {
         // SAFETY: the descriptor is open for as long as `file` is borrowed. A failure only makes a later fsync slower.
@@ -158,10 +164,13 @@ mod linux {
 
     /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. Returns false on failure.
     pub fn replace_pages(pages: &mut [u8]) -> bool {
-        pages.len().is_multiple_of(sys::page_bytes())
-            // SAFETY: the slice is borrowed exclusively and zeros are valid bytes. The call refuses an unaligned start, and the
-            // length is not rounded up.
-            && unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_DONTNEED) } == 0
+        let is_whole = (pages.as_ptr().addr() | pages.len()).is_multiple_of(sys::page_bytes());
+        // SAFETY: the slice consists of whole pages and is borrowed exclusively, and zeros are valid bytes.
+        is_whole
+            && unsafe {
+                split_huge_pages(pages.as_ptr().addr(), pages.len());
+                libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_DONTNEED) == 0
+            }
     }
 
     fn byte_count(result: isize) -> io::Result<usize> {
@@ -182,6 +191,24 @@ mod linux {
     pub fn advise_huge_pages(address: usize, len: usize) {
         // SAFETY: this advice changes no content, whatever the range.
         unsafe { libc::madvise(std::ptr::without_provenance_mut(address), len, libc::MADV_HUGEPAGE) };
+    }
+
+    /// Splits the huge pages at both ends of a range that is about to be returned to the kernel. After `MADV_DONTNEED`
+    /// alone, a partly returned huge page stays allocated and charged to the cgroup until memory runs short.
+    /// `MADV_FREE` of a part splits it at once.
+    ///
+    /// # Safety
+    /// The range must consist of whole pages whose content is no longer needed.
+    pub unsafe fn split_huge_pages(address: usize, len: usize) {
+        let page_bytes = sys::page_bytes();
+        // A huge page replaces one page table, whose entries have eight bytes.
+        let huge_bytes = page_bytes * (page_bytes / 8);
+        for (edge, page) in [(address, address), (address + len, (address + len).wrapping_sub(page_bytes))] {
+            if len > 0 && !edge.is_multiple_of(huge_bytes) {
+                // SAFETY: the page lies within the range.
+                unsafe { libc::madvise(std::ptr::without_provenance_mut(page), page_bytes, libc::MADV_FREE) };
+            }
+        }
     }
 
     /// How often a thread of any process has waited for the kernel to compact memory; zero if unknown.
@@ -386,7 +413,13 @@ mod portable {
         false
     }
 
+    pub(crate) fn allowed_cpus() -> Option<String> {
+        None
+    }
+
     pub(crate) fn advise_huge_pages(_address: usize, _len: usize) {}
+
+    pub(crate) unsafe fn split_huge_pages(_address: usize, _len: usize) {}
 
     pub(crate) fn compaction_stalls() -> u64 {
         0
@@ -484,7 +517,8 @@ mod tests {
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
-        attach_filter detach_filter allow_huge_pages advise_huge_pages compaction_stalls is_in_memory
+        attach_filter detach_filter allow_huge_pages advise_huge_pages split_huge_pages compaction_stalls
+        is_in_memory allowed_cpus
         INHERITS_TCP_OPTIONS
     }
 
