@@ -2,6 +2,7 @@
 
 pub use crate::base::build_info::{build_commit, set_build_commit};
 pub use crate::base::contain::contain_panic;
+pub use crate::base::cpu_list::parse_cpu_list;
 pub use crate::base::disk_budget::{Content, DiskBudget, SpillBudget};
 pub use crate::base::temp_file::TempFile;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};

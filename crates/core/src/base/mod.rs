@@ -7,6 +7,7 @@ pub mod bits;
 pub(crate) mod build_info;
 pub mod commit;
 pub(crate) mod contain;
+pub(crate) mod cpu_list;
 pub mod crc;
 pub mod disk;
 pub(crate) mod disk_budget;

@@ -1,52 +1,51 @@
 //! CPU affinity of threads: `server-cpulist`, `bio-cpulist`, `bgsave-cpulist` and `aof-rewrite-cpulist`.
 
+use std::sync::OnceLock;
+
+use russet_core::internal::parse_cpu_list;
+
 use crate::base::disk::reason;
 use crate::base::log;
+use crate::config::Config;
 
 use super::sys;
 
-/// CPU numbers in a list must be below this value.
-const CPUS_MAX: usize = 1024;
+/// The CPUs of background threads, and the number of CPUs that the process may use. A new thread would otherwise see
+/// only those of the main thread.
+static UNBOUND: OnceLock<(String, usize)> = OnceLock::new();
 
-/// Binds the calling thread to the CPUs in a list. An empty list changes nothing.
+/// Binds the main thread to `server-cpulist`.
+pub(super) fn bind_main_thread(config: &Config) {
+    let (own, mut background) = (config.server_cpulist.display(), config.bio_cpulist.display().into_owned());
+    if !own.is_empty() && background.is_empty() {
+        background = sys::allowed_cpus().filter(|list| parse_cpu_list(list).is_some()).unwrap_or_default();
+    }
+    let count = cpu_count();
+    if !own.is_empty() || !background.is_empty() {
+        UNBOUND.get_or_init(|| (background, count));
+    }
+    bind_thread("server-cpulist", &own);
+}
+
+/// The number of CPUs that the process may use, whatever `server-cpulist` is.
+pub(super) fn cpu_count() -> usize {
+    UNBOUND.get().map_or_else(|| std::thread::available_parallelism().map_or(1, usize::from), |(_, count)| *count)
+}
+
+/// Binds the calling thread to the CPUs in a list. A thread without a directive, or with an empty `bio-cpulist`, gets
+/// the CPUs of background threads. Any other empty list changes nothing.
 pub(super) fn bind_thread(directive: &str, list: &str) {
+    let (directive, list) = match (directive, UNBOUND.get()) {
+        ("" | "bio-cpulist", Some((background, _))) => ("bio-cpulist", background.as_str()),
+        _ => (directive, list),
+    };
     if list.is_empty() {
         return;
     }
-    let Some(processors) = parse(list) else {
+    let Some(processors) = parse_cpu_list(list) else {
         return log::warning(&format!("{directive}: invalid CPU list: {list}"));
     };
     if let Err(error) = sys::bind_thread_to(&processors) {
         log::warning(&format!("{directive}: {}", reason(&error)));
-    }
-}
-
-/// Parses a comma-separated list of CPU numbers and ranges with an optional step, such as `1,4-7,8-16:2`.
-fn parse(list: &str) -> Option<Vec<usize>> {
-    let mut processors = Vec::new();
-    for part in list.split(',') {
-        let (range, step) = part.split_once(':').unwrap_or((part, "1"));
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last): (usize, usize) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        let step: usize = step.trim().parse().ok()?;
-        if step == 0 || first > last || last >= CPUS_MAX {
-            return None;
-        }
-        processors.extend((first..=last).step_by(step));
-    }
-    Some(processors)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lists_of_processors_are_understood() {
-        assert_eq!(parse("1, 3"), Some(vec![1, 3]));
-        assert_eq!(parse("4-7,8-13:2"), Some(vec![4, 5, 6, 7, 8, 10, 12]));
-        for wrong in ["", "x", "3-1", "1-2:0", "1024", "1,", "-1", "1-2-3"] {
-            assert_eq!(parse(wrong), None, "{wrong}");
-        }
     }
 }

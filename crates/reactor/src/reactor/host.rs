@@ -321,7 +321,7 @@ impl Host for RealHost {
     }
 
     fn cpu_count(&self) -> usize {
-        std::thread::available_parallelism().map_or(1, usize::from)
+        super::affinity::cpu_count()
     }
 
     fn process_exists(&mut self, id: u32) -> Option<bool> {

@@ -233,7 +233,7 @@ fn start(
     let mut main_loop = main_loop.map_err(|error| reason(&error))?;
     log::notice("Server initialized");
     // Bind the main thread only now, after the background threads have started with their own CPU lists.
-    affinity::bind_thread("server-cpulist", &main_loop.config().server_cpulist.display());
+    affinity::bind_main_thread(main_loop.config());
     main_loop.start_io_threads(&waker).map_err(|error| format!("Cannot start the I/O threads: {}", reason(&error)))?;
     main_loop.load();
     let code = main_loop.run(&supervisor, huge_pages);

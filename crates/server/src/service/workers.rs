@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use russet_core::internal::parse_cpu_list;
 use russet_data::internal::Workers;
 
 use crate::base::host::Host;
@@ -43,7 +44,7 @@ pub(super) fn for_writer(
 
 /// The workers for loading a file of this size, which is usually compressed.
 pub(super) fn for_file(host: &mut dyn Host, config: &Config, bytes: u64, urgency: Urgency) -> Option<Workers> {
-    start(host, config, bytes.saturating_mul(4), urgency, Default::default())
+    start(host, config, bytes.saturating_mul(4), urgency, ("bio-cpulist", config.bio_cpulist.display().into_owned()))
 }
 
 /// The name and the value of the directive that lists the CPUs of a snapshot.
@@ -61,8 +62,8 @@ fn start(
     urgency: Urgency,
     cpu_list: (&'static str, String),
 ) -> Option<Workers> {
-    let cpus = host.cpu_count();
-    let count = count(cpus, config.io_threads.count(cpus), bytes, urgency);
+    let (cpus, serving_threads) = usable_cpus(host.cpu_count(), config, &cpu_list);
+    let count = count(cpus, serving_threads, bytes, urgency);
     if count == 0 {
         return None;
     }
@@ -77,6 +78,17 @@ fn start(
     Some(workers)
 }
 
+/// How many of the process's `cpus` a job with this CPU list can use, and how many threads serve clients on them. A
+/// snapshot without a list of its own stays on `server-cpulist`, as Redis's child process does.
+fn usable_cpus(cpus: usize, config: &Config, (directive, list): &(&str, String)) -> (usize, usize) {
+    let serving = parse_cpu_list(&config.server_cpulist.display());
+    let own = parse_cpu_list(list).or_else(|| serving.clone().filter(|_| *directive != "bio-cpulist"));
+    let count_of = |list: &Option<Vec<usize>>| list.as_ref().map_or(cpus, |list| list.len().min(cpus));
+    let shared =
+        own.as_ref().zip(serving.as_ref()).map(|(own, serving)| own.iter().filter(|cpu| serving.contains(cpu)));
+    (count_of(&own), config.io_threads.count(count_of(&serving)).min(shared.map_or(cpus, Iterator::count)))
+}
+
 /// The number of workers to start. One CPU is reserved for the job itself. For a background job, the CPUs of the
 /// threads that serve clients are reserved too.
 fn count(cpus: usize, serving_threads: usize, bytes: u64, urgency: Urgency) -> usize {
@@ -88,6 +100,18 @@ fn count(cpus: usize, serving_threads: usize, bytes: u64, urgency: Urgency) -> u
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_job_counts_the_cpus_of_its_own_list() {
+        let usable = |server: &str, directive, own: &str| {
+            let config = Config { server_cpulist: server.into(), ..Config::default() };
+            usable_cpus(8, &config, &(directive, own.to_owned()))
+        };
+        assert_eq!(usable("0", "bgsave-cpulist", "1-4"), (4, 0));
+        assert_eq!(usable("0", "bgsave-cpulist", "0-63"), (8, 1));
+        assert_eq!(usable("0", "bgsave-cpulist", ""), (1, 1));
+        assert_eq!(usable("0", "bio-cpulist", ""), (8, 1));
+    }
 
     #[test]
     fn background_work_takes_only_spare_cpus() {
