@@ -246,3 +246,19 @@ fn rewriting_older_content_evicts_nothing_while_training_lags() {
     catch_up(&mut node);
     assert_eq!(info(&mut node, "compression_dictionaries"), 1);
 }
+
+#[test]
+fn large_writes_that_fit_once_compressed_are_neither_refused_nor_evicted() {
+    for policy in ["noeviction", "allkeys-lru"] {
+        alloc::count_from(0);
+        let mut node = TestNode::new(&[ON, ("maxmemory-policy", policy)]);
+        limit_to(&mut node, 5 << 20);
+        node.host.tick_us.set(10);
+        for batch in 0..20 {
+            let pairs = (0..500).flat_map(|key| [format!("{batch}:{key}"), format!("{key:01000}")]);
+            node.send("a", &encode(&["MSET".to_owned()].into_iter().chain(pairs).map(Vec::from).collect::<Vec<_>>()));
+            assert_eq!(node.read("a").as_deref(), Some("OK"), "{policy}: batch {batch}");
+        }
+        assert_eq!(info(&mut node, "evicted_keys"), 0);
+    }
+}

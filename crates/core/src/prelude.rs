@@ -73,6 +73,7 @@ workspace_methods! {
         fn bulks(self: &mut Self, bytes: &[u8], lens: &[usize]);
     }
     TableMethods for Table {
+        fn place_at(self: &Self, fraction: u64) -> u64;
         fn insert_new<'a>(
             self: &'a mut Self, hash: u64, key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32
         ) -> EntryMut<'a>;

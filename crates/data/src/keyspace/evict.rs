@@ -3,6 +3,7 @@
 //! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
 //! expiry index knows the exact order of TTLs, but that order would evict every short-lived lock as soon as it is taken.
 
+use super::spared::Spared;
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
@@ -16,6 +17,9 @@ const POOL_SIZE: usize = 32;
 pub(super) const VICTIMS_PER_BATCH: usize = 4;
 /// Scanning this many records of the expiry index costs about as much as one batch of samples from the table.
 const RECORDS_PER_BATCH: usize = 8192;
+
+/// 2^64 divided by the golden ratio. Positions that advance by this step cover a table evenly in any number of steps.
+const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// How the victim is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +66,9 @@ pub struct Pool {
     pub(super) victims_left: usize,
     /// The next two sampling positions of each database, chosen in advance so that they can be prefetched.
     sample_positions: Vec<[u64; 2]>,
+    /// The last sampling position, as a fraction of 2^64.
+    fraction: u64,
+    pub(super) spared: Spared,
     /// The victim's key, in a reused buffer.
     key: Vec<u8>,
 }
@@ -72,11 +79,19 @@ impl Pool {
         while self.sample_positions.len() <= db {
             self.sample_positions.push([rng.next_u64(), rng.next_u64()]);
         }
+        let later = self.next_place(table);
         let [next, then] = &mut self.sample_positions[db];
         let place = std::mem::replace(next, *then);
         table.prefetch_place(*next);
-        *then = table.random_place(rng);
+        *then = later;
         place
+    }
+
+    /// Returns a position to sample in a non-empty table. Random positions would sometimes miss a part of the table for
+    /// so long that the pool runs out of its keys.
+    pub(super) fn next_place(&mut self, table: &Table) -> u64 {
+        self.fraction = self.fraction.wrapping_add(POSITION_STEP);
+        table.place_at(self.fraction)
     }
 
     /// Stores the victim's key.
@@ -149,6 +164,22 @@ impl EvictionPolicy {
 impl Keyspace {
     /// Evicts one key by this policy; false if there is none to evict.
     pub(crate) fn evict_key(&mut self, policy: EvictionPolicy) -> bool {
+        let is_evicted = self.evict_unspared(policy) || self.evict_pool.spared.clear() && self.evict_unspared(policy);
+        self.evict_pool.spared.skip_changes();
+        is_evicted
+    }
+
+    /// Until `end_sparing`, the keys that the last writing request changed are evicted only if no others can be.
+    pub(crate) fn spare_last_writes(&mut self) {
+        self.evict_pool.spared.add_last_request();
+    }
+
+    #[inline]
+    pub(crate) fn end_sparing(&mut self) {
+        self.evict_pool.spared.clear();
+    }
+
+    fn evict_unspared(&mut self, policy: EvictionPolicy) -> bool {
         match policy.order {
             VictimOrder::Random => return self.evict_random(policy.volatile_only),
             VictimOrder::Queues => return self.evict_from_queues(policy.samples),
@@ -177,7 +208,8 @@ impl Keyspace {
     fn evict_best(&mut self, policy: EvictionPolicy) -> bool {
         while let Some(best) = self.evict_pool.candidates.pop() {
             let found = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash);
-            let Some(entry) = found.filter(|&entry| policy.is_evictable(entry)) else { continue };
+            let is_spared = self.evict_pool.spared.contains(|| best.hash);
+            let Some(entry) = found.filter(|&entry| policy.is_evictable(entry) && !is_spared) else { continue };
             let score = policy.score(entry, &self.policy, self.now);
             if score < best.score {
                 // The key was accessed since it was sampled. Reinsert it with its current score, which may still be the
@@ -212,7 +244,7 @@ impl Keyspace {
             // The size of a batch varies around `wanted`, so accept two thirds of it as enough.
             let enough = (wanted * 2 / 3).min(eligible);
             for _ in 0..table_attempts(db, eligible) {
-                db.table().sample_batch(db.table().random_place(&mut self.rng), wanted, |near, entry| {
+                db.table().sample_batch(pool.next_place(db.table()), wanted, |near, entry| {
                     if policy.is_evictable(entry) {
                         seen += 1;
                         let hash = || self.hasher.hash_near(near, entry.key());
@@ -244,8 +276,10 @@ impl Keyspace {
                 continue;
             }
             let mut entries = (0..table_attempts(db, eligible)).map_while(|_| db.table().random(&mut self.rng));
-            let found = entries.find(|entry| !volatile_only || entry.expire_at().is_some());
-            if let Some(entry) = found.or_else(|| db.sample_expiring(&mut self.rng, 1).next()) {
+            let is_unspared = |entry: &EntryRef<'_>| !self.evict_pool.spared.contains(|| db.table().hash(entry.key()));
+            let found = entries.find(|entry| (!volatile_only || entry.expire_at().is_some()) && is_unspared(entry));
+            let expiring = || (db.expiring() > 0).then(|| db.sample_expiring(&mut self.rng, 1).find(is_unspared))?;
+            if let Some(entry) = found.or_else(expiring) {
                 self.evict_pool.hold_key(entry.key());
                 return self.evict_chosen(DbIndex(index as u16));
             }
@@ -359,6 +393,54 @@ mod tests {
             let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
             assert!((0..100).all(|_| keyspace.evict_key(policy)));
             assert!(short_kept.contains(&survivors(&mut keyspace, 0..50)), "{long_written_at}");
+        }
+    }
+
+    #[test]
+    fn old_keys_go_first_after_a_scan_has_deleted_a_part_of_the_table() {
+        for order in [KeyOrder::ByHash, KeyOrder::BySlot] {
+            let mut keyspace = Keyspace::new(1, 4, order);
+            let set = |keyspace: &mut Keyspace, n: i64| {
+                keyspace.now = UnixMillis(n * 100);
+                keyspace.db(DbIndex(0)).set_key(
+                    format!("{n}").as_bytes(),
+                    Type::String,
+                    NewValue::Int(n),
+                    KeepTtl::Clear,
+                );
+            };
+            (0..40_000).for_each(|n| set(&mut keyspace, n));
+            let mut scanned = Vec::new();
+            keyspace.dbs[0].table().for_each(|entry| scanned.push(entry.key().to_vec()));
+            scanned[..30_000].iter().for_each(|key| assert!(keyspace.db(DbIndex(0)).delete(key)));
+            (40_000..70_000).for_each(|n| set(&mut keyspace, n));
+            let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
+            assert!((0..2000).all(|_| keyspace.evict_key(policy)));
+            let lost = 30_000 - survivors(&mut keyspace, 40_000..70_000);
+            assert!(lost < 100, "{order:?}: {lost}");
+        }
+    }
+
+    #[test]
+    fn the_keys_of_the_last_write_are_evicted_last_while_they_are_spared() {
+        for order in [VictimOrder::Lfu, VictimOrder::Lru, VictimOrder::Random] {
+            let policy = EvictionPolicy { order, volatile_only: false, samples: 5 };
+            let mut keyspace = Keyspace::new(1, 4, KeyOrder::ByHash);
+            for n in (0..200).rev() {
+                keyspace.db(DbIndex(0)).set_key(
+                    format!("{n}").as_bytes(),
+                    Type::String,
+                    NewValue::Int(n),
+                    KeepTtl::Clear,
+                );
+                if n != 1 {
+                    keyspace.forget_key();
+                }
+            }
+            keyspace.spare_last_writes();
+            assert!((0..197).all(|_| keyspace.evict_key(policy)));
+            assert_eq!(survivors(&mut keyspace, 0..2), 2, "{order:?}");
+            assert!((0..3).all(|_| keyspace.evict_key(policy)));
         }
     }
 

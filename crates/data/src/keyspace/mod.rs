@@ -36,6 +36,7 @@ mod slot_export;
 mod slot_import;
 pub mod slots;
 pub mod snapshot;
+mod spared;
 mod state;
 pub mod unsynced;
 
@@ -281,6 +282,7 @@ impl Keyspace {
     /// Forgets the key that `know_key` or `slot_of` remembered.
     #[inline]
     pub fn forget_key(&mut self) {
+        self.evict_pool.spared.end_request();
         self.known = KnownKey::default();
     }
 
@@ -343,6 +345,7 @@ impl Keyspace {
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.occupied.insert(db);
+        self.evict_pool.spared.note_change(hash);
         self.cache_stats.note_change(db, hash);
         if self.leases.is_active() {
             self.leases.invalidate(&mut self.events, db, hash);

@@ -44,6 +44,9 @@ const PURGE_KEYS_MIN: u32 = 16;
 /// that, its own records are evicted.
 const LEASE_TABLE_DIVISOR: usize = 4;
 
+/// A request that adds this many bytes to a full cache causes enough evictions to find its own keys.
+const SPARED_BYTES_MIN: usize = 4096;
+
 /// The result of an eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
@@ -126,6 +129,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         used = count(server, request_bytes);
     }
     if used.bytes <= limit {
+        server.keyspace.end_sparing();
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
         return Room::Enough;
     }
@@ -146,7 +150,11 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let slice_us = if is_urgent { u64::MAX } else { slice_us(server.config.maxmemory_eviction_tenacity) };
     let start = server.host.mono_us();
     let before = server.eviction;
-    let (mut evicted, mut has_compressed) = (0u32, false);
+    // Beyond a quarter of the cache, evicting the new value may be cheaper than evicting the others.
+    if (SPARED_BYTES_MIN..=limit / 4).contains(&used.bytes.saturating_sub(limit.max(before.left_over))) {
+        server.keyspace.spare_last_writes();
+    }
+    let (mut evicted, mut has_compressed, mut gained_at_us) = (0u32, false, start);
     let room = loop {
         let is_old_excess = used.bytes <= before.left_over;
         if is_old_excess && before.spent_us > slice_us / 2 {
@@ -161,16 +169,23 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         }
         if server.keyspace.compression.is_enabled() {
             let (now_us, may_scan) = (server.host.mono_us(), before.spent_us <= slice_us / 2);
-            if has_compressed && now_us - start > slice_us / 2 {
-                // Leave the excess to compression in later turns. If requests outpace compression, keys are evicted or
-                // writes are refused.
-                let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
-                if is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some() {
-                    break Room::Coming;
-                }
-            } else if compression::free_memory(&mut server.keyspace, limit, policy, may_scan, server.now.mono) {
-                server.keyspace.compression.main_thread_us += server.host.mono_us() - now_us;
+            let is_late = has_compressed && now_us - start > slice_us / 2;
+            let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
+            if is_late && (is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some()) {
+                // Leave the excess to compression in later turns.
+                break Room::Coming;
+            }
+            // If requests outpace compression, each waits until as much is freed as was added. Keys are evicted or writes
+            // are refused only once compression has freed nothing for a while.
+            if (!is_late || now_us - gained_at_us <= slice_us / 2 && evicted == 0)
+                && compression::free_memory(&mut server.keyspace, limit, policy, may_scan || is_late, server.now.mono)
+            {
+                let (end_us, bytes_before) = (server.host.mono_us(), used.bytes);
+                server.keyspace.compression.main_thread_us += end_us - now_us;
                 (has_compressed, used) = (true, count(server, request_bytes));
+                if used.bytes < bytes_before {
+                    gained_at_us = end_us;
+                }
                 if used.bytes <= limit {
                     break Room::Enough;
                 }
@@ -206,6 +221,9 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     };
     if is_urgent && evicted > PURGE_KEYS_MIN {
         alloc::purge();
+    }
+    if room != Room::Coming {
+        server.keyspace.end_sparing();
     }
     server.eviction.spent_us += server.host.mono_us() - start;
     note_left_over(

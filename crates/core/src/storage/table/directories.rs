@@ -203,13 +203,32 @@ impl Directories {
                 Area { first: 0, common: 0, depth_max: directory.bits(), buckets_max: largest }
             }
             Directories::BySlot(slots) => {
-                let slot = slots.random(rng);
+                let (slot, _) = slots.nth(rng.below(slots.len() as u64) as usize);
                 let (depth_max, buckets_max) = match &slots.parts[slot] {
                     Part::One(segment) => (SLOT_BITS, u64::from(segment.buckets())),
                     Part::Many(directory) => (SLOT_BITS + directory.bits(), largest),
                 };
                 Area { first: first_hash(slot), common: SLOT_BITS, depth_max, buckets_max }
             }
+        }
+    }
+
+    /// The hash at this fraction of 2^64 through the table. Slots are weighted by their share of the `len` keys, which
+    /// must be positive.
+    pub(super) fn hash_at(&self, fraction: u64, len: usize) -> u64 {
+        let Directories::BySlot(slots) = self else { return fraction };
+        let position = u128::from(fraction) * len as u128;
+        let (slot, nth) = slots.nth((position >> 64) as usize);
+        let within = ((nth as u64) << 24 | position as u64 >> 40) / slots.counts[slot].max(1) as u64;
+        first_hash(slot) | within << (40 - SLOT_BITS)
+    }
+
+    /// The number of keys in the directory of this hash, and the number of bits that their hashes share. `len` is the
+    /// number of keys in the whole table.
+    pub(super) fn area_of(&self, hash: u64, len: usize) -> (usize, u32) {
+        match self {
+            Directories::Whole(_) => (len, 0),
+            Directories::BySlot(slots) => (slots.counts.get(slot_of(hash)).copied().unwrap_or(0), SLOT_BITS),
         }
     }
 
@@ -352,9 +371,8 @@ impl Slots {
         }
     }
 
-    /// Picks a random slot, weighted by its number of keys.
-    fn random(&self, rng: &mut Rng) -> usize {
-        let mut nth = rng.below(self.block_counts.iter().sum::<usize>() as u64) as usize;
+    /// The slot of the key with this index in slot order, and the key's index within that slot.
+    fn nth(&self, mut nth: usize) -> (usize, usize) {
         let mut choose = |counts: &[usize]| {
             let mut chosen = 0;
             // Skip eight counts at a time, which shortens the chain of dependent subtractions.
@@ -370,7 +388,12 @@ impl Slots {
             chosen % counts.len()
         };
         let first = choose(&self.block_counts) * BLOCK;
-        first + choose(&self.counts[first..first + BLOCK])
+        let slot = first + choose(&self.counts[first..first + BLOCK]);
+        (slot, nth)
+    }
+
+    fn len(&self) -> usize {
+        self.block_counts.iter().sum()
     }
 }
 

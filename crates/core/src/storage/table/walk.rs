@@ -147,6 +147,13 @@ impl Table {
         place
     }
 
+    /// Like `random_place`, for the position at this fraction of 2^64 through the table.
+    pub(crate) fn place_at(&self, fraction: u64) -> u64 {
+        let place = self.directories.hash_at(fraction, self.len);
+        self.prefetch_bucket(place);
+        place
+    }
+
     /// Prefetches the entries at a position whose bucket was already prefetched.
     pub fn prefetch_place(&self, place: u64) {
         let (segment, home) = self.home_of(place);
@@ -183,11 +190,21 @@ impl Table {
         }
     }
 
-    /// Visits about `count` entries, starting at `hash`. Each is passed with a hash that identifies its slot (see
+    /// Visits `count` entries on average, starting at `hash`. Each is passed with a hash that identifies its slot (see
     /// `KeyHasher::hash_near`). All buckets and then all entries are prefetched, so that their cache misses overlap.
+    ///
+    /// A batch covers a range of hashes of constant width. All keys are therefore equally likely to be visited, also
+    /// after a SCAN has deleted those in one part of the table.
     pub fn sample_batch(&self, mut hash: u64, count: usize, mut visit: impl FnMut(u64, EntryRef<'_>)) {
         const BUCKETS_MAX: usize = 64;
-        let wanted = (count * self.bucket_count).div_ceil(self.len.max(1)).min(self.bucket_count).min(BUCKETS_MAX);
+        let ((segment, depth), (area_len, common)) =
+            (self.directories.find(hash), self.directories.area_of(hash, self.len));
+        // The number of buckets for `len` keys, if all segments were like this one. A batch spans several small slots.
+        let (bucket_count, len) = match depth - common {
+            0 => (self.bucket_count, self.len),
+            bits => (usize::from(segment.buckets()) << bits, area_len),
+        };
+        let wanted = count.saturating_mul(bucket_count).div_ceil(len.max(1)).min(self.bucket_count).min(BUCKETS_MAX);
         let mut buckets = SmallVec::<[_; BUCKETS_MAX]>::new();
         while buckets.len() < wanted {
             let (segment, depth) = self.directories.find(hash);

@@ -141,7 +141,7 @@ impl Keyspace {
         let ticks = if self.access_walk.is_none() { model.begin_observation() } else { None };
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
             let mut observed = SmallVec::<[u32; 64]>::new();
-            db.table().sample_batch(db.table().random_place(&mut self.rng), count, |near, entry| {
+            db.table().sample_batch(self.evict_pool.next_place(db.table()), count, |near, entry| {
                 let score = model.score(entry.lru(), footprint::estimate(entry));
                 let hash = || self.hasher.hash_near(near, entry.key());
                 offer(&mut self.evict_pool.candidates, score, DbIndex(index as u16), hash);

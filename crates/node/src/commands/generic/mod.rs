@@ -264,7 +264,7 @@ fn type_(cx: &mut DataContext<'_>) -> CommandResult {
 /// Renames a key. Returns false if the new name exists and must not be replaced.
 fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandError> {
     let (from, to) = (cx.argv[1], cx.argv[2]);
-    if !cx.db.exists(from) {
+    if cx.db.lookup_before_write(from).is_none() {
         return Err(CommandError::NoSuchKey);
     }
     if from == to {
@@ -333,7 +333,7 @@ fn move_(cx: &mut DataContext<'_>) -> CommandResult {
     if target == cx.db.index() {
         return Err(same_objects());
     }
-    let exists = cx.db.exists(key);
+    let exists = cx.db.lookup_before_write(key).is_some();
     if !exists {
         cx.db.invalidate_missing(key);
     }
