@@ -720,8 +720,9 @@ fn half_committed(lines: &[(&str, &str)], rewrite: &str) -> TestNode {
     node.ask("RPUSH l a");
     node.host.holds_jobs.set(true);
     node.ask(rewrite);
-    assert_eq!(node.ask("RPUSH l b"), "(int) 2");
+    node.send("writer", b"RPUSH l b\r\n");
     run_held_jobs(&mut node);
+    assert_eq!(node.read("writer").as_deref(), Some("(int) 2"));
     assert!(node.node.server.persistence.aof.committing.is_some());
     let durable = read_all(&node.host.disk, Path::new(MANIFEST)).unwrap_or_default();
     // The directory, its parent and the manifest are synced first.
@@ -1328,5 +1329,58 @@ fn what_commands_of_old_leave_behind_is_known_of_old() {
         node.ask(request);
         let left = node.commands_of(INCREMENTAL).split_off(before);
         assert!(left.iter().all(|command| is_old(command)), "{request} leaves {left:?}");
+    }
+}
+
+#[test]
+fn a_kill_at_any_step_of_the_background_work_loses_no_acknowledged_write() {
+    let operations =
+        [&["BGREWRITEAOF"][..], &["BGSAVE"], &["BACKUP START", "BACKUP SEAL"], &["CONFIG SET dir .", "BGREWRITEAOF"]];
+    for (policy, operations) in
+        ["always", "everysec", "no"].into_iter().flat_map(|one| operations.map(|all| (one, all)))
+    {
+        let lines = [YES, ("appendfsync", policy), ("enable-protected-configs", "yes")];
+        let mut node = start(&lines);
+        let mut acknowledged = 0;
+        // Returns whether the write was acknowledged at once.
+        let mut write_and_kill = |node: &mut TestNode| {
+            node.send("writer", b"INCR n\r\n");
+            let before = acknowledged;
+            acknowledged += std::iter::from_fn(|| node.read("writer")).count();
+            let found: usize = found_on(node.host.disk.after_kill(), &lines).ask("GET n").parse().unwrap_or(0);
+            assert!(found >= acknowledged, "{policy}, {operations:?}: {found} of {acknowledged}");
+            acknowledged > before
+        };
+        for operation in operations {
+            for held in ["aof", "snapshot", "aof", "none"] {
+                node.host.held_job.set(Some(held));
+                if node.node.server.persistence.aof.background.as_ref().is_some_and(|job| job.waiting() == 0)
+                    && held == "aof"
+                    && !node.node.server.persistence.aof.is_rewriting()
+                {
+                    node.send("operator", format!("{operation}\r\n").as_bytes());
+                }
+                let replies = [(); 3].map(|()| write_and_kill(&mut node));
+                assert!(replies[2] || held == "aof", "only a manifest update or an fsync holds a reply");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_long_fsync_comes_before_a_rewrite_instead_of_holding_its_writers() {
+    for percentage in ["0", "100"] {
+        let mut node = start(&[YES, ("appendfsync", "no"), ("auto-aof-rewrite-percentage", percentage)]);
+        node.host.held_job.set(Some("aof"));
+        let request = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'v'; 1 << 20]]);
+        (0..65).for_each(|_| node.send("writer", &request));
+        if percentage == "0" {
+            assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting scheduled");
+        }
+        node.advance_ms(1000);
+        assert!(node.ask("INCR n") == "(int) 1" && !node.node.server.persistence.aof.is_rewriting());
+        node.host.held_job.set(None);
+        node.advance_ms(1000);
+        assert_eq!(node.node.server.persistence.aof.rewrites, 1);
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use russet::base::disk::{MemoryDisk, read_all};
 use russet::base::rng::Rng;
+use russet::config::AppendFsync;
 use russet::persistence::aof::AofState;
 use russet::resp::parser::split_args;
 
@@ -69,7 +70,10 @@ impl Run {
         let step = match rng.below(20) {
             0..5 => {
                 let aof = &server.persistence.aof;
-                if server.config.appendonly && aof.state == AofState::On && aof.holds_replies {
+                if server.config.appendonly
+                    && aof.state == AofState::On
+                    && server.config.appendfsync == AppendFsync::Always
+                {
                     self.writers.push(client.clone());
                 }
                 self.send(&client, &format!("APPEND k {client},"))

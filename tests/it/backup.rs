@@ -264,18 +264,20 @@ fn a_disk_that_fails_is_told_to_who_seals() {
 }
 
 #[test]
-fn nobody_waits_for_the_disk_but_who_seals() {
+fn only_the_sealing_client_and_writers_wait_for_the_disk() {
     let mut node = start(&[YES]);
     run(&mut node, "> SET a 1\nOK\n> BACKUP START\nOK\n> SET b 2\nOK");
     node.host.holds_jobs.set(true);
     let request = |text: &str| encode(&split_args(text.as_bytes()).expect("a request"));
     node.send("s", &request("BACKUP SEAL"));
-    assert_eq!((node.read("s"), node.ask("SET c 3")), (None, "OK".to_owned()));
+    node.send("w", &request("SET c 3"));
+    assert_eq!((node.read("s"), node.read("w"), node.ask("GET b")), (None, None, "2".to_owned()));
     assert_eq!(state(&mut node), "incrementing");
     assert_eq!(node.ask("BACKUP SEAL"), "(error) ERR No backup ready to seal (must be in the incrementing state)");
     node.host.holds_jobs.set(false);
     node.advance_ms(2);
     assert_eq!((node.read("s").as_deref(), state(&mut node).as_str()), (Some("OK"), "sealed"));
+    assert_eq!(node.read("w").as_deref(), Some("OK"));
     let mut again = restored(&node.host.disk);
     assert_eq!((again.ask("GET b"), again.ask("GET c")), ("2".to_owned(), "(nil)".to_owned()));
     // An abort during sealing leaves no files, and the waiting client gets a reply.

@@ -8,6 +8,7 @@ use crate::config::MaxmemoryPolicy;
 use crate::keyspace::evict::EvictionPolicy;
 use crate::keyspace::retention::Retention;
 use crate::keyspace::{Db, DbIndex, KeepTtl, Keyspace};
+use crate::persistence::aof::background::{Background, NewManifest};
 use crate::persistence::aof::loader::AofSource;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
@@ -18,6 +19,16 @@ use crate::storage::{EntryMut, NewValue, Shared, Type};
 russet_core::workspace_methods! {
     AofSourceMethods for AofSource {
         fn with_workers(self: Self, workers: Option<Workers>) -> Self;
+    }
+    AofWriterMethods for Writer {
+        fn note_sync(self: &mut Self);
+        fn unsynced_bytes(self: &Self) -> u64;
+    }
+    BackgroundMethods for Background {
+        fn is_listing(self: &Self) -> bool;
+        fn is_syncing(self: &Self) -> bool;
+        fn list_new_file(self: &mut Self, manifest: NewManifest);
+        fn take_listed(self: &mut Self, done: u64) -> bool;
     }
     BuildingMethods for Building<'_> {
         fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;

@@ -83,7 +83,9 @@ pub fn follow_consumers(server: &mut Server) {
     server.propagation.enabled = enabled;
     server.keyspace.events.propagate_vanished = enabled;
     let holds_back = aof.state == AofState::On || aof.turning_off.is_some();
-    let always = holds_back && server.config.appendfsync == AppendFsync::Always;
+    // A restart ignores a file that the manifest does not list yet, so its writes are held under every policy.
+    let is_listing = aof.background.as_ref().is_some_and(|background| background.is_listing());
+    let always = holds_back && (server.config.appendfsync == AppendFsync::Always || is_listing);
     let is_written = aof.writer.as_ref().is_none_or(|writer| writer.pending() == 0);
     let is_clean = is_written && !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
     // Unless `appendfsync` is `always`, no reply waits for an fsync, so the current epoch is released too.

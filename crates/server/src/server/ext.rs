@@ -3,6 +3,7 @@
 use russet_core::internal::Settings;
 
 use super::Server;
+use crate::base::time::MonoTime;
 use crate::time_share::Overrun;
 
 /// Reached through `Server::ext` and `Server::ext_mut`.
@@ -12,6 +13,10 @@ pub struct ServerExt {
     pub(crate) settings: Settings,
     /// The input of the time budgets.
     pub overrun: Overrun,
+    /// Whether the AOF has been fsynced in advance for the next rewrite.
+    pub(crate) is_aof_synced_ahead: bool,
+    /// When a save point may next ask for the RDB file that another server has claimed.
+    pub(crate) rdb_claim_at: MonoTime,
 }
 
 impl Server {

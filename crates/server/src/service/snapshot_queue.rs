@@ -28,7 +28,7 @@ pub fn settle(server: &mut Server) {
         let _ = snapshot::begin_rdb(server);
     }
     backup::begin_pending(server);
-    if rewrite::is_scheduled_due(server) {
+    if rewrite::is_scheduled_due(server) && super::aof::is_synced_ahead(server) {
         // `begin` logs any failure.
         let _ = rewrite::begin(server);
     }

@@ -135,6 +135,10 @@ pub struct Background {
     orders: Sender<Order>,
     sent: u64,
     shared: Arc<Shared>,
+    /// The number of the last order that fsyncs the open incremental file.
+    sync_order: u64,
+    /// The number of the order that adds the open incremental file to the manifest, until the node has seen its result.
+    listing_order: Option<u64>,
 }
 
 impl Background {
@@ -152,14 +156,39 @@ impl Background {
             has_disk_failed: false,
             unconfirmed: Vec::new(),
         };
-        (Background { orders: sender, sent: 0, shared }, Box::new(job), Box::new(FreeingJob { contents }))
+        let background = Background { orders: sender, sent: 0, shared, sync_order: 0, listing_order: None };
+        (background, Box::new(job), Box::new(FreeingJob { contents }))
     }
 
     /// Submits an order.
     pub fn send(&mut self, order: Order) {
         self.sent += 1;
+        if matches!(order, Order::Sync { .. }) {
+            self.sync_order = self.sent;
+        }
         // A send fails only if the job has exited, which `is_gone` reports.
         let _ = self.orders.send(order);
+    }
+
+    /// Submits the manifest that lists a new incremental file.
+    pub(crate) fn list_new_file(&mut self, manifest: NewManifest) {
+        self.send(Order::Persist(manifest));
+        (self.sync_order, self.listing_order) = (0, Some(self.sent));
+    }
+
+    /// Whether a restart could still ignore the open incremental file, because no manifest lists it.
+    pub(crate) fn is_listing(&self) -> bool {
+        self.listing_order.is_some()
+    }
+
+    /// Ends `is_listing` if the first `done` orders include that manifest. Returns whether it did.
+    pub(crate) fn take_listed(&mut self, done: u64) -> bool {
+        self.listing_order.take_if(|order| done >= *order).is_some()
+    }
+
+    /// Whether the job's current order is an fsync of the open incremental file.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.done() + 1 == self.sync_order
     }
 
     /// Has the job exited because of a bug? Its pending orders will never be executed.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::base::number::parse_u64;
 use crate::base::pinned::PinnedDatabases;
 use crate::persistence::pinned;
+use crate::storage::Shared;
 
 use super::position::{Position, Tracker};
 
@@ -19,6 +20,8 @@ const BATCH_BYTES: usize = 128 * 1024;
 const STEP_BYTES: usize = 256 * 1024;
 /// The number of buffered bytes that are searched for the end of a transaction before a second reader is opened.
 const AHEAD_BYTES: usize = 32 * 1024;
+/// An argument of this length can become a value without being copied.
+const LONG_BYTES: usize = 1 << 20;
 /// The maximum lengths of a line that holds a number, and of an annotation.
 const LINE_MAX: usize = 128;
 const NOTE_MAX: usize = 64 * 1024;
@@ -33,6 +36,8 @@ pub struct CommandBatch {
     bytes: Vec<u8>,
     /// Start and length of each argument.
     args: Vec<(usize, usize)>,
+    /// An argument that is not in `bytes`, and its index in `args`.
+    long: Option<(usize, Shared<Vec<u8>>)>,
     /// The argument count of each command.
     commands: Vec<usize>,
     /// The numbers of commands and of arguments already visited.
@@ -59,6 +64,15 @@ impl CommandBatch {
         count_max: usize,
         mut visit: impl FnMut(&[&[u8]]) -> Result<(), E>,
     ) -> Result<bool, E> {
+        self.visit_with_long(count_max, |argv, _| visit(argv))
+    }
+
+    /// Like `visit_some`, and also passes the allocations of a command's long arguments, with their indexes.
+    pub(crate) fn visit_with_long<E>(
+        &mut self,
+        count_max: usize,
+        mut visit: impl FnMut(&[&[u8]], &[(usize, Shared<Vec<u8>>)]) -> Result<(), E>,
+    ) -> Result<bool, E> {
         let mut argv = Vec::new();
         for _ in 0..count_max {
             let (command, first) = self.visited;
@@ -67,9 +81,27 @@ impl CommandBatch {
             argv.clear();
             argv.extend(args.filter_map(|&(start, len)| self.bytes.get(start..start + len)));
             self.visited = (command + 1, first + count);
-            visit(&argv)?;
+            let long = self.long.as_ref().filter(|(index, _)| (first..first + count).contains(index));
+            if let Some((index, bytes)) = long {
+                argv[index - first] = bytes;
+            }
+            visit(&argv, long.map(|(index, bytes)| (index - first, bytes.clone())).as_slice())?;
         }
         Ok(self.visited.0 < self.commands.len())
+    }
+
+    /// If one argument is most of a long batch, makes the buffer its allocation, and copies the other bytes instead.
+    fn separate_long(&mut self) {
+        let len_min = LONG_BYTES.max(self.bytes.len() / 2);
+        let Some(index) = self.args.iter().position(|&(_, len)| len >= len_min) else { return };
+        let (start, len) = std::mem::take(&mut self.args[index]);
+        self.args[index + 1..].iter_mut().for_each(|(later, _)| *later -= len);
+        let others = [&self.bytes[..start], &self.bytes[start + len..]].concat();
+        let mut long = std::mem::replace(&mut self.bytes, others);
+        long.truncate(start + len);
+        long.drain(..start);
+        long.shrink_to_fit();
+        self.long = Some((index, Shared::new(long)));
     }
 }
 
@@ -265,20 +297,26 @@ impl CommandReader {
 
     /// Removes the parsed bytes from the window and returns them.
     fn forget_read(&mut self) -> Vec<u8> {
-        let rest = self.window.split_off(self.at);
-        self.start += self.at as u64;
-        self.at = 0;
+        let at = std::mem::take(&mut self.at);
+        self.start += at as u64;
+        if self.window.len() - at > at.max(LONG_BYTES) {
+            return self.window.drain(..at).collect();
+        }
+        let rest = self.window.split_off(at);
         std::mem::replace(&mut self.window, rest)
     }
 
     fn take_batch(&mut self) -> CommandBatch {
-        CommandBatch {
+        let mut batch = CommandBatch {
             file: self.name.clone(),
             bytes: self.forget_read(),
+            long: None,
             args: std::mem::take(&mut self.args),
             commands: std::mem::take(&mut self.commands),
             visited: (0, 0),
-        }
+        };
+        batch.separate_long();
+        batch
     }
 
     /// Whether the last parsed command has this name. Its arguments start at index `args`.
@@ -333,7 +371,9 @@ impl CommandReader {
     /// Reads more bytes. False at the end of the file.
     fn fill(&mut self) -> Result<bool, Stop> {
         let from = self.window.len();
-        self.window.resize(from + STEP_BYTES.max(from / 4), 0);
+        // Use up the capacity first, because growing copies the window.
+        let spare = self.window.capacity() - from;
+        self.window.resize(from + if from < LONG_BYTES || spare == 0 { STEP_BYTES } else { spare.min(STEP_BYTES) }, 0);
         loop {
             let read = self.stream.read(&mut self.window[from..]);
             match read {
@@ -425,6 +465,10 @@ impl CommandReader {
                     return Err(Stop::Format { valid: 0 });
                 }
                 return Err(Stop::Short { valid: 0, in_transaction: false });
+            }
+            if len >= LONG_BYTES && end > self.window.len() {
+                // If the capacity cannot be reserved, it grows with the bytes that are read.
+                let _ = self.window.try_reserve(end + STEP_BYTES - self.window.len());
             }
             while self.window.len() < end {
                 if !self.fill()? {

@@ -20,6 +20,8 @@ pub struct Writer {
     file: Arc<dyn DiskFile>,
     /// Bytes written to the file.
     len: u64,
+    /// The value of `len` when the last fsync was requested.
+    synced_len: u64,
     /// The write buffer.
     pending: Vec<u8>,
     /// The time in the last `#TS` annotation, in Unix seconds.
@@ -46,6 +48,7 @@ impl Writer {
         Writer {
             file,
             len,
+            synced_len: len,
             pending: Vec::new(),
             timestamp: 0,
             position: None,
@@ -79,6 +82,15 @@ impl Writer {
     /// Bytes written.
     pub fn len(&self) -> u64 {
         self.len
+    }
+
+    /// Bytes written since `note_sync`.
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
+        self.len - self.synced_len
+    }
+
+    pub(crate) fn note_sync(&mut self) {
+        self.synced_len = self.len;
     }
 
     /// Has nothing been written?

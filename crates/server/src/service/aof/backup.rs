@@ -220,7 +220,7 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     let names = manifest.incremental.iter().map(|file| file.name.clone()).collect();
     if is_temporary(server) {
         aof::write_and_sync(server);
-    } else if rewrite::open_incremental(&mut PersistenceContext::of(server), false).is_err() {
+    } else if rewrite::open_incremental(server, false).is_err() {
         server.persistence.aof.manifest.reopen_last_incremental(0);
         fail(server, "failed to rotate the live AOF");
         return Err(CommandError::err("Can't rotate the live AOF after sealing the backup"));

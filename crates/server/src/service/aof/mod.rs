@@ -26,6 +26,7 @@ use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
 use crate::server::{Propagation, Server};
@@ -53,6 +54,8 @@ const SYNC_WAIT_PAUSES_US: RangeInclusive<u64> = 1000..=128_000;
 /// The longest time that a write to the AOF is postponed while an fsync is running, because the write could block
 /// behind the fsync.
 const POSTPONE_US: u64 = 2 * SECOND_US;
+/// A rewrite is delayed for an fsync if more bytes than this are unsynced.
+const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// The file names, from the configuration.
 pub fn names(config: &Config) -> Names {
@@ -201,11 +204,14 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let policy = server.config.appendfsync;
     let aof = &mut server.persistence.aof;
     let takes_commands = aof.takes_commands();
+    // A kill loses postponed commands, so they wait for nothing but an fsync of their own file, as in Redis.
+    let is_syncing = aof.background.as_ref().is_some_and(|background| background.is_syncing());
     let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) else { return };
     if writer.pending() == 0 {
         return sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
     }
     if policy == AppendFsync::EverySec
+        && is_syncing
         && let (Postpone::Allowed, Some(since)) = (postpone, aof.syncing_since)
     {
         if now.since(since) < POSTPONE_US {
@@ -289,7 +295,8 @@ fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
 fn request_sync(cx: &mut PersistenceContext<'_>) {
     let now = cx.now.mono;
     let aof = &mut cx.persistence.aof;
-    let Some(writer) = &aof.writer else { return };
+    let Some(writer) = &mut aof.writer else { return };
+    writer.note_sync();
     let order =
         Order::Sync { file: writer.file().clone(), epoch: cx.propagation.ended_epoch(), offset: aof.written_offset };
     aof.unsynced = false;
@@ -341,6 +348,9 @@ pub fn settle(server: &mut Server) {
     }
     if aof.turning_off.is_some_and(|orders| done >= orders) {
         aof.turning_off = None;
+        follow(server);
+    }
+    if server.persistence.aof.background.as_mut().is_some_and(|background| background.take_listed(done)) {
         follow(server);
     }
     wake_aof_waiters(server, done);
@@ -416,11 +426,25 @@ pub fn cron(server: &mut Server) {
         note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
     }
     let is_free = snapshot::is_free(server) && !server.persistence.backup.state.needs_files();
-    if is_free && rewrite::poll_automatic(&mut server.persistence.aof, &server.config, server.now) {
+    let Some(growth) = rewrite::excess_growth(&server.persistence.aof, &server.config).filter(|_| is_free) else {
+        return;
+    };
+    if is_synced_ahead(server) && rewrite::poll_automatic(&mut server.persistence.aof, growth, server.now) {
         // `begin` logs any failure.
         let _ = rewrite::begin(server);
         server.persistence.aof.rewrite.iter_mut().for_each(|rewrite| rewrite.is_automatic = true);
     }
+}
+
+/// May a rewrite begin? Writers wait for its first fsync, which could take seconds if much is unsynced, as under
+/// `appendfsync no`. The file is then synced once in advance, and the result is false until that has completed.
+pub(super) fn is_synced_ahead(server: &mut Server) -> bool {
+    let aof = &server.persistence.aof;
+    let is_behind = aof.writer.as_ref().is_some_and(|writer| writer.unsynced_bytes() > UNSYNCED_BYTES_MAX);
+    if is_behind && !std::mem::replace(&mut server.ext_mut().is_aof_synced_ahead, true) {
+        write_and_sync(server);
+    }
+    !server.ext().is_aof_synced_ahead || server.persistence.aof.syncing_since.is_none()
 }
 
 /// Writes all buffered commands and requests a sync.

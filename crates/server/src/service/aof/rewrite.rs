@@ -25,6 +25,7 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::{Purpose, Running};
+use crate::prelude::*;
 use crate::server::Server;
 use crate::service::workers;
 
@@ -77,7 +78,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
     let is_free = snapshot::is_free(server);
     // The rewrite is postponed while a backup is in progress, because the backup needs the current files.
     let is_needed = server.persistence.backup.state.needs_files();
-    if !is_free || is_needed || server.propagation.is_within_unit() {
+    if !is_free || is_needed || server.propagation.is_within_unit() || !aof::is_synced_ahead(server) {
         server.persistence.aof.rewrite_scheduled = true;
         return Err(RewriteRefusal::Scheduled);
     }
@@ -87,6 +88,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
 /// Begins a rewrite, and logs any failure. No snapshot may be running.
 pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
     server.persistence.aof.rewrite_scheduled = false;
+    server.ext_mut().is_aof_synced_ahead = false;
     let result = try_begin(server);
     if let Err(why) = &result {
         log::warning(&format!("Can't rewrite append only file in background: {why}"));
@@ -109,7 +111,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     }
     let incremental_is_temp = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
     if aof.state != AofState::Off {
-        open_incremental(&mut PersistenceContext::of(server), incremental_is_temp).map_err(|error| reason(&error))?;
+        open_incremental(server, incremental_is_temp).map_err(|error| reason(&error))?;
     }
     let offset = server.propagation.offset();
     let base_is_rdb = server.config.aof_use_rdb_preamble;
@@ -159,17 +161,18 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates a new incremental file, which receives all subsequent commands.
-pub(crate) fn open_incremental(cx: &mut PersistenceContext<'_>, is_temp: bool) -> std::io::Result<()> {
-    let (disk, offset) = (cx.host.disk(), cx.propagation.offset());
-    let aof = &mut cx.persistence.aof;
+/// Creates a new incremental file, which receives all subsequent commands. Unless it is temporary, their replies are
+/// held until the manifest lists it.
+pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::Result<()> {
+    let (disk, offset) = (server.host.disk(), server.propagation.offset());
+    let aof = &mut server.persistence.aof;
     let mut manifest = aof.manifest.clone();
     let name = if is_temp { aof.names.temp_incremental() } else { manifest.new_incremental(&aof.names, offset.0) };
     log::notice(&format!("Creating AOF incr file {} on background rewrite", text(&name)));
     let file = disk.create(&aof.names.path(&name))?;
     let checksum = aof.writer.as_ref().map(|old| old.checksum().next_file()).unwrap_or_default();
     let old = aof.writer.replace(Writer::with_checksum(file, 0, checksum));
-    cx.propagation.forget_selected();
+    server.propagation.forget_selected();
     if is_temp {
         return Ok(());
     }
@@ -178,14 +181,17 @@ pub(crate) fn open_incremental(cx: &mut PersistenceContext<'_>, is_temp: bool) -
         aof.other_bytes += old.len();
         aof.send(Order::Sync {
             file: old.file().clone(),
-            epoch: cx.propagation.ended_epoch(),
+            epoch: server.propagation.ended_epoch(),
             offset: aof.written_offset,
         });
     }
     let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
-    aof.send(Order::Persist(manifest));
+    if let Some(background) = &mut aof.background {
+        background.list_new_file(manifest);
+    }
     // Under `always`, this sync releases any replies that are still held.
-    aof.syncing_since = Some(cx.now.mono);
+    aof.syncing_since = Some(server.now.mono);
+    aof::follow(server);
     Ok(())
 }
 
@@ -424,19 +430,21 @@ pub(crate) fn is_scheduled_due(server: &Server) -> bool {
     aof.rewrite_scheduled && is_free && aof.committing.is_none() && may_try && !is_needed
 }
 
-/// Returns true if a rewrite must begin because the files have grown enough since the last one.
-pub(super) fn poll_automatic(aof: &mut Aof, config: &Config, now: Now) -> bool {
+/// The percentage by which the files have grown since the last rewrite, if that calls for another one.
+pub(super) fn excess_growth(aof: &Aof, config: &Config) -> Option<i64> {
     let percentage = i64::from(config.auto_aof_rewrite_percentage);
     let min_bytes = config.auto_aof_rewrite_min_size.max(0) as u64;
     let bytes = aof.current_bytes();
     if aof.state != AofState::On || percentage == 0 || aof.is_rewriting() || bytes <= min_bytes {
-        return false;
+        return None;
     }
     let base = aof.rewrite_base_bytes.max(1);
     let growth = (bytes as i64).saturating_mul(100) / base as i64 - 100;
-    if growth < percentage {
-        return false;
-    }
+    (growth >= percentage).then_some(growth)
+}
+
+/// Returns true if a rewrite must begin for this `excess_growth`, and false while failed rewrites delay it.
+pub(super) fn poll_automatic(aof: &mut Aof, growth: i64, now: Now) -> bool {
     match aof.limit.holds_back(now.mono) {
         (true, Some(minutes)) => {
             let count = aof.limit.consecutive_failures;
