@@ -853,9 +853,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         let mut conn = BufReader::new(first.connect());
         wait_until("it serves", || ask(&mut conn, "SET k first") == "+OK");
         let pid = told(&ask(&mut conn, "INFO server"), "process_id");
-        let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
         let why = format!("{} is written by another server (process {pid})", folder.join(file).display());
-        assert!(log.contains(&why), "{why}: {log}");
         // A server that writes no files may share the directory, and loads the existing files.
         let second =
             Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--enable-protected-configs", "yes"]);
@@ -866,13 +864,14 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         if own == SAVING {
             assert_eq!(ask(&mut other, "SAVE"), format!("-ERR {why}"));
             assert_eq!(ask(&mut other, "BGSAVE"), format!("-ERR {why}"));
-            assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\""), refused("save"));
             assert_eq!(ask(&mut other, "CONFIG SET dbfilename other.rdb save \"900 1\""), "+OK");
             assert_eq!(ask(&mut other, "CONFIG SET dbfilename dump.rdb"), refused("dbfilename"));
             assert_eq!(ask(&mut other, "SAVE"), "+OK");
             assert_eq!(ask(&mut other, "CONFIG SET save \"\" dbfilename dump.rdb"), "+OK");
             assert_eq!(ask(&mut other, "SHUTDOWN SAVE"), "-ERR Errors trying to SHUTDOWN. Check logs.");
         } else {
+            let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
+            assert!(log.contains(&why), "{why}: {log}");
             assert_eq!(ask(&mut other, "CONFIG SET appendonly yes"), refused("appendonly"));
             assert!(ask(&mut other, "BGREWRITEAOF").starts_with("-ERR "));
             assert_eq!(ask(&mut other, "SAVE"), "+OK");
@@ -881,10 +880,32 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         assert_eq!(ask(&mut conn, "SHUTDOWN"), "");
         first.process.wait_for_exit();
         assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\" appendonly yes"), "+OK");
-        let third = refusal(&["--dir", &path, "--save", "900 1"]).1;
-        assert!(third.contains("dump.rdb is written by another server"), "{third}");
+        let third = refusal(&["--dir", &path, "--appendonly", "yes"]).1;
+        assert!(third.contains("appendonly.aof is written by another server"), "{third}");
     }
     std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn a_second_server_with_save_points_serves_and_saves_only_once_it_holds_the_lock() {
+    let mut first = Server::start(env!("CARGO_BIN_EXE_russet"), &SAVING);
+    let (path, dump) = (first.dir().display().to_string(), first.dir().join("dump.rdb"));
+    wait_until("it serves", || ask(&mut BufReader::new(first.connect()), "PING") == "+PONG");
+    let [mut leaving, staying] = ["900 1", "1 1"].map(|save| {
+        let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--save", save]);
+        wait_until("it serves", || ask(&mut BufReader::new(server.connect()), "SET k second") == "+OK");
+        server
+    });
+    let run_id = ask(&mut BufReader::new(leaving.connect()), "INFO server").split_once("run_id:").unwrap().1.to_owned();
+    assert_eq!(ask(&mut BufReader::new(leaving.connect()), "SHUTDOWN"), "");
+    assert!(leaving.process.wait_for_exit().success());
+    assert!(first.dir().join(format!("dump.rdb.{run_id:.8}")).exists());
+    let mut conn = BufReader::new(staying.connect());
+    let uptime = |conn: &mut _| told(&ask(conn, "INFO server"), "uptime_in_seconds").to_string();
+    wait_until("its save point is overdue", || !["0", "1", "2"].contains(&uptime(&mut conn).as_str()));
+    assert!(ask(&mut conn, "SET k again") == "+OK" && !dump.exists());
+    first.process.kill();
+    wait_until("it saves", || dump.exists());
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, FileLock};
+use crate::base::log;
 use crate::config::Config;
 
 /// A kind of file that a server writes.
@@ -42,16 +43,23 @@ pub struct Claimant<'a> {
 
 impl Claims {
     /// Claims the files that the server writes automatically: the RDB file if there are save points, and the AOF if it
-    /// is enabled.
+    /// is enabled. If another server has claimed the RDB file, each save asks for it again.
     ///
     /// # Errors
-    /// If another server has claimed one of them.
+    /// If another server has claimed the AOF, or an RDB file that would replace one that this server can write.
     pub fn follow(&mut self, claimant: Claimant<'_>) -> Result<(), String> {
-        if !claimant.config.save.0.is_empty() {
-            self.claim(Written::Rdb, claimant)?;
-        }
         if claimant.config.appendonly {
             self.claim(Written::Aof, claimant)?;
+        }
+        if !claimant.config.save.0.is_empty()
+            && let Err(why) = self.claim(Written::Rdb, claimant)
+        {
+            if self.rdb.is_some() {
+                return Err(why);
+            }
+            log::warning(&format!(
+                "WARNING: {why}. This server cannot save until that process exits. Give it its own dir or dbfilename."
+            ));
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::manifest::{Manifest, path_of};
 use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::aof::{Aof, AofState};
-use crate::persistence::claims::Claimant;
+use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::load::Loaded;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
 use crate::persistence::state::{LoadedAside, LoadedFrom};
@@ -357,7 +357,7 @@ fn note_loaded(persistence: &mut Persistence, keyspace: &Keyspace, report: &Load
 /// Starts loading the persisted data at startup. The server replies LOADING until `work` has inserted the last key.
 pub fn begin_at_start(server: &mut Server) {
     if let Err(why) = claim_files(&mut PersistenceContext::of(server)) {
-        log::warning(&format!("{why}. Give this server its own directory (dir), or disable both save and appendonly."));
+        log::warning(&format!("{why}. Give this server its own directory (dir), or disable appendonly."));
         return server.exit(1);
     }
     if !read_manifest(&mut PersistenceContext::of(server)) {
@@ -407,16 +407,16 @@ fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
 /// Claims the files that this server is configured to write. Retries briefly, in case another server is shutting down.
 fn claim_files(cx: &mut PersistenceContext<'_>) -> Result<(), String> {
     let (disk, process_id) = (cx.host.disk(), cx.identity.process_id);
-    let mut tries = CLAIM_TRIES;
-    loop {
-        let claimant = Claimant { disk: &*disk, config: cx.config, process_id };
-        let result = cx.persistence.claims.follow(claimant);
-        tries -= 1;
-        if result.is_ok() || tries == 0 {
-            return result;
+    let (claims, config) = (&mut cx.persistence.claims, cx.config);
+    let claimant = Claimant { disk: &*disk, config, process_id };
+    let files = [(Written::Rdb, !config.save.0.is_empty()), (Written::Aof, config.appendonly)];
+    for _ in 1..CLAIM_TRIES {
+        if files.iter().all(|&(file, is_written)| !is_written || claims.claim(file, claimant).is_ok()) {
+            break;
         }
         cx.host.sleep_us(CLAIM_PAUSE_US);
     }
+    claims.follow(claimant)
 }
 
 /// Continues loading at the end of a turn.

@@ -343,8 +343,10 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     let mut has_saved = false;
     if wants_save {
         log::notice("Saving the final RDB snapshot before exiting.");
-        has_saved = snapshot_queue::save_now(server).is_ok();
-        if !has_saved {
+        let result = snapshot_queue::save_now(server);
+        has_saved = result.is_ok();
+        let is_shared = matches!(result, Err(snapshot::SaveRefusal::Taken(_))) && !request.save;
+        if !(has_saved || is_shared && save_beside(server)) {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {
                 if had_rewrite {
@@ -369,6 +371,19 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     super::last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true
+}
+
+/// Saves unsaved changes under another name, because the RDB file belongs to another server. Returns false on failure.
+fn save_beside(server: &mut Server) -> bool {
+    if server.keyspace.dirty == server.persistence.dirty_saved {
+        return true;
+    }
+    let name = format!("{}.{:.8}", server.config.dbfilename.display(), server.identity.run_id);
+    log::warning(&format!("Saving to {name} instead. To load that file, start with --dbfilename {name}."));
+    let shared = std::mem::replace(&mut server.config.dbfilename, name.as_str().into());
+    let has_saved = snapshot_queue::save_now(server).is_ok();
+    server.config.dbfilename = shared;
+    has_saved
 }
 
 /// Whether the rewrite that enables or repairs the AOF is unfinished. If so, the next startup would load older AOF

@@ -35,6 +35,8 @@ use super::{epoch, progress, workers};
 
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
+/// The interval at which a due save point asks for an RDB file that another server has claimed.
+const CLAIM_RETRY_US: u64 = 1_000_000;
 
 /// Why a save cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,9 +98,13 @@ pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal
 
 /// Claims a file that this server is about to write. Fails if another server writes to it.
 pub(super) fn claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result<(), String> {
+    try_claim(cx, written).inspect_err(|why| log::warning(why))
+}
+
+/// Like `claim`, without logging a failure.
+pub(super) fn try_claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result<(), String> {
     let (disk, process_id) = (cx.host.disk(), cx.identity.process_id);
-    let claimant = Claimant { disk: &*disk, config: cx.config, process_id };
-    cx.persistence.claims.claim(written, claimant).inspect_err(|why| log::warning(why))
+    cx.persistence.claims.claim(written, Claimant { disk: &*disk, config: cx.config, process_id })
 }
 
 /// Releases the claim on the RDB file or the AOF if the configuration does not call for that file and no write to it is
@@ -510,7 +516,12 @@ pub fn cron(server: &mut Server) {
     }
     let now = server.now.mono;
     if let Some((changes, seconds)) = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now)
+        && now >= server.ext().rdb_claim_at
     {
+        if try_claim(&mut PersistenceContext::of(server), Written::Rdb).is_err() {
+            server.ext_mut().rdb_claim_at = now.plus_us(CLAIM_RETRY_US);
+            return;
+        }
         log::notice(&format!("{changes} changes in {seconds} seconds. Saving..."));
         if begin_rdb(server).is_ok() {
             log::notice("Background saving started");

@@ -13,6 +13,7 @@ use crate::config::{Config, ReplDisklessLoad};
 use crate::keyspace::load::OnExisting;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
+use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::load::{Head, LoadSource, Loaded, RdbSource};
 use crate::persistence::rdb::BadFormat;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
@@ -404,7 +405,8 @@ fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) ->
     let rdb_path = disk.absolute(&decoder::rdb_path(cx.config));
     // Save points may have been configured only after the transfer began. A file that was not fsynced must not replace
     // one that was.
-    if !file.is_synced || !keeps_snapshot(cx.config) {
+    let claimant = Claimant { disk: &*disk, config: cx.config, process_id: cx.identity.process_id };
+    if !file.is_synced || !keeps_snapshot(cx.config) || cx.persistence.claims.claim(Written::Rdb, claimant).is_err() {
         discard(cx.replication, cx.host, file);
         return false;
     }
