@@ -271,3 +271,29 @@ fn a_writer_that_never_reads_is_refused_only_at_the_process_limit_and_stays_conn
         assert_eq!((is_open(&node, id), node.ask("INFO errorstats").contains("OOM")), (true, is_refused));
     }
 }
+
+#[test]
+fn a_pause_ends_before_the_reads_behind_it_exceed_the_query_buffer_limit() {
+    let mut node = full_cache(&[("client-query-buffer-limit", "1mb")]);
+    let (id, index) = non_reader(&mut node, &"GET v\r\n".repeat(4000));
+    assert!(is_paused(&node, id));
+    let request = format!("GET {}\r\n", "k".repeat(8000));
+    (0..300).for_each(|_| send_unread(&mut node, index, request.as_bytes()));
+    assert!(is_open(&node, id));
+}
+
+#[test]
+fn postponed_requests_are_not_read_beyond_the_query_buffer_limit_and_are_not_idle() {
+    let mut node = TestNode::new(&[("client-query-buffer-limit", "1mb"), ("timeout", "2")]);
+    let (idle, index) = (node.stop_reading("idle").0, node.client("writer"));
+    node.ask("CLIENT PAUSE 4500 WRITE");
+    let (request, mut sent) = (format!("SET k {}\r\n", "v".repeat(8000)), 0);
+    while !node.node.pause_reading(index) {
+        node.send("writer", request.as_bytes());
+        sent += 1;
+        assert!(node.is_connected("writer"));
+    }
+    node.advance_ms(5000);
+    assert_eq!(node.read_raw("writer"), b"+OK\r\n".repeat(sent));
+    assert!(!is_open(&node, idle) && node.node.poll_readable().is_some());
+}

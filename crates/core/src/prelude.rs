@@ -8,10 +8,14 @@ use crate::base::account::{Account, Charge, Ledger};
 use crate::base::disk::Disk;
 use crate::base::disk_budget::{Content, DiskBudget};
 use crate::base::temp_file::TempFile;
-use crate::resp::Reply;
+use crate::resp::{Output, Reply};
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
-use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Table, Type};
+use crate::storage::listpack::Order;
+use crate::storage::quicklist::{Entry, NodeRef, Quicklist};
+use crate::storage::stream::{Node, StreamId};
+use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Shared, Table, Type};
+use crate::types::list::ListRef;
 use crate::types::module::ModuleType;
 
 /// Declares traits that forward to the `pub(crate)` methods of the same names. Rust has no visibility for a workspace,
@@ -66,11 +70,20 @@ workspace_methods! {
         fn by_rdb_id(rdb_id: u64) -> Option<(Type, ModuleType)>;
         fn for_type(type_: Type) -> Option<ModuleType>;
     }
+    OutputMethods for Output {
+        fn borrowed_bytes(self: &Self) -> usize;
+    }
     OwnedEntryMethods for OwnedEntry {
         fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
     }
     ReplyMethods for Reply<'_> {
         fn bulks(self: &mut Self, bytes: &[u8], lens: &[usize]);
+    }
+    SharedStringMethods for Shared<Vec<u8>> {
+        fn mark_retained(self: &Self);
+    }
+    StreamNodeMethods for Node {
+        fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)>;
     }
     TableMethods for Table {
         fn place_at(self: &Self, fraction: u64) -> u64;

@@ -16,6 +16,7 @@ use crate::server::{Client, ClientFlags, ClientIndex, Clients, DataContext, Serv
 russet_core::workspace_methods! {
     ClientMethods for Client {
         fn awaits_exit(self: &Self) -> bool;
+        fn is_near_query_limit(self: &Self, limit: u64) -> bool;
     }
     ClientFlagsConstants for ClientFlags {
         const TRUSTED_LINK: ClientFlags;

@@ -137,6 +137,7 @@ fn unwritten_output_counts_toward_limits() {
             ask(server, "SETRANGE big 50000000 x");
             let mut stream = send(server, format!("GET big\r\n{last}"));
             stream.read_exact(&mut [0; 1]).unwrap();
+            assert_eq!(ask(server, "DEL big"), ":1");
             assert_eq!(ask(server, &format!("CONFIG SET {limit}")), "+OK");
             wait_for(server, "INFO stats", counter);
             assert!(read_all(&stream).len() < 40_000_000);

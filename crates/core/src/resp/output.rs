@@ -12,6 +12,7 @@ use std::fmt::Debug;
 use std::io::IoSlice;
 use std::sync::Arc;
 
+use crate::storage::shared::OutputString;
 use crate::storage::{Shared, alloc};
 use spill::{Extent, Spill};
 
@@ -55,7 +56,7 @@ pub const SLICE_BYTES: usize = 16 * 1024;
 #[derive(Debug)]
 enum Piece {
     Bytes(Vec<u8>),
-    Blob(Shared<Vec<u8>>),
+    Blob(OutputString),
     Long(Box<dyn LongReply>),
     Spilled(Box<Extent>),
 }
@@ -221,6 +222,27 @@ impl Output {
         self.tail.capacity().saturating_sub(POOLED_BYTES_MAX) + 32 * self.pieces.len() + pieces
     }
 
+    /// The part of `memory_bytes` that keys or other outputs account for. For many pieces, it is estimated from those
+    /// at both ends.
+    #[inline]
+    pub(crate) fn borrowed_bytes(&self) -> usize {
+        if self.queued <= self.owned { 0 } else { self.measure_borrowed() }
+    }
+
+    fn measure_borrowed(&self) -> usize {
+        let (count, half) = (self.pieces.len(), MEASURED_PIECES_MAX / 2);
+        let measured = self.pieces.iter().take(half).chain(self.pieces.iter().skip(half).rev().take(half));
+        let (shared, borrowed) = measured.fold((0, 0), |(shared, borrowed), piece| match piece {
+            Piece::Blob(blob) => (shared + blob.len(), borrowed + blob.len() - blob.share()),
+            _ => (shared, borrowed),
+        });
+        if count <= MEASURED_PIECES_MAX {
+            return borrowed;
+        }
+        let all_shared = self.queued.saturating_sub(self.owned + spill::spilled_bytes(self));
+        (all_shared as u128 * borrowed as u128 / shared.max(1) as u128) as usize
+    }
+
     /// Like `memory_bytes`, including a buffer borrowed from the pool.
     pub fn allocated_bytes(&self) -> usize {
         self.memory_bytes() + self.tail.capacity().min(POOLED_BYTES_MAX)
@@ -292,7 +314,7 @@ impl Output {
         }
         self.seal();
         self.queued += blob.len();
-        self.pieces.push_back(Piece::Blob(blob));
+        self.pieces.push_back(Piece::Blob(OutputString::new(blob)));
     }
 
     /// Appends a long buffer without copying it.
@@ -373,7 +395,7 @@ impl Output {
             match piece {
                 Piece::Bytes(bytes) if bytes.len() > CHUNK_BYTES / 2 => self.push_buffer(bytes),
                 Piece::Bytes(bytes) => self.reserve(bytes.len()).extend_from_slice(&bytes),
-                Piece::Blob(blob) => self.push_blob(blob),
+                Piece::Blob(blob) => self.push_blob(Shared::clone(&blob)),
                 Piece::Long(long) => self.push_long(long),
                 Piece::Spilled(extent) => self.push_spilled(extent),
             }

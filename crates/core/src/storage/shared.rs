@@ -6,7 +6,7 @@ use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU32, Ordering, fence};
 
 use super::mover::Mover;
 use super::prefetch::prefetch;
@@ -21,6 +21,10 @@ struct Inner<T> {
     /// How often a string has been sent to a socket, which decides when it is frozen (see `frozen`). The counter fits
     /// into the struct's padding.
     sends: AtomicU8,
+    /// Whether one owner of a string only waits to free it, and how many owners are outputs, modulo 2^16. They fit into
+    /// the padding too.
+    is_retained: AtomicBool,
+    outputs: AtomicU16,
     value: T,
 }
 
@@ -39,7 +43,8 @@ unsafe impl<T: Send + Sync> Sync for Shared<T> {}
 impl<T> Shared<T> {
     /// Moves `value` into a new shared allocation.
     pub fn new(value: T) -> Shared<T> {
-        let inner = Box::new(Inner { refs: AtomicU32::new(1), sends: AtomicU8::new(0), value });
+        let (sends, is_retained, outputs) = Default::default();
+        let inner = Box::new(Inner { refs: AtomicU32::new(1), sends, is_retained, outputs, value });
         Shared { inner: NonNull::from(Box::leak(inner)), owns: PhantomData }
     }
 
@@ -116,12 +121,52 @@ impl Shared<Vec<u8>> {
         sends
     }
 
+    /// Records that one of the string's owners only waits to free it.
+    pub(crate) fn mark_retained(&self) {
+        self.inner().is_retained.store(true, Ordering::Relaxed);
+    }
+
     pub(super) fn freeze(&self) {
         self.inner().refs.fetch_or(FROZEN, Ordering::Relaxed);
     }
 
     pub(super) fn is_frozen(&self) -> bool {
         self.inner().refs.load(Ordering::Relaxed) & FROZEN != 0
+    }
+}
+
+/// A client output's reference to a string.
+#[derive(Debug)]
+pub(crate) struct OutputString(Shared<Vec<u8>>);
+
+impl OutputString {
+    #[inline]
+    pub(crate) fn new(string: Shared<Vec<u8>>) -> OutputString {
+        string.inner().outputs.fetch_add(1, Ordering::Relaxed);
+        OutputString(string)
+    }
+
+    /// The part of the string that this output is responsible for: an equal share if only outputs keep it alive, and
+    /// otherwise nothing.
+    pub(crate) fn share(&self) -> usize {
+        let Inner { is_retained, outputs, .. } = self.0.inner();
+        let users = self.owners() - usize::from(is_retained.load(Ordering::Relaxed));
+        if users as u16 == outputs.load(Ordering::Relaxed) { self.len() / users.max(1) } else { 0 }
+    }
+}
+
+impl Deref for OutputString {
+    type Target = Shared<Vec<u8>>;
+
+    fn deref(&self) -> &Shared<Vec<u8>> {
+        &self.0
+    }
+}
+
+impl Drop for OutputString {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.inner().outputs.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -166,6 +166,7 @@ impl Retention {
     pub(crate) fn retain_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
         const HEADER_BYTES: usize = 32;
         let charge = self.ledger.charge_to(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
+        string.mark_retained();
         self.strings.push_back((string, charge));
         self.strings_added += 1;
         self.charge_queue();

@@ -285,7 +285,10 @@ impl Node {
             // Charge the client's user here too: pushed messages count toward the limit even if the client sends
             // nothing.
             server.overload.users.charge(client, now);
+            // A client that waits for the server is not idle.
             let spared = ClientFlags::BLOCKED
+                .or(ClientFlags::PAUSED)
+                .or(ClientFlags::SCRIPT)
                 .or(ClientFlags::DELAYED)
                 .or(ClientFlags::WRITE_WAITS)
                 .or(ClientFlags::MONITOR)
@@ -303,6 +306,7 @@ impl Node {
             if timeout > 0
                 && !client.flags.has(spared)
                 && client.queued.is_none()
+                && client.holds.is_empty()
                 && server.proxy.busy_session(index).is_none()
                 && !client.is_gone()
                 && !client.is_subscriber()

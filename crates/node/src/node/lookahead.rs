@@ -31,7 +31,11 @@ impl Node {
             }
             return false;
         }
-        let (read_bytes, has_write) = self.skip_reads(index, reads_end.saturating_sub(executed) as usize);
+        // Redis would have executed the reads, so they must not exceed the query buffer limit. They count as a write.
+        let (read_bytes, has_write) = match client.is_near_query_limit(self.server.config.client_query_buffer_limit) {
+            true => (client.query_bytes() - 1, true),
+            false => self.skip_reads(index, reads_end.saturating_sub(executed) as usize),
+        };
         if let Some(ext) = self.server.clients.ext_mut(index) {
             ext.reads_end = executed + read_bytes as u64;
         }

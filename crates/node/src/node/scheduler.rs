@@ -9,6 +9,7 @@ use crate::dispatch::memory;
 use crate::prelude::*;
 use crate::resp::Parser;
 use crate::server::client::QueuedRead;
+use crate::server::client::blocking::TimeoutReply;
 use crate::server::overload::{Lane, Ticket, UserIndex};
 use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::time_share::{self, TURN_US};
@@ -352,16 +353,27 @@ impl Node {
     fn accepts_input(&self, index: ClientIndex) -> bool {
         let Some(client) = self.server.clients.get_at(index) else { return true };
         let is_shedding = self.is_shedding_load();
-        // The proxy forwards more slowly than a client can send. Reading can stop safely unless forwarding itself waits
-        // for the client to read its replies.
-        let outruns_proxy = client.flags.of(ClientFlags::PAUSED.or(ClientFlags::OUTPUT_PAUSED)) == ClientFlags::PAUSED
-            && client.query_bytes() > UNFORWARDED_BYTES_MAX
-            && self.server.proxy.busy_session(index).is_some_and(|session| !session.needs_client());
+        // A client can send faster than its postponed requests are executed or forwarded. Reading can stop safely
+        // unless they wait for the client itself to read its replies.
+        let is_postponed = client.flags.of(ClientFlags::PAUSED.or(ClientFlags::OUTPUT_PAUSED)) == ClientFlags::PAUSED
+            || client.blocked.as_ref().is_some_and(|blocked| is_synchronous_in_redis(blocked.block.timeout_reply));
+        let is_ahead = is_postponed && {
+            let is_near_limit = client.is_near_query_limit(self.server.config.client_query_buffer_limit);
+            self.server.proxy.busy_session(index).map_or(is_near_limit, |session| {
+                (is_near_limit || client.query_bytes() > UNFORWARDED_BYTES_MAX) && !session.needs_client()
+            })
+        };
         !client.flags.has(ClientFlags::DELAYED)
-            && !outruns_proxy
+            && !is_ahead
             && client.queued_bytes() <= read_ahead_bytes(is_shedding)
             && (!client.flags.has(ClientFlags::INPUT_LEFT) || is_shedding)
     }
+}
+
+/// Whether Redis would complete the command that waits for this reply before it reads more input.
+fn is_synchronous_in_redis(reply: TimeoutReply) -> bool {
+    use TimeoutReply::{CarriedOut, Found, Freed, Migrated, NodesSaved, Searched};
+    matches!(reply, CarriedOut | Found { .. } | Freed | Migrated { .. } | NodesSaved | Searched { .. })
 }
 
 fn read_ahead_bytes(is_shedding: bool) -> usize {

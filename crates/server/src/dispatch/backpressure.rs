@@ -57,7 +57,9 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
 /// process's memory limit, further replies would get the client disconnected, and its writes would be lost. Delaying
 /// the writes is cheaper, unless the waiting requests themselves take too much memory.
 fn may_hold_writes(server: &Server, client: &Client) -> bool {
-    client.usage.input < server.working_allowance() / 8 && lacks_headroom_for_replies(server)
+    client.usage.input < server.working_allowance() / 8
+        && !client.is_near_query_limit(server.config.client_query_buffer_limit)
+        && lacks_headroom_for_replies(server)
 }
 
 /// Whether the process can allocate less than an eighth of `working-memory` before its memory limit, and spilling

@@ -424,8 +424,9 @@ pub fn evict_clients(server: &mut Server) {
 /// Brings the sum of client memory up to date with one client.
 pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: ClientIndex) {
     clients.recount(index);
+    let borrowed = clients.ext(index).map_or(0, |ext| ext.borrowed_in_flight);
     if let Some(client) = clients.at(index) {
-        let bytes = if client.is_gone() { 0 } else { client.memory_bytes() };
+        let bytes = if client.is_gone() { 0 } else { client.memory_bytes() - borrowed.min(client.detached_bytes()) };
         *client_memory = *client_memory + bytes - client.counted_memory;
         client.counted_memory = bytes;
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::{Output, Piece, SHARE_MIN};
 use crate::base::account::{Account, Charge, Ledger};
+use crate::storage::shared::OutputString;
 use crate::storage::{Shared, alloc};
 
 /// The output of several clients. Short pieces are copied into one buffer, and long ones are moved.
@@ -28,7 +29,7 @@ enum Source {
     #[default]
     Copied,
     Owned(Buffer),
-    Blob(Shared<Vec<u8>>),
+    Blob(OutputString),
 }
 
 /// A buffer that is charged as working memory until it is freed, even if it has been partly sent or its client has

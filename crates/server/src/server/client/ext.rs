@@ -16,6 +16,8 @@ pub struct ClientExt {
     /// Whether the client is being closed to free its socket buffers. That needs a TCP reset, because after a plain
     /// close the kernel keeps the unsent bytes.
     pub must_reset: bool,
+    /// The bytes that were shared with keys when an I/O thread took them. Kept only for `maxmemory-clients`.
+    pub borrowed_in_flight: usize,
     /// Whether the scripts of this proxy link return their messages to the proxy, which publishes them.
     pub returns_messages: bool,
 }

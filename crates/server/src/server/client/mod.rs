@@ -24,6 +24,7 @@ use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::time::MonoTime;
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
+use crate::prelude::*;
 use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Proto};
 use crate::storage::Incoming;
@@ -267,6 +268,12 @@ impl Client {
         if self.bytes_in_flight > UNREPORTED_BYTES_MAX { self.bytes_in_flight } else { 0 }
     }
 
+    /// Whether the unexecuted input is approaching `client-query-buffer-limit`. A delay that Redis would not impose
+    /// must then let no more input accumulate.
+    pub(crate) fn is_near_query_limit(&self, limit: u64) -> bool {
+        self.query_bytes() as u64 > limit / 2
+    }
+
     /// Bytes of requests that are read but not executed.
     pub fn query_bytes(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| {
@@ -295,7 +302,7 @@ impl Client {
     }
 
     /// The total memory attributed to this client. A long argument counts with its announced length even before its
-    /// bytes arrive.
+    /// bytes arrive. A string that a reply shares with its key does not count.
     pub fn memory_bytes(&self) -> usize {
         let multi = self.multi.as_ref().map_or(0, |multi| multi.bytes + multi.queue.capacity() * 32);
         let watched: usize = self.watched.iter().map(|(_, key)| key.capacity() + 64).sum();
@@ -306,7 +313,7 @@ impl Client {
             + self.query_capacity()
             + self.queued_bytes()
             + announced
-            + self.out.memory_bytes()
+            + self.out.memory_bytes().saturating_sub(self.out.borrowed_bytes())
             + self.detached_bytes()
             + multi
             + watched

@@ -206,8 +206,11 @@ impl MainLoop {
             return false;
         }
         let is_batch_full = outbound.output.copied.len() >= COPIED_BYTES_MAX && !server.is_over;
-        if client.bytes_in_flight < window {
+        let (in_flight, mut borrowed) = (client.bytes_in_flight, 0);
+        if in_flight < window {
             client.out.write_on();
+            let is_counted = server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0;
+            let borrowed_before = if is_counted { client.out.borrowed_bytes() } else { 0 };
             let first = outbound.output.chunks.len() as u32;
             let step = if is_batch_full { SLICE_BYTES } else { WINDOW_BYTES };
             let bytes =
@@ -215,6 +218,9 @@ impl MainLoop {
             if bytes > 0 {
                 outbound.instructions.push((address, Instruction::Write(first..outbound.output.chunks.len() as u32)));
                 client.bytes_in_flight += bytes;
+                if borrowed_before > 0 {
+                    borrowed = borrowed_before.saturating_sub(client.out.borrowed_bytes());
+                }
                 client.last_interaction = server.now.mono;
                 client.net_output_bytes += bytes as u64;
                 server.stats.total_net_output_bytes += bytes as u64;
@@ -222,6 +228,12 @@ impl MainLoop {
                 server.stats.io_threads[usize::from(remote.thread)].writes += 1;
             }
         }
+        if (borrowed > 0 || server.clients.ext(index).is_some())
+            && let Some(ext) = server.clients.ext_mut(index)
+        {
+            ext.borrowed_in_flight = ext.borrowed_in_flight.min(in_flight) + borrowed;
+        }
+        let Some(client) = server.clients.at(index) else { return false };
         let is_empty = client.out.is_empty();
         if is_empty && !remote.is_closing {
             self.reclaim(index);
