@@ -78,7 +78,7 @@ config: ""
 persistence:
   # false keeps the data only in memory and on the replicas. These values cannot be changed later.
   enabled: true
-  # A save needs space for two files, so allow twice maxmemory or more.
+  # Allow 2.2 x maxmemory for saves, or 3.2 x with an AOF, plus the memory limit for spilled replies.
   size: 4Gi
   storageClass: ""
 

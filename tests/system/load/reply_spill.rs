@@ -112,3 +112,15 @@ fn large_replies_that_fit_the_process_are_not_spilled() {
         assert!(ask(server, "INFO memory").contains("client_output_spilled_bytes:0"));
     });
 }
+
+#[test]
+fn nothing_is_spilled_with_client_output_spill_off() {
+    with_each_count(&[&OPTIONS[..], &["--client-output-spill", "no"]].concat(), |server| {
+        fill(server);
+        assert_eq!(ask(server, "CONFIG SET process-memory-limit 64mb"), "+OK");
+        let _client = send(server, mget(30_000).0);
+        wait_for(server, "INFO commandstats", "cmdstat_mget:calls=1,");
+        assert!(ask(server, "INFO memory").contains("client_output_spilled_bytes:0"));
+        assert!(!has_spill_file(server));
+    });
+}

@@ -24,7 +24,7 @@ pub enum Content {
 #[derive(Debug, Default)]
 pub struct DiskBudget {
     pub replication: Arc<SpillBudget>,
-    /// Free bytes that replies must leave, if that is more than twice what replication leaves.
+    /// Free bytes that replies must leave, if that is more than replication needs.
     pub reply_reserve: AtomicU64,
     reply_bytes: AtomicU64,
     reply_full_errors: AtomicU64,
@@ -55,8 +55,10 @@ impl DiskBudget {
             Content::Log => self.fits_or_claims(free, margin + bytes),
             Content::Snapshot => free >= margin + bytes,
             Content::Replies if self.is_claimed() => false,
-            // Twice the margin lets the log grow before it must claim their space.
-            Content::Replies => free >= (2 * margin).max(self.reply_reserve.load(Relaxed)) + bytes,
+            // The log can double before it must claim their space.
+            Content::Replies => {
+                free >= (margin + self.replication.used.load(Relaxed)).max(self.reply_reserve.load(Relaxed)) + bytes
+            }
         };
         if is_admitted { Ok(()) } else { Err(io::Error::new(io::ErrorKind::StorageFull, "too little free disk space")) }
     }

@@ -315,6 +315,10 @@ directives! {
         "active-defrag-max-scan-fields" => active_defrag_max_scan_fields: i64 = 1000, UNUSED, int(1, LONG_MAX);
         /// Return unused memory to the operating system on a background thread.
         "jemalloc-bg-thread" => jemalloc_bg_thread: bool = true, MODIFIABLE;
+        settings {
+            /// Near the process's memory limit, move unsent replies to a temporary file in dir.
+            "client-output-spill" => client_output_spill: bool = true, MODIFIABLE;
+        }
     }
     section "Snapshots" {
         /// Save points: take a snapshot after the given seconds if at least the given number of changes occurred.

@@ -9,7 +9,6 @@ use crate::base::log;
 use crate::prelude::*;
 use crate::server::{ClientFlags, Clients, Server};
 use crate::service::snapshot;
-use crate::storage::alloc;
 
 /// How long a failed save is retried after replies were deleted from a full disk. Writes are refused until one succeeds.
 const SAVE_RETRY_US: u64 = 60_000_000;
@@ -17,8 +16,10 @@ const SAVE_RETRY_US: u64 = 60_000_000;
 /// Makes growing outputs spill once they take the process into the margin below its limit.
 pub(super) fn configure(server: &Server) {
     let budget = server.replication.disk_budget().clone();
-    // Leave twice the plain size of the data, for saves and the AOF.
-    budget.reply_reserve.store(2 * (alloc::used_memory() + server.keyspace.compression.saved_bytes()) as u64, Relaxed);
+    // Leave space for the next snapshot, and for the growth of an AOF until then, with a margin of an eighth.
+    let plain_bytes = (server.memory_usage().data + server.keyspace.compression.saved_bytes()) as u64;
+    let files = if server.config.appendonly { 2 } else { u64::from(!server.config.save.0.is_empty()) };
+    budget.reply_reserve.store(files * plain_bytes + plain_bytes / 8, Relaxed);
     let settings = SpillSettings {
         disk: server.host.disk(),
         name: format!("temp-{}.replies", server.identity.process_id).into(),
@@ -26,7 +27,8 @@ pub(super) fn configure(server: &Server) {
         bytes_max: server.memory.process_limit as u64,
         budget,
     };
-    server.memory.spill.configure(server.memory.pressure.headroom_beside(0), Some(settings));
+    let settings = server.settings().client_output_spill.then_some(settings);
+    server.memory.spill.configure(server.memory.pressure.headroom_beside(0), settings);
 }
 
 /// Spills the largest outputs until `excess` bytes of memory are freed. Returns whether any were freed.
