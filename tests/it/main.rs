@@ -17,6 +17,7 @@ mod fuzz_smoke;
 mod hits;
 mod keyspace;
 mod large_replies;
+mod large_values;
 mod lua;
 mod memory;
 mod migrate;

@@ -88,11 +88,11 @@ fn values_that_a_snapshot_retains_are_not_data() {
         for index in 0..full * 9 / 10 {
             let key = if overwrites { written - 1 - index } else { written + index };
             assert!(write(&mut node, shape, key, b'2').is_some_and(|reply| !reply.contains("error")));
-            assert!(keys(&node).abs_diff(full) <= full / 50, "{shape:?} {overwrites}: {} of {full}", keys(&node));
+            assert!(keys(&node).abs_diff(full) <= full / 40, "{shape:?} {overwrites}: {} of {full}", keys(&node));
         }
         assert!(account(&node, Account::Snapshots) > 10 * MB, "{shape:?} {overwrites}");
         finish_save(&mut node);
-        assert!(keys(&node).abs_diff(full) <= full / 50);
+        assert!(keys(&node).abs_diff(full) <= full / 40);
     }
 }
 

@@ -4,13 +4,19 @@ pub use crate::base::build_info::{build_commit, set_build_commit};
 pub use crate::base::contain::contain_panic;
 pub use crate::base::cpu_list::parse_cpu_list;
 pub use crate::base::disk_budget::{Content, DiskBudget, SpillBudget};
+pub use crate::base::lzf_stream::LzfStream;
 pub use crate::base::temp_file::TempFile;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
 pub use crate::config::table::Settings;
 pub use crate::resp::output::spill::{
     SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
 };
+pub use crate::storage::adoption::with_large_entry;
 pub use crate::storage::arena::{
     Advice, advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
 };
+pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;
+pub use crate::types::hash_template::TemplateRange;
+pub use crate::types::list_compression::compress_list;
+pub use crate::types::string_edit::change_ranges;

@@ -1,6 +1,7 @@
 //! Methods that Russet's other crates call, but that are not part of the library. Each is a `pub(crate)` method of its
 //! type, and is documented there. Each crate's prelude includes those of the crates below it.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,12 +25,12 @@ use crate::types::module::ModuleType;
 macro_rules! workspace_methods {
     ($($name:ident for $type:ty {
         $(const $constant:ident: $constant_type:ty;)*
-        $(fn $method:ident $(<$lifetime:lifetime>)? ($($parameter:ident: $parameter_type:ty),*) $(-> $result:ty)?;)*
+        $(fn $method:ident $(<$generic:tt>)? ($($parameter:ident: $parameter_type:ty),*) $(-> $result:ty)?;)*
     })*) => {$(
         #[allow(clippy::needless_arbitrary_self_type, reason = "the macro treats `self` like any parameter")]
         pub trait $name {
             $(const $constant: $constant_type;)*
-            $(fn $method $(<$lifetime>)? ($($parameter: $parameter_type),*) $(-> $result)?;)*
+            $(fn $method $(<$generic>)? ($($parameter: $parameter_type),*) $(-> $result)?;)*
         }
 
         #[allow(clippy::needless_arbitrary_self_type, reason = "the macro treats `self` like any parameter")]
@@ -37,7 +38,7 @@ macro_rules! workspace_methods {
             $(const $constant: $constant_type = <$type>::$constant;)*
             $(
                 #[inline(always)]
-                fn $method $(<$lifetime>)? ($($parameter: $parameter_type),*) $(-> $result)? {
+                fn $method $(<$generic>)? ($($parameter: $parameter_type),*) $(-> $result)? {
                     <$type>::$method($($parameter),*)
                 }
             )*
@@ -66,6 +67,9 @@ workspace_methods! {
         fn bytes_of(self: &Self, account: Account) -> usize;
         fn charge_to(self: &Self, account: Account, bytes: usize) -> Charge;
     }
+    ListRefMethods for ListRef<'_> {
+        fn visit_from(self: Self, index: usize, order: Order, visit: impl FnMut(Entry<'_>) -> ControlFlow<()>);
+    }
     ModuleTypeMethods for ModuleType {
         fn by_rdb_id(rdb_id: u64) -> Option<(Type, ModuleType)>;
         fn for_type(type_: Type) -> Option<ModuleType>;
@@ -75,6 +79,9 @@ workspace_methods! {
     }
     OwnedEntryMethods for OwnedEntry {
         fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
+    }
+    QuicklistMethods for Quicklist {
+        fn for_each_node(self: &Self, visit: impl FnMut(NodeRef<'_>));
     }
     ReplyMethods for Reply<'_> {
         fn bulks(self: &mut Self, bytes: &[u8], lens: &[usize]);

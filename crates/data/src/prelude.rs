@@ -10,6 +10,8 @@ use crate::keyspace::retention::Retention;
 use crate::keyspace::{Db, DbIndex, KeepTtl, Keyspace};
 use crate::persistence::aof::background::{Background, NewManifest};
 use crate::persistence::aof::loader::AofSource;
+use crate::persistence::aof::reader::CommandBatch;
+use crate::persistence::aof::writer::Writer;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
@@ -32,6 +34,13 @@ russet_core::workspace_methods! {
     }
     BuildingMethods for Building<'_> {
         fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
+    }
+    CommandBatchMethods for CommandBatch {
+        fn visit_with_long<E>(
+            self: &mut Self,
+            count_max: usize,
+            visit: impl FnMut(&[&[u8]], &[(usize, Shared<Vec<u8>>)]) -> Result<(), E>
+        ) -> Result<bool, E>;
     }
     DbMethods for Db<'_> {
         fn add_key<'a>(

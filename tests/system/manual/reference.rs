@@ -79,9 +79,9 @@ fn the_list_of_ignored_directives_is_current() {
 
 #[test]
 fn one_notice_names_the_ignored_directives() {
-    let notices = no_effect_lines("--lookahead 4 --list-compress-depth 1 --dynamic-hz yes --hz 20");
+    let notices = no_effect_lines("--lookahead 4 --activerehashing no --dynamic-hz yes --hz 20");
     assert_eq!(notices.len(), 1, "{notices:?}");
-    assert!(notices[0].ends_with(": list-compress-depth, lookahead"), "{notices:?}");
+    assert!(notices[0].ends_with(": activerehashing, lookahead"), "{notices:?}");
     assert_eq!(no_effect_lines("--cluster-enabled yes --shutdown-on-sigterm safe"), [""; 0]);
 }
 

@@ -14,7 +14,7 @@
 pub struct BadLzf;
 
 const LITERALS_MAX: usize = 32;
-const OFFSET_MAX: usize = 1 << 13;
+pub(super) const OFFSET_MAX: usize = 1 << 13;
 const COPY_MAX: usize = 264;
 const HASH_BITS: u32 = 13;
 /// The number of positions that one step of the match search tests, using a single eight-byte load.
@@ -206,7 +206,7 @@ pub fn decompress_to(input: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), 
 
 /// Decompresses items from `input` to `out[written..]`, and advances `input` past them. Stops at an item that is
 /// malformed or does not fit. Returns the new value of `written`.
-fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usize) -> usize {
+pub(super) fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usize) -> usize {
     let mut rest = *input;
     while let [control, second, third, ..] = *rest {
         let control = usize::from(control);
@@ -245,7 +245,7 @@ fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usize) -> usize
 /// Decompresses the first item of `input`, appends it to `out`, and returns the remaining input. A back-reference may
 /// refer only to `out[begin..]`.
 #[inline]
-fn unpack_item<'a>(input: &'a [u8], out: &mut Vec<u8>, begin: usize) -> Result<&'a [u8], BadLzf> {
+pub(super) fn unpack_item<'a>(input: &'a [u8], out: &mut Vec<u8>, begin: usize) -> Result<&'a [u8], BadLzf> {
     let (&control, tail) = input.split_first().ok_or(BadLzf)?;
     let control = usize::from(control);
     if control < LITERALS_MAX {

@@ -20,6 +20,7 @@ pub mod link;
 pub mod log;
 pub mod long_double;
 pub mod lzf;
+pub(crate) mod lzf_stream;
 pub mod murmur;
 pub mod notify;
 pub mod number;

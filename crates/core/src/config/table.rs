@@ -603,20 +603,20 @@ directives! {
         "hash-max-listpack-entries" | "hash-max-ziplist-entries" => hash_max_listpack_entries: u64 = 512, MODIFIABLE, int(0, LONG_MAX);
         /// Maximum field or value length in a listpack-encoded hash.
         "hash-max-listpack-value" | "hash-max-ziplist-value" => hash_max_listpack_value: u64 = 64, MODIFIABLE, memory(0, LONG_MAX);
-        /// Maximum number of fields for automatic conversion to a hash template.
-        "hash-max-template-entries" => hash_max_template_entries: u64 = 0, UNUSED, int(0, LONG_MAX);
-        /// Minimum number of fields for automatic conversion to a hash template.
-        "hash-min-template-entries" => hash_min_template_entries: i64 = 0, UNUSED, int(0, LONG_MAX);
-        /// Maximum number of fields for conversion to a hash template during loading.
-        "hash-rdb-load-max-template-entries" => hash_rdb_load_max_template_entries: i64 = 0, UNUSED, int(0, LONG_MAX);
-        /// Minimum number of fields for conversion to a hash template during loading.
-        "hash-rdb-load-min-template-entries" => hash_rdb_load_min_template_entries: i64 = 0, UNUSED, int(0, LONG_MAX);
+        /// Maximum number of fields for automatic conversion to a hash template (0 is no limit).
+        "hash-max-template-entries" => hash_max_template_entries: u64 = 0, MODIFIABLE, int(0, LONG_MAX);
+        /// Minimum number of fields for automatic conversion to a hash template (0 disables it).
+        "hash-min-template-entries" => hash_min_template_entries: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
+        /// Maximum number of fields for conversion to a hash template during loading (0 is no limit).
+        "hash-rdb-load-max-template-entries" => hash_rdb_load_max_template_entries: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
+        /// Minimum number of fields for conversion to a hash template during loading (0 disables it).
+        "hash-rdb-load-min-template-entries" => hash_rdb_load_min_template_entries: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
         /// Usage count below which a hash template is discarded after loading.
         "hash-rdb-load-template-disassembly-threshold" => hash_rdb_load_template_disassembly_threshold: i64 = 0, UNUSED, int(0, LONG_MAX);
         /// Size of a list's nodes: elements, or -1 to -5 for 4 to 64 KB.
         "list-max-listpack-size" | "list-max-ziplist-size" => list_max_listpack_size: i32 = -2, MODIFIABLE, int(INT_MIN, INT_MAX);
         /// Nodes at each end of a list that stay uncompressed (0 compresses none).
-        "list-compress-depth" => list_compress_depth: i32 = 0, UNUSED, int(0, INT_MAX);
+        "list-compress-depth" => list_compress_depth: i32 = 0, MODIFIABLE, int(0, INT_MAX);
         /// Maximum number of members in an intset-encoded set.
         "set-max-intset-entries" => set_max_intset_entries: u64 = 512, MODIFIABLE, int(0, LONG_MAX);
         /// Maximum number of members in a listpack-encoded set.

@@ -41,6 +41,9 @@ pub(super) mod ffi {
         pub fn mallocx(size: size_t, flags: c_int) -> *mut c_void;
         #[link_name = "_rjem_rallocx"]
         pub fn rallocx(ptr: *mut c_void, size: size_t, flags: c_int) -> *mut c_void;
+        #[cfg(not(any(miri, fuzzing)))]
+        #[link_name = "_rjem_xallocx"]
+        pub fn xallocx(ptr: *mut c_void, size: size_t, extra: size_t, flags: c_int) -> size_t;
         #[link_name = "_rjem_sdallocx"]
         pub fn sdallocx(ptr: *mut c_void, size: size_t, flags: c_int);
         #[cfg(test)]
@@ -433,6 +436,26 @@ pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u
         std::alloc::dealloc(pointer.as_ptr(), layout);
     }
     new
+}
+
+/// Raises the capacity of `bytes` to `capacity`, if that is possible without moving them. Returns whether it was.
+#[cfg(not(any(miri, fuzzing)))]
+pub(super) fn grow_in_place(bytes: &mut Vec<u8>, capacity: usize) -> bool {
+    assert!((1..capacity).contains(&bytes.capacity()));
+    let (pointer, len) = (bytes.as_mut_ptr(), bytes.len());
+    // SAFETY: a vector with a capacity owns an allocation of jemalloc, the global allocator.
+    let is_grown = unsafe { ffi::xallocx(pointer.cast(), capacity, 0, 0) } >= capacity;
+    if is_grown {
+        // SAFETY: the allocation now has this size, and its previous owner is forgotten.
+        std::mem::forget(std::mem::replace(bytes, unsafe { Vec::from_raw_parts(pointer, len, capacity) }));
+    }
+    is_grown
+}
+
+/// Without jemalloc no allocation grows in place.
+#[cfg(any(miri, fuzzing))]
+pub(super) fn grow_in_place(_: &mut Vec<u8>, _: usize) -> bool {
+    false
 }
 
 /// Bytes of resident pages that hold no allocation, which `purge` would return.

@@ -23,6 +23,7 @@ use std::ptr::NonNull;
 use super::alloc::{self, good_size};
 use super::compressed::CompressedRef;
 use super::encoding::tag;
+use super::loan::LentString;
 use super::mover::{Mover, NodePlace};
 use super::prefetch::prefetch;
 use super::{ByteRegion, Object};
@@ -372,7 +373,7 @@ impl<'a> EntryRef<'a> {
         }
         out.extend_from_slice(self.slice(0, self.used()));
         if let Value::Object(object) = self.value() {
-            let clone = Box::into_raw(Box::new(object.clone_for_snapshot()));
+            let clone = Box::into_raw(Box::new(LentString::or_clone(object)));
             let place = at + self.parts().value_at;
             assert!(place + 8 <= out.len());
             // SAFETY: the eight bytes at `place` were just appended. They hold the copied object pointer, which is
@@ -524,7 +525,7 @@ impl<'a> EntryRef<'a> {
         match self.value() {
             Value::Object(Object::Blob(blob)) => blob.len(),
             Value::Compressed(value) => value.plain_len(),
-            _ => 0,
+            value => LentString::of(value).map_or(0, LentString::bytes),
         }
     }
 

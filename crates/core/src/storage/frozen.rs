@@ -65,13 +65,17 @@ impl Shared<Vec<u8>> {
 /// Frees a frozen string. It is leaked if its pages cannot be replaced.
 #[cold]
 pub(super) fn release(mut bytes: Vec<u8>) {
-    let is_replaced = PAGER.get().is_some_and(|pager| {
-        let pages = whole_pages(&bytes, pager.page_bytes);
-        pages.is_empty() || (pager.replace)(&mut bytes[pages])
-    });
-    if !is_replaced {
+    if !discard_pages(&mut bytes) {
         std::mem::forget(bytes);
     }
+}
+
+/// Replaces the whole pages within `bytes` by zeroed ones, which are not resident. Returns false on failure.
+pub(super) fn discard_pages(bytes: &mut [u8]) -> bool {
+    PAGER.get().is_some_and(|pager| {
+        let pages = whole_pages(bytes, pager.page_bytes);
+        pages.is_empty() || (pager.replace)(&mut bytes[pages])
+    })
 }
 
 /// The offsets of the pages that lie entirely within `bytes`.

@@ -21,7 +21,13 @@ pub struct LargeEntry {
 impl LargeEntry {
     /// An entry of these two parts.
     pub fn new(field: &[u8], value: &[u8]) -> Shared<LargeEntry> {
-        Shared::new(LargeEntry { field_bytes: field.len(), bytes: [field, value].concat().into_boxed_slice() })
+        super::adoption::offered(field, value)
+            .unwrap_or_else(|| LargeEntry::of_buffer([field, value].concat(), field.len()))
+    }
+
+    /// An entry whose field is the first `field_bytes` of `buffer`.
+    pub(super) fn of_buffer(buffer: Vec<u8>, field_bytes: usize) -> Shared<LargeEntry> {
+        Shared::new(LargeEntry { field_bytes, bytes: buffer.into_boxed_slice() })
     }
 
     /// The field, or the member of a sorted set.

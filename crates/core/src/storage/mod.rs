@@ -3,6 +3,7 @@
 //! `types` and `keyspace`.
 #![allow(unsafe_code)]
 
+pub(crate) mod adoption;
 pub mod alloc;
 pub(crate) mod arena;
 pub mod array;
@@ -16,10 +17,12 @@ mod encoding;
 pub mod entry;
 pub mod expiry;
 pub mod frozen;
+pub(crate) mod growth;
 pub mod incoming;
 pub mod intset;
 pub mod large;
 pub mod listpack;
+pub(crate) mod loan;
 pub mod malformed;
 pub mod module;
 pub mod mover;

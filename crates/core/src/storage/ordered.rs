@@ -15,6 +15,8 @@ use super::shared::Shared;
 const FANOUT: usize = if cfg!(test) { 8 } else { 128 };
 /// A node with fewer items is merged with a neighbour when both fit into one.
 const FANOUT_MIN: usize = FANOUT / 4;
+/// A node's capacity grows by at most this many items, so that a map's memory hardly depends on the order of insertion.
+const GROWTH_MAX: usize = FANOUT / 8;
 /// The number of leaves sampled to estimate the memory of a map.
 const MEMORY_SAMPLES: usize = 64;
 
@@ -269,7 +271,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         while let Some((last, _)) = run.last()
             && leaves < MEMORY_SAMPLES
         {
-            let room = run.len().next_power_of_two().min(FANOUT).max(run.len());
+            let room = run.len().next_power_of_two().min(run.len().next_multiple_of(GROWTH_MAX));
             bytes += room * size_of::<(K, V)>() + size_of::<Node<K, V>>() + 8 + size_of::<Child<K, V>>();
             items += run.len();
             leaves += 1;
@@ -337,8 +339,7 @@ fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q)
 /// Reserves capacity for one more item, up to a node's maximum size.
 fn reserve<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
-        let room = (items.len() * 2).clamp(items.len() + 1, FANOUT.max(items.len() + 1));
-        items.reserve_exact(room - items.len());
+        items.reserve_exact(items.len().clamp(1, GROWTH_MAX).min(FANOUT.saturating_sub(items.len()).max(1)));
     }
 }
 
@@ -354,7 +355,9 @@ fn place<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
     }
     let half = items.len() / 2;
     let mut right = items.split_off(half);
+    items.shrink_to_fit();
     if at <= half {
+        reserve(items);
         items.insert(at, item);
     } else {
         reserve(&mut right);

@@ -2,15 +2,7 @@
 
 use std::ops::Range;
 
-use crate::storage::alloc::good_size;
-use crate::storage::{ByteRegion, Encoding, EntryMut, NewValue, Object, Shared, Type, Value};
-
-use super::string::INLINE_MAX;
-
-/// The maximum spare capacity of a growing string, in bytes.
-const SPARE_MAX: usize = 1 << 20;
-/// Up to this length, a growing string gets no spare capacity beyond its allocator size class.
-const SPARE_FROM: usize = 16 * 1024;
+use crate::storage::{EntryMut, NewValue};
 
 /// The unit of a range's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,45 +18,7 @@ pub fn new_bytes(bytes: &[u8]) -> NewValue<'_> {
 
 /// Modifies the bytes of a string in place, after zero-extending it to at least `len_min` bytes.
 pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOnce(&mut [u8]) -> R) -> R {
-    if let Value::Int(number) = entry.value() {
-        let mut digits = itoa::Buffer::new();
-        entry.replace_value(Type::String, NewValue::Bytes(Encoding::Inline, digits.format(number).as_bytes()));
-    }
-    if let Value::Compressed(value) = entry.value() {
-        let plain = value.decompress();
-        entry.replace_value(Type::String, new_bytes(&plain));
-    }
-    if let Value::Bytes(bytes) = entry.value()
-        && bytes.len().max(len_min) > INLINE_MAX
-    {
-        let blob = Shared::new(bytes.to_vec());
-        entry.replace_value(Type::String, NewValue::Object(Encoding::Blob, Box::new(Object::Blob(blob))));
-    }
-    entry.set_raw(true);
-    if let Some(Object::Blob(blob)) = entry.object_mut() {
-        let bytes = blob.make_mut();
-        if bytes.len() < len_min {
-            grow(bytes, len_min);
-        }
-        return edit(bytes);
-    }
-    let mut region = entry.region();
-    let len = region.bytes().len();
-    if len < len_min {
-        region.splice(len, 0, len_min - len);
-        region.bytes_mut()[len..].fill(0);
-    }
-    edit(region.bytes_mut())
-}
-
-/// Extends a string with zeros. A growing string gets a little spare capacity, which counts as used memory. A new
-/// string gets none.
-fn grow(bytes: &mut Vec<u8>, len: usize) {
-    if bytes.capacity() < len {
-        let spare = if bytes.is_empty() || len <= SPARE_FROM { good_size(len) - len } else { len.min(SPARE_MAX) };
-        bytes.reserve_exact(len - bytes.len() + spare);
-    }
-    bytes.resize(len, 0);
+    super::string_edit::change_ranges(entry, len_min, std::iter::once(0..usize::MAX), edit)
 }
 
 /// The range of bit offsets from `start` to `end`, inclusive, in a string of `len_bytes` bytes. A negative bound counts

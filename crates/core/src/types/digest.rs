@@ -64,7 +64,7 @@ fn mix_list(digest: &mut Digest, entry: EntryRef<'_>) {
     match entry.value() {
         Value::Bytes(bytes) => listpack::iter(bytes).for_each(|element| digest.chain(element.as_bytes(&mut digits))),
         Value::Object(Object::List(list)) => {
-            list.iter().for_each(|element| digest.chain(element.as_bytes(&mut digits)))
+            list.for_range(0, list.len(), |element| digest.chain(element.as_bytes(&mut digits)))
         }
         _ => {}
     }

@@ -4,6 +4,8 @@
 //! of at most half these limits becomes a listpack again, so that a list near the limit is not converted at every
 //! operation.
 
+use std::ops::ControlFlow;
+
 use crate::storage::listpack::{self, Element, Needle, Order};
 use crate::storage::quicklist::{Entry, Iter, NodeLimits, Quicklist};
 use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Value};
@@ -94,6 +96,15 @@ impl<'a> ListRef<'a> {
     /// All elements from the first on.
     pub fn iter(self) -> Elements<'a> {
         self.iter_from(0, Order::Forward)
+    }
+
+    /// Passes the elements from `index` on to `visit`, in the direction `order`, until it breaks. Unlike `iter_from`,
+    /// this leaves compressed nodes compressed.
+    pub(crate) fn visit_from(self, index: usize, order: Order, visit: impl FnMut(Entry<'_>) -> ControlFlow<()>) {
+        match self {
+            ListRef::Packed(_) => _ = self.iter_from(index, order).try_for_each(visit),
+            ListRef::Quick(list) => list.visit_from(index, order, visit),
+        }
     }
 
     /// Visits up to `count` elements from index `start`.

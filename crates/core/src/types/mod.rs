@@ -8,14 +8,17 @@ pub mod digest;
 pub mod filter;
 pub mod geo;
 pub mod hash;
+pub(crate) mod hash_template;
 pub mod hyperloglog;
 pub mod json;
 pub mod list;
+pub(crate) mod list_compression;
 pub mod module;
 pub mod set;
 pub mod sketch;
 pub mod stream;
 pub mod string;
+pub(crate) mod string_edit;
 pub mod vectors;
 pub mod zset;
 

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use crate::base::number::{decimal_len, parse_i64};
+use crate::storage::loan::LentString;
 use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Type, Value, prefetch_spare_capacity};
 
 /// Strings up to this length are stored inline in their entry. Replies share longer ones instead of copying them.
@@ -47,7 +48,7 @@ pub fn bytes<'a>(entry: EntryRef<'a>) -> Cow<'a, [u8]> {
         Value::Bytes(bytes) => Cow::Borrowed(bytes),
         Value::Compressed(value) => Cow::Owned(value.decompress()),
         Value::Object(Object::Blob(blob)) => Cow::Borrowed(blob),
-        Value::Object(_) => Cow::Borrowed(&[]),
+        value @ Value::Object(_) => LentString::of(value).map(LentString::to_vec).unwrap_or_default().into(),
     }
 }
 
@@ -68,7 +69,7 @@ pub fn len(entry: EntryRef<'_>) -> usize {
         Value::Bytes(bytes) => bytes.len(),
         Value::Compressed(value) => value.plain_len(),
         Value::Object(Object::Blob(blob)) => blob.len(),
-        Value::Object(_) => 0,
+        value @ Value::Object(_) => LentString::of(value).map_or(0, LentString::bytes),
     }
 }
 

@@ -2,6 +2,10 @@
 
 use smallvec::SmallVec;
 
+use std::ops::Range;
+
+use russet_core::internal::change_ranges;
+
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
@@ -254,7 +258,7 @@ fn setbit(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let (len_before, exists) = prepare(cx, key)?;
     let (byte, mask) = ((offset >> 3) as usize, 128u8 >> (offset & 7));
-    let old = change(cx, key, exists, byte + 1, |bytes| {
+    let old = change(cx, key, exists, std::iter::once(byte..byte + 1), |bytes| {
         let old = bytes[byte] & mask != 0;
         bytes[byte] = if on { bytes[byte] | mask } else { bytes[byte] & !mask };
         old
@@ -276,16 +280,21 @@ fn prepare(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(usize, bool), Comman
     }
 }
 
-/// Edits the bytes of a string, after creating it or growing it to `len` bytes.
-fn change<R>(cx: &mut DataContext<'_>, key: &[u8], exists: bool, len: usize, edit: impl FnOnce(&mut [u8]) -> R) -> R {
+/// Edits the bytes of a string within `ranges`, after creating it or growing it to cover them.
+fn change<R>(
+    cx: &mut DataContext<'_>,
+    key: &[u8],
+    exists: bool,
+    ranges: impl Iterator<Item = Range<usize>> + Clone,
+    edit: impl FnOnce(&mut [u8]) -> R,
+) -> R {
+    let len = ranges.clone().map(|range| range.end).max().unwrap_or(0);
     if !exists {
-        let zeros = vec![0; len];
-        let value = bitmap::new_bytes(&zeros);
-        let mut entry = cx.db.add_key(key, Type::String, value, None);
-        return bitmap::change_bytes(&mut entry, len, edit);
+        let mut entry = cx.db.add_key(key, Type::String, bitmap::new_bytes(&[]), None);
+        return change_ranges(&mut entry, len, ranges, edit);
     }
     match cx.db.lookup_write(key) {
-        Some(mut entry) => bitmap::change_bytes(&mut entry, len, edit),
+        Some(mut entry) => change_ranges(&mut entry, len, ranges, edit),
         None => edit(&mut vec![0; len]),
     }
 }
@@ -457,21 +466,20 @@ fn parse_steps(cx: &mut DataContext<'_>) -> Result<Vec<FieldStep>, CommandError>
 
 fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
     let key = cx.argv[1];
-    let last = steps
+    let ranges = steps
         .iter()
         .filter(|step| step.operation != FieldOperation::Get)
-        .map(|step| step.offset + u64::from(step.field.bits));
-    let Some(last) = last.max() else {
+        .map(|step| (step.offset / 8) as usize..(step.offset + u64::from(step.field.bits)).div_ceil(8) as usize);
+    let Some(len) = ranges.clone().map(|range| range.end).max() else {
         let bytes = string_of(cx.db.lookup_read(key))?;
         cx.reply.array(steps.len());
         steps.iter().for_each(|step| cx.reply.int(step.field.read(&bytes, step.offset)));
         return Ok(Outcome::Done);
     };
     let (len_before, exists) = prepare(cx, key)?;
-    let len = last.div_ceil(8) as usize;
     let mut has_changed = len > len_before;
     let mut results = Vec::with_capacity(steps.len());
-    change(cx, key, exists, len, |bytes| {
+    change(cx, key, exists, ranges, |bytes| {
         for step in steps {
             let old = step.field.read(bytes, step.offset);
             let (result, new) = match step.operation {

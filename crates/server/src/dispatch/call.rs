@@ -364,6 +364,7 @@ pub(crate) fn replay(
     index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
+    bigs: &[BigArg],
 ) -> Result<(), CommandError> {
     let command = server.commands.entry(id).command;
     let Some(client) = server.clients.at(index) else { return Ok(()) };
@@ -383,7 +384,7 @@ pub(crate) fn replay(
             debug: &server.debug,
             prepared: &mut client.prepared,
             propagation: &mut server.propagation,
-            bigs: &[],
+            bigs,
         }),
         Handler::Server(run) | Handler::ContainerOr(_, run) => {
             let now = server.now;

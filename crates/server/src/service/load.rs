@@ -22,6 +22,7 @@ use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_
 use crate::persistence::state::{LoadedAside, LoadedFrom};
 use crate::prelude::*;
 use crate::search::Budget;
+use crate::server::context::BigArg;
 use crate::server::scripting::Freeing;
 use crate::server::{Client, ClientFlags, ClientIndex, Server};
 use crate::service::PersistenceContext;
@@ -262,7 +263,7 @@ fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), L
     let dirty = server.keyspace.dirty;
     let enabled = std::mem::take(&mut server.propagation.enabled);
     let file = batch.file.clone();
-    let result = batch.visit_some(STEP_COMMANDS, |argv| repeat(server, index, argv, &file));
+    let result = batch.visit_with_long(STEP_COMMANDS, |argv, bigs| repeat(server, index, argv, bigs, &file));
     server.propagation.enabled = enabled;
     server.keyspace.dirty = dirty;
     let db = server.clients.remove(id).map_or(db, |client| client.db);
@@ -273,13 +274,20 @@ fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), L
     result.map(drop)
 }
 
-fn repeat(server: &mut Server, index: ClientIndex, argv: &[&[u8]], file: &str) -> Result<(), LoadError> {
+fn repeat(
+    server: &mut Server,
+    index: ClientIndex,
+    argv: &[&[u8]],
+    bigs: &[BigArg],
+    file: &str,
+) -> Result<(), LoadError> {
     let unknown = || {
         let name = argv.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
         LoadError::Aof(format!("Unknown command '{name}' reading the append only file {file}"))
     };
     let id = crate::dispatch::lookup_command(&server.commands, argv).map_err(|_| unknown())?;
-    let result = crate::dispatch::check_arity(server, id, argv).and_then(|()| import::replay(server, index, id, argv));
+    let result =
+        crate::dispatch::check_arity(server, id, argv).and_then(|()| import::replay(server, index, id, argv, bigs));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();
         propagation_error::report(server, Origin::Aof, &name, &error).map_err(LoadError::Aof)?;

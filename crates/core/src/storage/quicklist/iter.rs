@@ -1,10 +1,9 @@
 //! Iterators over a quicklist's elements and nodes. Each node is looked up from the root, which is cheap compared with
-//! iterating over its elements.
+//! iterating over its elements. A compressed node that an iterator passes keeps its decompressed copy, so the server
+//! uses visitors instead.
 
-use super::node::Node;
 use super::{Entry, NodeRef, Quicklist};
 use crate::storage::listpack::{self, Order};
-use crate::storage::region::ByteRegion;
 use crate::storage::shared::Shared;
 
 /// Elements in either direction; see [`Quicklist::iter_from`].
@@ -47,9 +46,9 @@ impl<'a> Iter<'a> {
             Order::Backward => self.border - 1,
         };
         let (node, offset) = self.list.locate(index);
-        self.run = match &**node {
-            Node::Plain(text) => Run::Plain(Some(text)),
-            Node::Packed { bytes, .. } => Run::Packed(part(bytes.bytes(), offset, self.order)),
+        self.run = match node.content() {
+            NodeRef::Plain(text) => Run::Plain(Some(text)),
+            NodeRef::Listpack(lp) => Run::Packed(part(lp, offset, self.order)),
         };
         self.border = match self.order {
             Order::Forward => index - offset + node.count(),
@@ -123,9 +122,6 @@ impl<'a> Iterator for Nodes<'a> {
         }
         let (node, _) = self.list.locate(self.index);
         self.index += node.count();
-        Some(match &**node {
-            Node::Plain(text) => NodeRef::Plain(text),
-            Node::Packed { bytes, .. } => NodeRef::Listpack(bytes.bytes()),
-        })
+        Some(node.content())
     }
 }

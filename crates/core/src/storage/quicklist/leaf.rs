@@ -33,7 +33,7 @@ pub(super) fn insert(slots: &mut Vec<Slot>, at: usize, offset: usize, value: &[u
 
 /// Overwrites element number `offset` of the node at `at`.
 pub(super) fn replace(slots: &mut Vec<Slot>, at: usize, offset: usize, value: &[u8], limits: NodeLimits) {
-    if slots[at].node.listpack().is_some() && slots[at].change(|node| node.replace(offset, value, limits)) {
+    if slots[at].node.packed_len().is_some() && slots[at].change(|node| node.replace(offset, value, limits)) {
         return;
     }
     if slots[at].count == 1 {
@@ -81,7 +81,7 @@ pub(super) fn remove_matches(
     order: Order,
     limits: NodeLimits,
 ) -> usize {
-    if slots[at].node.listpack().is_none() {
+    if slots[at].node.packed_len().is_none() {
         slots.remove(at);
         return 1;
     }

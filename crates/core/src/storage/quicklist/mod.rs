@@ -8,17 +8,21 @@
 //! fills up moves into the spine, and a node that becomes empty is replaced by one from the spine. Cloning copies three
 //! pointers, whatever the length; a later writer copies the node that it changes and the branches above it.
 //!
+//! Nodes in the spine may be compressed (`compress_interior`). A change decompresses a node and compresses it again.
+//!
 //! Elements are addressed by zero-based index. Deliberately absent: negative indexes, replies, the choice between this
 //! and a lone listpack (`types` makes it).
 
+mod compressed;
 mod iter;
 mod leaf;
 mod node;
 mod spine;
 
+use std::ops::ControlFlow;
+
 use super::listpack::{self, Element, Needle, Order};
 use super::mover::{Mover, NodePlace};
-use super::region::ByteRegion;
 use super::shared::Shared;
 use node::Node;
 use spine::{Slot, Spine};
@@ -193,13 +197,75 @@ impl Quicklist {
         while index < end {
             let (node, offset) = self.locate(index);
             let here = (node.count() - offset).min(end - index);
-            match &**node {
-                Node::Plain(text) => visit(Entry::Plain(text)),
-                Node::Packed { bytes, .. } => iter::part(bytes.bytes(), offset, Order::Forward)
-                    .take(here)
-                    .for_each(|element| visit(Entry::Packed(element))),
+            match node.decompressed().content() {
+                NodeRef::Plain(text) => visit(Entry::Plain(text)),
+                NodeRef::Listpack(lp) => {
+                    iter::part(lp, offset, Order::Forward).take(here).for_each(|element| visit(Entry::Packed(element)))
+                }
             }
             index += here;
+        }
+    }
+
+    /// Passes the elements from `index` on to `visit`, in the direction `order`, until it breaks.
+    pub(crate) fn visit_from(
+        &self,
+        mut index: usize,
+        order: Order,
+        mut visit: impl FnMut(Entry<'_>) -> ControlFlow<()>,
+    ) {
+        while index < self.len {
+            let (node, offset) = self.locate(index);
+            let flow = match (node.decompressed().content(), order) {
+                (NodeRef::Plain(text), _) => visit(Entry::Plain(text)),
+                (NodeRef::Listpack(lp), Order::Forward) => {
+                    iter::part(lp, offset, order).map(Entry::Packed).try_for_each(&mut visit)
+                }
+                (NodeRef::Listpack(lp), Order::Backward) => {
+                    iter::part(lp, offset, order).rev().map(Entry::Packed).try_for_each(&mut visit)
+                }
+            };
+            index = match (flow, order) {
+                (ControlFlow::Break(()), _) => return,
+                (_, Order::Forward) => index - offset + node.count(),
+                (_, Order::Backward) => (index - offset).wrapping_sub(1),
+            };
+        }
+    }
+
+    /// Passes all nodes to `visit`, from the first to the last.
+    pub(crate) fn for_each_node(&self, mut visit: impl FnMut(NodeRef<'_>)) {
+        let mut index = 0;
+        while index < self.len {
+            let (node, _) = self.locate(index);
+            visit(node.decompressed().content());
+            index += node.count();
+        }
+    }
+
+    /// Compresses the nodes that have moved more than `depth` nodes away from both ends. From each side, it stops at
+    /// the first compressed node, or after `count_max` nodes. `depth` must be positive.
+    pub(crate) fn compress_interior(&mut self, depth: usize, count_max: usize) {
+        let (mut start, mut end) = (0, self.len);
+        for _ in 0..depth {
+            if start >= end {
+                return;
+            }
+            (start, end) = (start + self.locate(start).0.count(), end - self.locate(end - 1).0.count());
+        }
+        let in_head = self.head.as_ref().map_or(0, |head| head.count());
+        for order in [Order::Backward, Order::Forward] {
+            for _ in 0..count_max {
+                let index = if order == Order::Forward { start } else { end.wrapping_sub(1) };
+                if start >= end || self.locate(index).0.is_compressed() {
+                    break;
+                }
+                let count = self.spine.edit(index - in_head, |slots, at, _| {
+                    slots[at].compress();
+                    slots[at].count as usize
+                });
+                (start, end) = if order == Order::Forward { (start + count, end) } else { (start, end - count) };
+            }
         }
     }
 
@@ -386,6 +452,7 @@ impl Quicklist {
         let count = |end: &Option<Shared<Node>>| end.as_ref().map_or(0, |node| node.count());
         assert_eq!(self.len, count(&self.head) + self.spine.elements() + count(&self.tail));
         for end in [&self.head, &self.tail].into_iter().flatten() {
+            assert!(!end.is_compressed());
             end.check_invariants();
         }
         self.spine.check_invariants();
@@ -421,7 +488,15 @@ impl Quicklist {
         }
         let index = index - in_head;
         if index < self.spine.elements() {
-            return self.spine.edit(index, change);
+            return self.spine.edit(index, |slots, at, offset| {
+                let was_compressed = slots[at].node.is_compressed();
+                let result = change(slots, at, offset);
+                if was_compressed {
+                    // The change may have split the node in three, or merged it with a neighbour.
+                    slots.iter_mut().take(at + 3).skip(at.saturating_sub(1)).for_each(Slot::compress);
+                }
+                result
+            });
         }
         let mut slots: Vec<Slot> = self.tail.take().map(Slot::new).into_iter().collect();
         let result = change(&mut slots, 0, index - self.spine.elements());
@@ -442,15 +517,23 @@ impl Quicklist {
     #[cold]
     fn refill_head(&mut self) {
         self.head = self.spine.pop_front();
+        self.head.iter_mut().for_each(spine::decompress);
     }
 
     #[cold]
     fn refill_tail(&mut self) {
         self.tail = self.spine.pop_back();
+        self.tail.iter_mut().for_each(spine::decompress);
     }
 
-    /// Merges the head and tail nodes if removals have left no others, and they fit into one.
+    /// After removals, decompresses the first and the last node. Merges them if no others are left, and they fit into one.
     fn join_ends(&mut self, limits: NodeLimits) {
+        if self.len > 0 && self.locate(0).0.is_compressed() {
+            self.refill_head();
+        }
+        if self.len > 0 && self.locate(self.len - 1).0.is_compressed() {
+            self.refill_tail();
+        }
         if self.spine.elements() == 0
             && let (Some(head), Some(tail)) = (&mut self.head, &self.tail)
             && head.may_absorb(tail, limits)

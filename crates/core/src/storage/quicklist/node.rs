@@ -1,6 +1,9 @@
 //! One node of a quicklist: a listpack of many small elements, or one big element on its own.
 
-use super::{Entry, NodeLimits};
+use std::borrow::Cow;
+
+use super::compressed::Compressed;
+use super::{Entry, NodeLimits, NodeRef};
 use crate::storage::listpack::{self, Element, Needle, Order};
 use crate::storage::mover::Mover;
 use crate::storage::region::ByteRegion;
@@ -14,6 +17,8 @@ pub(super) enum Node {
     Packed { bytes: NodeBytes, count: u32 },
     /// One element, shared with the replies that send it.
     Plain(Shared<Vec<u8>>),
+    /// Either of them, compressed. It must be decompressed before it is changed.
+    Compressed(Box<Compressed>),
 }
 
 impl Node {
@@ -40,24 +45,55 @@ impl Node {
         match self {
             Node::Packed { count, .. } => *count as usize,
             Node::Plain(_) => 1,
+            Node::Compressed(node) => node.count.unwrap_or(1) as usize,
         }
     }
 
-    /// The listpack of a packed node.
+    /// The uncompressed size of the listpack; None for a plain element.
+    #[inline]
+    pub(super) fn packed_len(&self) -> Option<usize> {
+        match self {
+            Node::Packed { bytes, .. } => Some(bytes.len()),
+            Node::Plain(_) => None,
+            Node::Compressed(node) => node.count.map(|_| node.len),
+        }
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        matches!(self, Node::Compressed(_))
+    }
+
+    /// This node, or a temporary decompressed copy.
+    #[inline]
+    pub(super) fn decompressed(&self) -> Cow<'_, Node> {
+        if let Node::Compressed(node) = self { Cow::Owned(node.decompress()) } else { Cow::Borrowed(self) }
+    }
+
+    /// The node's bytes. A compressed node keeps them in memory from then on, so call `decompressed` first.
+    #[inline]
+    pub(super) fn content(&self) -> NodeRef<'_> {
+        match self {
+            Node::Packed { bytes, .. } => NodeRef::Listpack(bytes.bytes()),
+            Node::Plain(text) => NodeRef::Plain(text),
+            Node::Compressed(node) => node.borrow().content(),
+        }
+    }
+
+    /// The listpack of an uncompressed packed node.
     #[inline]
     pub(super) fn listpack(&self) -> Option<&[u8]> {
         match self {
             Node::Packed { bytes, .. } => Some(bytes.bytes()),
-            Node::Plain(_) => None,
+            Node::Plain(_) | Node::Compressed(_) => None,
         }
     }
 
     /// The first element or, backward, the last.
     #[inline]
     pub(super) fn end_entry(&self, order: Order) -> Entry<'_> {
-        let lp = match self {
-            Node::Packed { bytes, .. } => bytes.bytes(),
-            Node::Plain(text) => return Entry::Plain(text),
+        let lp = match self.content() {
+            NodeRef::Listpack(lp) => lp,
+            NodeRef::Plain(text) => return Entry::Plain(text),
         };
         let at = match order {
             Order::Forward => listpack::HEADER,
@@ -69,28 +105,19 @@ impl Node {
     /// Whether an element of `len` bytes fits into this node.
     #[inline]
     pub(super) fn accepts(&self, len: usize, limits: NodeLimits) -> bool {
-        match self {
-            Node::Packed { bytes, count } => {
-                !limits.is_large(len) && limits.allow(bytes.len() + len + ENTRY_OVERHEAD, *count as usize + 1)
-            }
-            Node::Plain(_) => false,
-        }
+        self.packed_len()
+            .is_some_and(|own| !limits.is_large(len) && limits.allow(own + len + ENTRY_OVERHEAD, self.count() + 1))
     }
 
     /// May `next` be appended to this node?
     pub(super) fn may_absorb(&self, next: &Node, limits: NodeLimits) -> bool {
-        match (self, next) {
-            (Node::Packed { bytes: a, count: n }, Node::Packed { bytes: b, count: m }) => {
-                let bytes = a.len() + b.len() - listpack::EMPTY.len();
-                limits.allow(bytes, *n as usize + *m as usize)
-            }
-            _ => false,
-        }
+        let lens = self.packed_len().zip(next.packed_len());
+        lens.is_some_and(|(own, more)| limits.allow(own + more - listpack::EMPTY.len(), self.count() + next.count()))
     }
 
     /// Appends the elements of `next`; see [`Node::may_absorb`].
     pub(super) fn absorb(&mut self, next: &Node) {
-        if let (Node::Packed { bytes, count }, Node::Packed { bytes: more, count: n }) = (self, next) {
+        if let (Node::Packed { bytes, count }, Node::Packed { bytes: more, count: n }) = (self, &*next.decompressed()) {
             listpack::append(bytes, more.bytes());
             *count += n;
         }
@@ -162,9 +189,9 @@ impl Node {
 
     /// Whether any element of this node equals `needle`.
     pub(super) fn contains(&self, needle: &Needle<'_>) -> bool {
-        match self {
-            Node::Packed { bytes, .. } => listpack::find(bytes.bytes(), listpack::HEADER, needle, 0).is_some(),
-            Node::Plain(text) => needle.matches(Element::Str(text)),
+        match self.decompressed().content() {
+            NodeRef::Listpack(lp) => listpack::find(lp, listpack::HEADER, needle, 0).is_some(),
+            NodeRef::Plain(text) => needle.matches(Element::Str(text)),
         }
     }
 
@@ -189,6 +216,10 @@ impl Node {
                     mover.relocate_vec(text);
                 }
             }
+            Node::Compressed(node) => {
+                mover.relocate_box(node);
+                node.relocate(mover);
+            }
         }
     }
 
@@ -197,12 +228,13 @@ impl Node {
         match self {
             Node::Packed { bytes, .. } => bytes.buf.capacity(),
             Node::Plain(text) => text.capacity() + size_of::<Vec<u8>>() + 8,
+            Node::Compressed(node) => node.heap_bytes(),
         }
     }
 
     /// Asserts the node's invariants.
     pub(super) fn check_invariants(&self) {
-        if let Node::Packed { bytes, count } = self {
+        if let Node::Packed { bytes, count } = &*self.decompressed() {
             assert_eq!(listpack::validate(bytes.bytes()), Ok(*count as usize));
             assert!(*count > 0, "an empty node is removed");
             assert!(bytes.buf.capacity() <= capacity_for(bytes.len()).max(2 * bytes.len()).max(SMALL));

@@ -1,6 +1,7 @@
 //! The spine of a quicklist: a counted B+tree of shared nodes. Cloning copies one pointer, and a later write copies the
 //! branches on the path to one leaf. The counts allow finding an element by index.
 
+use super::compressed::Compressed;
 use super::node::Node;
 use crate::storage::mover::{Mover, TreePath};
 use crate::storage::shared::Shared;
@@ -31,8 +32,15 @@ impl Slot {
         Slot { count: node.count() as u32, node }
     }
 
-    /// Changes the node, copying it first if it is shared, and updates its count.
+    pub(super) fn compress(&mut self) {
+        if let Some(node) = Compressed::of(&self.node) {
+            self.node = Shared::new(Node::Compressed(Box::new(node)));
+        }
+    }
+
+    /// Changes the node, copying it first if it is shared or compressed, and updates its count.
     pub(super) fn change<R>(&mut self, change: impl FnOnce(&mut Node) -> R) -> R {
+        decompress(&mut self.node);
         let node = self.node.make_mut();
         let result = change(node);
         self.count = node.count() as u32;
@@ -252,6 +260,13 @@ impl Branch {
             (Branch::Inner(children), Branch::Inner(more)) => children.extend_from_slice(more),
             _ => unreachable!("neighbours are equally deep"),
         }
+    }
+}
+
+/// Replaces a compressed node with its content.
+pub(super) fn decompress(node: &mut Shared<Node>) {
+    if let Node::Compressed(compressed) = &**node {
+        *node = Shared::new(compressed.decompress());
     }
 }
 

@@ -39,7 +39,7 @@ fn agrees_with_a_deque_and_clones_do_not_change() {
         let mut limits = random_limits(&mut rng);
         let (mut list, mut model) = (Quicklist::new(), Model::new());
         let mut snapshots: Vec<(Quicklist, Model)> = Vec::new();
-        let grow = 1 + rng.below(12);
+        let (grow, depth) = (1 + rng.below(12), seed as usize % 3);
         for step in 0..if cfg!(miri) { 60 } else { 400 } {
             for _ in 0..rng.below(grow) {
                 let value = random_value(&mut rng);
@@ -58,6 +58,9 @@ fn agrees_with_a_deque_and_clones_do_not_change() {
                         model.insert(index, value);
                     }
                 }
+            }
+            if depth > 0 {
+                list.compress_interior(depth, 4);
             }
             change(&mut list, &mut model, &mut rng, limits);
             list.check_invariants();
@@ -131,14 +134,20 @@ fn check_reads(list: &Quicklist, model: &Model, rng: &mut Rng) {
         assert!(model.iter().skip(index).take(n).eq(&range));
         let back = if index < model.len() { index + 1 } else { 0 };
         assert!(list.iter_from(index, Order::Backward).map(text).eq(model.iter().take(back).rev().cloned()));
-    }
-    let mut again = Quicklist::new();
-    for node in list.nodes() {
-        match node {
-            NodeRef::Listpack(lp) => again.push_listpack(lp.to_vec()),
-            NodeRef::Plain(text) => again.push_plain(text.clone()),
+        for order in [Order::Forward, Order::Backward] {
+            let mut visited = Vec::new();
+            list.visit_from(index, order, |entry| {
+                visited.push(text(entry));
+                if visited.len() > n { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+            assert!(list.iter_from(index, order).take(n + 1).map(text).eq(visited));
         }
     }
+    let mut again = Quicklist::new();
+    list.for_each_node(|node| match node {
+        NodeRef::Listpack(lp) => again.push_listpack(lp.to_vec()),
+        NodeRef::Plain(text) => again.push_plain(text.clone()),
+    });
     check_against(&again, model);
     assert_eq!(again.node_count(), list.node_count());
     assert_eq!(list.nodes().count(), list.node_count());

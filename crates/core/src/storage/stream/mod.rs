@@ -287,8 +287,11 @@ impl Stream {
 
     /// Deletes the entries at these offsets of a node. Removes the node if no entry remains.
     fn delete_at_offsets(&mut self, first: StreamId, places: &[usize]) {
-        if self.nodes.get_mut(&first).map(|node| node.delete(places)) == Some(0) {
+        // Count first, because a node that a snapshot shares would be copied only to be dropped.
+        if self.nodes.get(&first).is_some_and(|node| node.count() == places.len() as u64) {
             self.nodes.remove(&first);
+        } else if let Some(node) = self.nodes.get_mut(&first) {
+            node.delete(places);
         }
         self.len -= places.len() as u64;
     }

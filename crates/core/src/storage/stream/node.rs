@@ -66,8 +66,9 @@ impl Node {
         let head = [1, 0, fields as i64].map(Element::Int);
         let mut lp = listpack::EMPTY.to_vec();
         listpack::push_back_all(&mut lp, head.into_iter().chain(names).chain([Element::Int(0)]));
-        push_entry(&mut lp, StreamId::MIN, pairs, true);
-        Node::copy_of(&lp)
+        let mut node = Node::copy_of(&lp);
+        push_entry(&mut Region::of(&mut node), StreamId::MIN, pairs, true);
+        node
     }
 
     fn copy_of(lp: &[u8]) -> Node {
@@ -83,6 +84,15 @@ impl Node {
         listpack::validate(lp)?;
         let count = check(id, lp)?;
         Ok((Node::copy_of(lp), count))
+    }
+
+    /// Like `from_listpack`, for a listpack of `len` bytes that `fill` writes directly into the node. None if `fill`
+    /// returns false, or the bytes are not a valid node.
+    pub(crate) fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)> {
+        let mut block = Block::zeroed(capacity_for(len));
+        let lp = &mut block.bytes_mut()[..len];
+        let count = (fill(lp) && listpack::validate(lp).is_ok()).then(|| check(id, lp).ok())??;
+        Some((Node { block }, count))
     }
 
     /// The listpack.
@@ -132,8 +142,8 @@ impl Node {
         listpack::replace(&mut region, listpack::HEADER, Element::Int(head.count + 1));
     }
 
-    /// Marks the entries at these offsets as deleted. Returns how many are left.
-    pub(super) fn delete(&mut self, places: &[usize]) -> u64 {
+    /// Marks the entries at these offsets as deleted.
+    pub(super) fn delete(&mut self, places: &[usize]) {
         let (head, gone) = (self.head(), places.len() as i64);
         let mut region = Region::of(self);
         for &at in places {
@@ -144,7 +154,6 @@ impl Node {
         listpack::replace(&mut region, listpack::HEADER, Element::Int(head.count - gone));
         let second = listpack::behind(region.bytes(), listpack::HEADER);
         listpack::replace(&mut region, second, Element::Int(head.deleted + gone));
-        (head.count - gone) as u64
     }
 
     /// Iterates over all entries, including deleted ones. `id` is the node's own ID.

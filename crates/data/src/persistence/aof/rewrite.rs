@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::reader::ARGUMENT_MAX;
+use russet_core::internal::LentString;
+
 use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
@@ -16,7 +18,6 @@ use crate::search::catalog::{Catalog, Words};
 use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;
 use crate::storage::paged::is_zero;
-use crate::storage::quicklist::Entry;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{EntryRef, Object, Type, Value};
 use crate::types::hash::HashRef;
@@ -36,6 +37,8 @@ const SPILL_BYTES: usize = 64 * 1024;
 pub struct CommandSink {
     sink: Box<dyn ByteSink>,
     buffer: Vec<u8>,
+    /// An error within a long argument, which the next flush returns.
+    failure: Option<io::Error>,
     written: Arc<AtomicU64>,
     db: Option<DbIndex>,
     /// The time for the leading timestamp annotation, if any, in Unix seconds.
@@ -52,6 +55,7 @@ impl CommandSink {
         CommandSink {
             sink,
             buffer: Vec::new(),
+            failure: None,
             written: Arc::default(),
             db: None,
             timestamp,
@@ -72,22 +76,22 @@ impl CommandSink {
     }
 
     fn arg(&mut self, arg: &[u8]) {
-        self.buffer.push(b'$');
-        self.buffer.extend_from_slice(itoa::Buffer::new().format(arg.len()).as_bytes());
-        self.buffer.extend_from_slice(b"\r\n");
-        self.buffer.extend_from_slice(arg);
-        self.buffer.extend_from_slice(b"\r\n");
+        self.arg_of_chunks(arg.len(), |visit| arg.chunks(SPILL_BYTES).for_each(visit));
     }
 
-    /// Like `arg`, without buffering the whole argument.
-    fn long_arg(&mut self, arg: &[u8]) -> io::Result<()> {
-        self.buffer.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        for chunk in arg.chunks(SPILL_BYTES) {
-            self.buffer.extend_from_slice(chunk);
-            self.spill()?;
-        }
+    /// Writes an argument of `len` bytes. A long one is not buffered whole.
+    #[inline]
+    fn arg_of_chunks(&mut self, len: usize, chunks: impl FnOnce(&mut dyn FnMut(&[u8]))) {
+        self.buffer.push(b'$');
+        self.buffer.extend_from_slice(itoa::Buffer::new().format(len).as_bytes());
         self.buffer.extend_from_slice(b"\r\n");
-        Ok(())
+        chunks(&mut |chunk| {
+            if self.failure.is_none() {
+                self.buffer.extend_from_slice(chunk);
+                self.failure = if len > SPILL_BYTES { self.spill().err() } else { None };
+            }
+        });
+        self.buffer.extend_from_slice(b"\r\n");
     }
 
     fn number(&mut self, number: i64) {
@@ -122,7 +126,7 @@ impl CommandSink {
     }
 
     fn spill(&mut self) -> io::Result<()> {
-        if self.buffer.len() >= SPILL_BYTES { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= SPILL_BYTES || self.failure.is_some() { self.flush() } else { Ok(()) }
     }
 
     /// Writes `commands` verbatim. They may change the selected database, so the next key is preceded by a SELECT.
@@ -136,6 +140,7 @@ impl CommandSink {
     /// # Errors
     /// Any error of the sink.
     pub fn flush(&mut self) -> io::Result<()> {
+        self.failure.take().map_or(Ok(()), Err)?;
         self.written.fetch_add(self.buffer.len() as u64, Relaxed);
         let result = self.sink.write(&self.buffer);
         self.buffer.clear();
@@ -174,17 +179,23 @@ impl CommandSink {
                 match entry.value() {
                     Value::Int(number) => self.number(number),
                     Value::Bytes(bytes) => self.arg(bytes),
-                    Value::Compressed(value) => self.long_arg(&value.decompress())?,
-                    Value::Object(Object::Blob(blob)) => self.long_arg(blob)?,
-                    Value::Object(_) => self.arg(b""),
+                    Value::Compressed(value) => self.arg(&value.decompress()),
+                    Value::Object(Object::Blob(blob)) => self.arg(blob),
+                    value @ Value::Object(_) => match LentString::of(value) {
+                        Some(string) => self.arg_of_chunks(string.bytes(), |visit| string.chunks(visit)),
+                        None => self.arg(b""),
+                    },
                 }
             }
             Type::List => {
                 if let Some(list) = ListRef::of(entry) {
-                    self.groups(b"RPUSH", key, list.len(), 1, list.iter(), |sink, item| match item {
-                        Entry::Packed(element) => sink.element(element),
-                        Entry::Plain(bytes) => sink.arg(bytes),
-                    })?;
+                    for start in (0..list.len()).step_by(ITEMS_MAX) {
+                        self.head(2 + ITEMS_MAX.min(list.len() - start));
+                        self.arg(b"RPUSH");
+                        self.arg(key);
+                        list.for_range(start, ITEMS_MAX, |item| self.arg(item.as_bytes(&mut itoa::Buffer::new())));
+                        self.spill()?;
+                    }
                 }
             }
             Type::Set => {

@@ -1,5 +1,7 @@
-//! Builds entries from decoded elements, on any thread, for RESTORE and loading. Elements arrive in batches: a small
-//! collection is built at once, and a large one batch by batch.
+//! Builds entries from decoded elements, on any thread, for RESTORE and loading. A small collection is built at once,
+//! and a large one element by element.
+
+use russet_core::internal::{TemplateRange, compress_list};
 
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
@@ -21,10 +23,14 @@ use crate::types::list::{self, End};
 use crate::types::set::{self, SetLimits};
 use crate::types::{Limits, string, zset};
 
+use super::reader::LONG_BYTES;
+
 /// The configured limits of the compact encodings.
 #[derive(Clone, Copy, Debug)]
 pub struct BuildLimits {
     list: NodeLimits,
+    list_compress_depth: usize,
+    templates: TemplateRange,
     set: SetLimits,
     zset: Limits,
     hash: Limits,
@@ -47,6 +53,8 @@ impl BuildLimits {
         let intset = config.set_max_intset_entries.min(1 << 27) as usize;
         BuildLimits {
             list: NodeLimits::new(config.list_max_listpack_size),
+            list_compress_depth: config.list_compress_depth as usize,
+            templates: TemplateRange::for_loading(config),
             set: SetLimits { intset, packed },
             zset: Limits::new(config.zset_max_listpack_entries, config.zset_max_listpack_value),
             hash: Limits::new(config.hash_max_listpack_entries, config.hash_max_listpack_value),
@@ -113,7 +121,10 @@ pub fn string_entry(head: Head<'_>, bytes: &[u8]) -> OwnedEntry {
 }
 
 /// Builds the entry for a string, taking ownership of its bytes.
-pub fn owned_string_entry(head: Head<'_>, bytes: Vec<u8>) -> OwnedEntry {
+pub fn owned_string_entry(head: Head<'_>, mut bytes: Vec<u8>) -> OwnedEntry {
+    if bytes.len() >= LONG_BYTES {
+        bytes.shrink_to_fit();
+    }
     if bytes.len() <= string::INLINE_MAX || bytes.capacity() > bytes.len() {
         return head.entry(Type::String, string::new_value(&bytes, None));
     }
@@ -166,6 +177,21 @@ impl<'l> Building<'l> {
         let mut entry = self.entry.edit();
         list::reserve(&mut entry, element.len(), 1, self.limits.list);
         list::push(&mut entry, End::Back, element, self.limits.list);
+        compress_list(&mut entry, self.limits.list_compress_depth, 1);
+    }
+
+    /// Like `push`, but takes the buffer of a long element instead of copying it.
+    pub(super) fn push_buffer(&mut self, element: &mut Vec<u8>) {
+        if element.len() < LONG_BYTES {
+            return self.push(element);
+        }
+        let mut entry = self.entry.edit();
+        list::reserve(&mut entry, element.len(), 1, self.limits.list);
+        if let Some(Object::List(list)) = entry.object_mut() {
+            element.shrink_to_fit();
+            list.push_plain(Shared::new(std::mem::take(element)));
+        }
+        compress_list(&mut entry, self.limits.list_compress_depth, 1);
     }
 
     /// Appends the elements of a valid listpack to a list. The listpack becomes a node of its own if it is within the
@@ -174,7 +200,8 @@ impl<'l> Building<'l> {
         let whole = self.limits.list.allow(bytes.len(), listpack::count(bytes));
         let mut entry = self.entry.edit();
         if whole && let Some(Object::List(list)) = entry.object_mut() {
-            return list.push_listpack(bytes.to_vec());
+            list.push_listpack(bytes.to_vec());
+            return compress_list(&mut entry, self.limits.list_compress_depth, 1);
         }
         let is_empty = matches!(entry.value(), Value::Bytes(held) if listpack::count(held) == 0);
         if whole && is_empty {
@@ -302,7 +329,9 @@ pub fn small_hash(
     for element in pairs.iter() {
         packed::push_back(packed, &[Item::from_text(element)]);
     }
-    Some(Ok(head.entry(Type::Hash, NewValue::Bytes(Encoding::Packed, packed))))
+    let mut entry = head.entry(Type::Hash, NewValue::Bytes(Encoding::Packed, packed));
+    limits.templates.apply(&mut entry.edit());
+    Some(Ok(entry))
 }
 
 /// Builds a compact sorted set; None if it is too large or the members are out of order.

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use russet_core::internal::with_large_entry;
+
 use crate::base::crc;
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
 use crate::base::texts::Texts;
@@ -14,11 +16,8 @@ use crate::storage::{Type, intset};
 use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
-use super::reader::Reader;
+use super::reader::{LONG_BYTES, Reader};
 use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, stream};
-
-/// The number of elements that are read before they are added to a collection.
-const BATCH: usize = 512;
 
 /// Whether a DUMP payload ends in a known RDB version and a valid checksum. The checksum is not verified if
 /// `skip_checksum` is set, or if it is zero. Servers that send values to each other leave it at zero, as in RDB files.
@@ -51,7 +50,6 @@ pub struct Decoder {
     limits: BuildLimits,
     elements: Texts,
     scores: Vec<f64>,
-    expiries: Vec<Option<i64>>,
     blob: Vec<u8>,
     /// The field names of the templates that the file has defined.
     templates: BTreeMap<u64, Arc<Texts>>,
@@ -76,14 +74,7 @@ enum FieldForm {
 impl Decoder {
     /// A decoder that makes encodings within these limits.
     pub fn new(limits: BuildLimits) -> Decoder {
-        Decoder {
-            limits,
-            elements: Texts::default(),
-            scores: Vec::new(),
-            expiries: Vec::new(),
-            blob: Vec::new(),
-            templates: BTreeMap::new(),
-        }
+        Decoder { limits, elements: Texts::default(), scores: Vec::new(), blob: Vec::new(), templates: BTreeMap::new() }
     }
 
     /// Reads a value whose type byte is `kind`. Returns None for an empty collection, which no key may hold.
@@ -97,7 +88,6 @@ impl Decoder {
         head: Head<'_>,
     ) -> Result<Option<OwnedEntry>, BadFormat> {
         self.elements.clear();
-        self.expiries.clear();
         self.scores.clear();
         match kind {
             code::STRING => self.string(reader, head).map(Some),
@@ -107,7 +97,7 @@ impl Decoder {
                     head,
                     count,
                     |reader, building, _| {
-                        building.push(&reader.string()?);
+                        building.push_buffer(&mut reader.string()?);
                         Ok(())
                     },
                     reader,
@@ -403,7 +393,9 @@ impl Decoder {
             reader.string_to(&mut self.blob)?;
             let building =
                 building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Set, count, &self.blob));
-            building.member(&self.blob).map_err(|Duplicate| reader.bad("duplicate set member"))?;
+            let len = self.blob.len();
+            with_large_entry(&mut self.blob, len, |member, _| building.member(member))
+                .map_err(|Duplicate| reader.bad("duplicate set member"))?;
         }
         Ok(building.map(Building::finish))
     }
@@ -451,7 +443,9 @@ impl Decoder {
             if score.is_nan() {
                 return Err(reader.bad("a non-numeric score"));
             }
-            building.scored(&self.blob, score).map_err(|Duplicate| reader.bad("duplicate sorted set member"))?;
+            let len = self.blob.len();
+            with_large_entry(&mut self.blob, len, |member, _| building.scored(member, score))
+                .map_err(|Duplicate| reader.bad("duplicate sorted set member"))?;
         }
         let entry = building.finish().map_err(|Duplicate| reader.bad("duplicate sorted set member"))?;
         Ok((count > 0).then_some(entry))
@@ -504,33 +498,22 @@ impl Decoder {
         form: FieldForm,
     ) -> Result<Option<OwnedEntry>, BadFormat> {
         let mut building: Option<Building<'_>> = None;
-        let mut left = count;
-        while left > 0 {
-            self.elements.clear();
-            self.expiries.clear();
-            for _ in 0..left.min(BATCH) {
-                read_field(reader, &mut self.elements, &mut self.expiries, form)?;
-            }
-            left -= left.min(BATCH);
-            let mut all = self.elements.iter();
-            for expire in &self.expiries {
-                let (Some(name), Some(value)) = (all.next(), all.next()) else { break };
-                let building =
-                    building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Hash, count, b""));
-                let added = building.field(name, value, *expire);
-                added.map_err(|Duplicate| reader.bad("duplicate hash field"))?;
-            }
+        for _ in 0..count {
+            let (name_len, expire) = read_field(reader, &mut self.blob, form)?;
+            let building = building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Hash, count, b""));
+            let added = with_large_entry(&mut self.blob, name_len, |name, value| building.field(name, value, expire));
+            added.map_err(|Duplicate| reader.bad("duplicate hash field"))?;
         }
         Ok(building.map(Building::finish))
     }
 }
 
+/// Reads a field's name and value into `buffer`. Returns the length of the name, and the field's expiry.
 fn read_field(
     reader: &mut Reader<'_>,
-    elements: &mut Texts,
-    expiries: &mut Vec<Option<i64>>,
+    buffer: &mut Vec<u8>,
     form: FieldForm,
-) -> Result<(), BadFormat> {
+) -> Result<(usize, Option<i64>), BadFormat> {
     let mut expire = None;
     if let FieldForm::Relative(soonest) = form {
         let after = reader.number()?;
@@ -539,15 +522,15 @@ fn read_field(
             return Err(reader.bad("a field whose expiry is out of range"));
         }
     }
-    for _ in 0..2 {
-        elements.push_with(|bytes| reader.string_to(bytes))?;
-    }
+    buffer.clear();
+    reader.string_to(buffer)?;
+    let name_len = buffer.len();
+    reader.string_to(buffer)?;
     if form == FieldForm::Expiry {
         let at = i64::from_le_bytes(reader.array()?);
         expire = (at >= 0).then_some(at.min(EXPIRE_AT_MAX));
     }
-    expiries.push(expire);
-    Ok(())
+    Ok((name_len, expire))
 }
 
 /// Reads a template's field count and field names.
@@ -565,11 +548,21 @@ fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &m
     reader.string_to(blob)?;
     match kind {
         1 if blob.is_empty() => return Err(reader.bad("a list node without an element")),
-        1 => building.push(blob),
+        1 => building.push_buffer(blob),
         2 => {
             listpack::validate(blob).map_err(|bad| reader.bad(bad.what))?;
-            if listpack::count(blob) > 0 {
-                building.push_listpack(blob);
+            match listpack::count(blob) {
+                0 => {}
+                // Redis 7.0 keeps even a very long element in a listpack.
+                1 if blob.len() >= LONG_BYTES
+                    && let Element::Str(text) = listpack::get(blob, listpack::HEADER) =>
+                {
+                    let (start, len) = (text.as_ptr().addr() - blob.as_ptr().addr(), text.len());
+                    blob.truncate(start + len);
+                    blob.drain(..start);
+                    building.push_buffer(blob);
+                }
+                _ => building.push_listpack(blob),
             }
         }
         _ => return Err(reader.bad("an unknown kind of list node")),

@@ -1,5 +1,7 @@
 //! Encodes values as RDB bytes, using the oldest RDB type that can represent each value.
 
+use russet_core::internal::LentString;
+
 use crate::base::{crc, lzf};
 use crate::prelude::*;
 use crate::storage::array::Item;
@@ -65,6 +67,29 @@ pub(super) fn compress_to(out: &mut Vec<u8>, lzf: &mut lzf::Compressor, bytes: &
     length(out, packed.len() as u64);
     length(out, bytes.len() as u64);
     out.extend_from_slice(packed);
+    true
+}
+
+/// Passes the chunks of a long string to a visitor.
+type Chunks<'a> = &'a dyn Fn(&mut dyn FnMut(&[u8]));
+
+/// Like `compress_to`, without buffering the string. The compressed length must be written first, so the string is
+/// compressed twice.
+#[cold]
+pub(super) fn compress_chunks(out: &mut impl Out, len: usize, chunks: Chunks<'_>) -> bool {
+    let (mut lzf, mut packed_len) = (lzf::Compressor::default(), 0);
+    chunks(&mut |chunk| packed_len += lzf.compress_chunk(chunk).len());
+    // Redis cannot decompress a string of 4 GiB or more.
+    if packed_len + 4 > len || u32::try_from(len).is_err() {
+        return false;
+    }
+    out.buffer().push(0xc3);
+    length(out, packed_len as u64);
+    length(out, len as u64);
+    chunks(&mut |chunk| {
+        out.buffer().extend_from_slice(lzf.compress_chunk(chunk));
+        out.spill();
+    });
     true
 }
 
@@ -281,15 +306,31 @@ impl<O: Out> Writer<'_, O> {
             Value::Bytes(bytes) => self.string(bytes),
             Value::Compressed(value) => self.string(&value.decompress()),
             Value::Object(Object::Blob(blob)) => self.string(blob),
-            Value::Object(_) => self.string(b""),
+            value @ Value::Object(_) => match LentString::of(value) {
+                Some(string) => self.lent_string(string),
+                None => self.string(b""),
+            },
         }
+    }
+
+    fn lent_string(&mut self, string: &LentString) {
+        if self.compression == Compression::Lzf
+            && compress_chunks(self.out, string.bytes(), &|visit| string.chunks(visit))
+        {
+            return;
+        }
+        self.len(string.bytes() as u64);
+        string.chunks(&mut |chunk| {
+            self.out.raw(chunk);
+            self.out.spill();
+        });
     }
 
     fn list(&mut self, entry: EntryRef<'_>) {
         match entry.value() {
             Value::Object(Object::List(list)) => {
                 self.len(list.node_count() as u64);
-                for node in list.nodes() {
+                list.for_each_node(|node| {
                     match node {
                         NodeRef::Plain(bytes) => {
                             self.len(1);
@@ -301,7 +342,7 @@ impl<O: Out> Writer<'_, O> {
                         }
                     }
                     self.out.spill();
-                }
+                });
             }
             Value::Bytes(bytes) => {
                 self.len(1);

@@ -1,8 +1,10 @@
-//! Bytes of the RDB format, read from memory or from a stream. Memory grows with the bytes read, never with a declared
-//! length.
+//! Bytes of the RDB format, read from memory or from a stream. Resident memory grows with the bytes read, never with a
+//! declared length.
 
 use std::borrow::Cow;
 use std::io::Read;
+
+use russet_core::internal::LzfStream;
 
 use crate::base::{crc, lzf};
 use crate::storage::module::TOO_LARGE;
@@ -15,6 +17,11 @@ use super::{BadFormat, UNEXPECTED_EOF};
 const STEP_BYTES: usize = 256 * 1024;
 /// A bound on LZF's expansion ratio: a back-reference of three bytes yields up to 264.
 const UNPACK_MAX: u64 = 90;
+/// A string of this length is read in parts, directly into the allocation that keeps it.
+pub(super) const LONG_BYTES: usize = 1 << 20;
+/// The most address space that is reserved for a long string before its bytes have arrived.
+pub(super) const RESERVED_BYTES_MAX: usize = 1 << 30;
+const CORRUPT: &str = "corrupt compressed string";
 
 /// A buffered input with its read offset.
 pub struct Reader<'a> {
@@ -37,6 +44,14 @@ pub struct Reader<'a> {
 enum Length {
     Plain(u64),
     Encoded(u8),
+}
+
+/// The header of a string.
+#[derive(Clone, Copy)]
+pub(super) enum StringHead {
+    Number(i64),
+    Plain(usize),
+    Compressed { packed: usize, len: usize },
 }
 
 impl<'a> Reader<'a> {
@@ -256,30 +271,73 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If it is malformed or truncated.
     pub fn string_to(&mut self, out: &mut Vec<u8>) -> Result<(), BadFormat> {
-        let number = match self.length()? {
-            Length::Plain(len) => {
-                let len = usize::try_from(len).map_err(|_| self.bad("a string too long"))?;
-                out.extend_from_slice(self.take(len)?);
-                return Ok(());
-            }
-            Length::Encoded(0) => i64::from(i8::from_le_bytes(self.array()?)),
-            Length::Encoded(1) => i64::from(i16::from_le_bytes(self.array()?)),
-            Length::Encoded(2) => i64::from(i32::from_le_bytes(self.array()?)),
+        let head = self.string_head()?;
+        self.string_body_to(head, out)
+    }
+
+    /// Reads the header of a string. The caller must read its body next.
+    #[inline(always)]
+    pub(super) fn string_head(&mut self) -> Result<StringHead, BadFormat> {
+        Ok(match self.length()? {
+            Length::Plain(len) if len > self.left() => return Err(self.bad(UNEXPECTED_EOF)),
+            Length::Plain(len) => StringHead::Plain(usize::try_from(len).map_err(|_| self.bad("a string too long"))?),
+            Length::Encoded(0) => StringHead::Number(i8::from_le_bytes(self.array()?).into()),
+            Length::Encoded(1) => StringHead::Number(i16::from_le_bytes(self.array()?).into()),
+            Length::Encoded(2) => StringHead::Number(i32::from_le_bytes(self.array()?).into()),
             Length::Encoded(3) => {
                 let (packed, len) = (self.size()?, self.size()?);
                 if len as u64 > (packed as u64).saturating_mul(UNPACK_MAX).saturating_add(64) {
                     return Err(self.bad("a compressed string that is too short for its declared length"));
                 }
-                let packed = self.take(packed)?;
-                if lzf::decompress_to(packed, len, out).is_err() {
-                    return Err(self.bad("corrupt compressed string"));
+                if packed as u64 > self.left() {
+                    return Err(self.bad(UNEXPECTED_EOF));
                 }
-                return Ok(());
+                StringHead::Compressed { packed, len }
             }
             Length::Encoded(_) => return Err(self.bad("unknown string encoding")),
-        };
-        out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+        })
+    }
+
+    /// Appends the string that has this header to `out`.
+    #[inline(always)]
+    pub(super) fn string_body_to(&mut self, head: StringHead, out: &mut Vec<u8>) -> Result<(), BadFormat> {
+        match head {
+            StringHead::Number(number) => out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
+            StringHead::Plain(len @ LONG_BYTES..) | StringHead::Compressed { len: len @ LONG_BYTES.., .. } => {
+                // If the capacity cannot be reserved, it grows with the bytes that arrive.
+                let _ = out.try_reserve_exact(len.min(RESERVED_BYTES_MAX));
+                self.long_body(head, &mut |part| out.extend_from_slice(part))?;
+            }
+            StringHead::Plain(len) => out.extend_from_slice(self.take(len)?),
+            StringHead::Compressed { packed, len } => {
+                if lzf::decompress_to(self.take(packed)?, len, out).is_err() {
+                    return Err(self.bad(CORRUPT));
+                }
+            }
+        }
         Ok(())
+    }
+
+    /// Passes the string that has this header to `visit` in parts, which together never exceed its declared length.
+    #[cold]
+    pub(super) fn long_body(&mut self, head: StringHead, visit: &mut dyn FnMut(&[u8])) -> Result<(), BadFormat> {
+        let (mut stored, mut plain, mut stream) = match head {
+            StringHead::Number(_) => return Err(self.bad("a number where a long string should be")),
+            StringHead::Plain(len) => (len, len, None),
+            StringHead::Compressed { packed, len } => (packed, len, Some(LzfStream::default())),
+        };
+        while stored > 0 {
+            let count = stored.min(STEP_BYTES);
+            let input = self.take(count)?;
+            let step = stream.as_mut().map_or(Ok((count, input)), |stream| stream.step(input));
+            let Some((used, part)) = step.ok().filter(|(_, part)| part.len() <= plain) else {
+                return Err(self.bad(CORRUPT));
+            };
+            visit(part);
+            (stored, plain) = (stored - used, plain - part.len());
+            self.at -= count - used;
+        }
+        if plain == 0 { Ok(()) } else { Err(self.bad(CORRUPT)) }
     }
 
     /// Skips a string without checking its content. Returns its declared uncompressed length.
@@ -295,7 +353,6 @@ impl<'a> Reader<'a> {
 
     /// Reads a string of at most `len_max` bytes into a paged array, decompressing it without a contiguous copy.
     pub(super) fn paged_string(&mut self, len_max: usize) -> Result<PagedBytes, &'static str> {
-        const CORRUPT: &str = "corrupt compressed string";
         let what = |bad: BadFormat| bad.what;
         match self.length().map_err(what)? {
             Length::Plain(len) if len > self.left() => Err(UNEXPECTED_EOF),

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::prelude::*;
 use crate::storage::stream::{Additions, ConsumerGroup, Node, Stream, StreamId};
 use crate::types::stream::entries_before;
 
-use super::reader::Reader;
+use super::reader::{LONG_BYTES, RESERVED_BYTES_MAX, Reader, StringHead};
 use super::{BadFormat, code};
 
 /// Reads a stream of this type byte. `defaults` are the idempotency duration and size for formats that lack them.
@@ -20,10 +21,8 @@ pub fn read(reader: &mut Reader<'_>, kind: u8, defaults: (u32, u32), blob: &mut 
         reader.string_to(blob)?;
         let key = <[u8; 16]>::try_from(&blob[..]);
         let id = StreamId::from_bytes(key.map_err(|_| reader.bad("a stream node without an ID"))?);
-        blob.clear();
-        reader.string_to(blob)?;
         let (node, count) =
-            Node::from_listpack(id, blob).map_err(|_| reader.bad("Stream listpack integrity check failed"))?;
+            node(reader, id, blob)?.ok_or_else(|| reader.bad("Stream listpack integrity check failed"))?;
         if !stream.push_node(id, node, count) {
             return Err(reader.bad("a stream node out of order"));
         }
@@ -58,6 +57,27 @@ pub fn read(reader: &mut Reader<'_>, kind: u8, defaults: (u32, u32), blob: &mut 
     Ok(stream)
 }
 
+/// Reads a node and its entry count. None if its listpack is invalid.
+fn node(reader: &mut Reader<'_>, id: StreamId, blob: &mut Vec<u8>) -> Result<Option<(Node, u64)>, BadFormat> {
+    let head = reader.string_head()?;
+    if let StringHead::Plain(len) | StringHead::Compressed { len, .. } = head
+        && (LONG_BYTES..=RESERVED_BYTES_MAX).contains(&len)
+    {
+        let (mut result, mut filled) = (Ok(()), 0);
+        let node = Node::filled(id, len, |bytes| {
+            result = reader.long_body(head, &mut |part| {
+                bytes[filled..][..part.len()].copy_from_slice(part);
+                filled += part.len();
+            });
+            result.is_ok()
+        });
+        return result.map(|()| node);
+    }
+    blob.clear();
+    reader.string_body_to(head, blob)?;
+    Ok(Node::from_listpack(id, blob).ok())
+}
+
 fn stream_id(reader: &mut Reader<'_>) -> Result<StreamId, BadFormat> {
     Ok(StreamId::new(reader.number()?, reader.number()?))
 }
@@ -80,7 +100,7 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
             return Err(reader.bad("duplicate pending entry in a consumer group"));
         }
     }
-    let mut name = Vec::new();
+    let (mut name, mut owned) = (Vec::new(), Vec::with_capacity(pending.len()));
     for _ in 0..reader.count(10)? {
         name.clear();
         reader.string_to(&mut name)?;
@@ -101,9 +121,12 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
             let Some((time, deliveries)) = pending.remove(&id) else {
                 return Err(reader.bad("a consumer with a pending entry that its group does not have"));
             };
-            group.assign(id, owner.clone(), time, deliveries);
+            owned.push((id, owner.clone(), time, deliveries));
         }
     }
+    // Insert in the order of delivery, which fills the nodes of the group's indexes as the original deliveries did.
+    owned.sort_unstable_by_key(|&(id, _, time, _)| (time, id));
+    owned.into_iter().for_each(|(id, owner, time, deliveries)| group.assign(id, owner, time, deliveries));
     if kind == code::STREAM_5 {
         for _ in 0..reader.count(16)? {
             let id = StreamId::from_bytes(reader.array()?);

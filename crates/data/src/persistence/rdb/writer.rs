@@ -191,7 +191,7 @@ impl Out for RdbWriter {
         if bytes.len() <= BUFFERED_STRING_MAX {
             return encode::compress_to(&mut self.buffer, &mut self.lzf, bytes);
         }
-        self.compressed_in_chunks(bytes)
+        encode::compress_chunks(self, bytes.len(), &|visit| bytes.chunks(CHUNK_BYTES).for_each(visit))
     }
 }
 
@@ -222,25 +222,6 @@ impl RdbWriter {
     pub(crate) fn with_workers(mut self, workers: Option<Workers>, ledger: &Ledger) -> RdbWriter {
         self.workers = workers.map(|workers| (workers, ledger.clone()));
         self
-    }
-
-    /// Writes a long string as one LZF stream without buffering it. The compressed length must be written first, so the
-    /// string is compressed twice.
-    #[cold]
-    fn compressed_in_chunks(&mut self, bytes: &[u8]) -> bool {
-        let packed_len: usize = bytes.chunks(CHUNK_BYTES).map(|chunk| self.lzf.compress_chunk(chunk).len()).sum();
-        // Redis cannot decompress a string of 4 GiB or more.
-        if packed_len + 4 > bytes.len() || u32::try_from(bytes.len()).is_err() {
-            return false;
-        }
-        self.buffer.push(0xc3);
-        encode::length(self, packed_len as u64);
-        encode::length(self, bytes.len() as u64);
-        for chunk in bytes.chunks(CHUNK_BYTES) {
-            self.buffer.extend_from_slice(self.lzf.compress_chunk(chunk));
-            self.spill();
-        }
-        true
     }
 
     fn flush(&mut self) {

@@ -14,7 +14,7 @@ use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
-use crate::storage::listpack::{Element, Order};
+use crate::storage::listpack::Element;
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;
 use crate::types::set::SetRef;
@@ -167,12 +167,12 @@ fn elements_of(
     let elements = match type_ {
         Type::List => {
             let Some(list) = ListRef::of(entry) else { return Ok((Some(type_), Vec::new())) };
-            let elements = match direction {
-                Direction::Forward => list.iter(),
-                Direction::Backward => list.iter_from(list.len().saturating_sub(1), Order::Backward),
-            };
-            let mut scratch = itoa::Buffer::new();
-            elements.map(|entry| entry.as_bytes(&mut scratch).to_vec()).collect()
+            let mut elements = Vec::with_capacity(list.len());
+            list.for_range(0, list.len(), |entry| elements.push(entry.as_bytes(&mut itoa::Buffer::new()).to_vec()));
+            if direction == Direction::Backward {
+                elements.reverse();
+            }
+            elements
         }
         Type::Set => SetRef::of(entry).map(|set| set.iter().map(bytes_of).collect()).unwrap_or_default(),
         Type::Zset => ZsetRef::of(entry)

@@ -4,6 +4,8 @@ mod expire;
 mod import;
 mod read;
 
+use russet_core::internal::TemplateRange;
+
 use crate::base::long_double::LongDouble;
 use crate::base::number;
 use crate::keyspace::{Db, Notify};
@@ -200,12 +202,14 @@ fn set_pairs(cx: &mut DataContext<'_>, name: &'static str) -> Result<usize, Comm
     }
     let (key, pairs) = (cx.argv[1], &cx.argv[2..]);
     let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+    let templates = TemplateRange::for_writes(cx.config);
     let created = write(cx, key, |entry| {
         hash::reserve(entry, pairs.len() / 2, limits, seed);
         let mut created = 0;
         for pair in pairs.chunks_exact(2) {
             created += usize::from(hash::set(entry, pair[0], pair[1], FieldTtl::Clear, limits, seed));
         }
+        templates.apply(entry);
         created
     })?;
     cx.db.modified_times(key, pairs.len() as u64 / 2);

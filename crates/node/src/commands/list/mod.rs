@@ -4,6 +4,11 @@
 mod pop;
 mod transfer;
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use russet_core::internal::compress_list;
+use smallvec::SmallVec;
+
 use crate::keyspace::{Db, Notify};
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
@@ -341,10 +346,10 @@ fn rpushx(cx: &mut DataContext<'_>) -> CommandResult {
 #[inline]
 fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
     let (key, values) = (cx.argv[1], &cx.argv[2..]);
-    let limits = limits(cx);
+    let (limits, depth) = (limits(cx), cx.config.list_compress_depth as usize);
     let len = match write(&mut cx.db, key)? {
-        Some(mut entry) => push_all(&mut entry, end, values, limits),
-        None if create => push_all(&mut cx.db.add_key(key, Type::List, list::EMPTY, None), end, values, limits),
+        Some(mut entry) => push_all(&mut entry, end, values, limits, depth),
+        None if create => push_all(&mut cx.db.add_key(key, Type::List, list::EMPTY, None), end, values, limits, depth),
         None => {
             cx.reply.int(0);
             return Ok(Outcome::Done);
@@ -359,14 +364,21 @@ fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Adds elements at an end, one after the other, and returns the new length.
+/// Adds elements at an end, one after the other, and returns the new length. `depth` is `list-compress-depth`.
 #[inline]
-fn push_all<V: AsRef<[u8]>>(entry: &mut EntryMut<'_>, end: End, values: &[V], limits: NodeLimits) -> usize {
+fn push_all<V: AsRef<[u8]>>(
+    entry: &mut EntryMut<'_>,
+    end: End,
+    values: &[V],
+    limits: NodeLimits,
+    depth: usize,
+) -> usize {
     let bytes = values.iter().map(|value| value.as_ref().len()).sum();
     list::reserve(entry, bytes, values.len(), limits);
     for value in values {
         list::push(entry, end, value.as_ref(), limits);
     }
+    compress_list(entry, depth, values.len());
     ListRef::of(entry.read()).map_or(0, ListRef::len)
 }
 
@@ -387,8 +399,8 @@ fn lindex(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     };
     let index = parse_integer(cx.argv[2])?;
-    match resolve_index(index, list.len()).and_then(|number| list.get(number)) {
-        Some(entry) => reply_entry(&mut cx.reply, entry),
+    match resolve_index(index, list.len()) {
+        Some(number) => list.for_range(number, 1, |entry| reply_entry(&mut cx.reply, entry)),
         None => cx.reply.null(),
     }
     Ok(Outcome::Done)
@@ -413,13 +425,11 @@ fn lrange(cx: &mut DataContext<'_>) -> CommandResult {
 fn lrange_sliced(cx: &DataContext<'_>, start: usize, count: usize) -> Outcome {
     let mut done = 0;
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
-        for element in ListRef::of(entry)?.iter_from(start + done, Order::Forward).take(count - done) {
+        ListRef::of(entry)?.visit_from(start + done, Order::Forward, |element| {
             reply_entry(reply, element);
             done += 1;
-            if reply.is_slice_full() {
-                break;
-            }
-        }
+            if done == count || reply.is_slice_full() { Break(()) } else { Continue(()) }
+        });
         Some(Step::after(done, count))
     })
 }
@@ -445,19 +455,27 @@ fn linsert(cx: &mut DataContext<'_>) -> CommandResult {
         b"BEFORE" => 0,
         _ => return Err(CommandError::Syntax),
     };
-    let limits = limits(cx);
+    let (limits, depth) = (limits(cx), cx.config.list_compress_depth as usize);
     let Some(mut entry) = write(&mut cx.db, key)? else {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     };
     let needle = Needle::new(pivot);
     let list = ListRef::of(entry.read());
-    let Some(number) = list.and_then(|list| list.iter().position(|entry| entry.is(&needle))) else {
+    let mut found = None;
+    if let Some(list) = list {
+        find(list, &needle, Order::Forward, usize::MAX, |number| {
+            found = Some(number);
+            Break(())
+        });
+    }
+    let Some(number) = found else {
         cx.reply.int(-1);
         return Ok(Outcome::Done);
     };
     let len = list.map_or(0, ListRef::len) + 1;
     list::insert(&mut entry, number + after, value, limits);
+    compress_list(&mut entry, depth, 1);
     cx.db.ready(key);
     cx.db.modified(key);
     cx.db.notify(Notify::LIST, "linsert", key);
@@ -559,25 +577,39 @@ fn lpos(cx: &mut DataContext<'_>) -> CommandResult {
         }
         return Ok(Outcome::Done);
     };
-    let len = list.len();
-    let (from, order) = if options.rank > 0 { (0, Order::Forward) } else { (len.saturating_sub(1), Order::Backward) };
-    let found = list
-        .iter_from(from, order)
-        .take(options.max_len)
-        .enumerate()
-        .filter(|(_, entry)| entry.is(&needle))
-        .map(|(passed, _)| if order == Order::Forward { passed } else { len - 1 - passed })
-        .skip(options.rank.unsigned_abs() as usize - 1);
-    match options.count {
-        Some(count) => {
-            let found: Vec<usize> = found.take(count).collect();
-            cx.reply.array(found.len());
-            found.into_iter().for_each(|number| cx.reply.int(number as i64));
+    let order = if options.rank > 0 { Order::Forward } else { Order::Backward };
+    let (mut skipped, mut found) = (options.rank.unsigned_abs() - 1, SmallVec::<[usize; 4]>::new());
+    find(list, &needle, order, options.max_len, |number| {
+        match skipped.checked_sub(1) {
+            Some(fewer) => skipped = fewer,
+            None => found.push(number),
         }
-        None => match { found }.next() {
-            Some(number) => cx.reply.int(number as i64),
-            None => cx.reply.null(),
-        },
+        if found.len() == options.count.unwrap_or(1) { Break(()) } else { Continue(()) }
+    });
+    match options.count {
+        Some(_) => cx.reply.array(found.len()),
+        None if found.is_empty() => cx.reply.null(),
+        None => {}
     }
+    found.into_iter().for_each(|number| cx.reply.int(number as i64));
     Ok(Outcome::Done)
+}
+
+/// Compares the first `count_max` elements in the direction `order` with `needle`, and passes the index of each match
+/// to `visit` until it breaks.
+fn find(
+    list: ListRef<'_>,
+    needle: &Needle<'_>,
+    order: Order,
+    count_max: usize,
+    mut visit: impl FnMut(usize) -> ControlFlow<()>,
+) {
+    let (last, mut passed) = (list.len().saturating_sub(1), 0);
+    list.visit_from(if order == Order::Forward { 0 } else { last }, order, |entry| {
+        if entry.is(needle) {
+            visit(if order == Order::Forward { passed } else { last - passed })?;
+        }
+        passed += 1;
+        if passed == count_max { Break(()) } else { Continue(()) }
+    });
 }

@@ -210,7 +210,7 @@ fn transfer(
 ) -> Result<Vec<Vec<u8>>, CommandError> {
     // Check everything that can fail before removing the first element.
     len_before_write(&mut cx.db, route.destination)?;
-    let limits = limits(cx);
+    let (limits, depth) = (limits(cx), cx.config.list_compress_depth as usize);
     let mut moved: Vec<Vec<u8>> = Vec::with_capacity(count);
     let mut digits = itoa::Buffer::new();
     if let Some(mut entry) = write(&mut cx.db, route.source)? {
@@ -227,10 +227,14 @@ fn transfer(
         moved.reverse();
     }
     match write(&mut cx.db, route.destination)? {
-        Some(mut entry) => push_all(&mut entry, route.to, &moved, limits),
-        None => {
-            push_all(&mut cx.db.add_key(route.destination, Type::List, list::EMPTY, None), route.to, &moved, limits)
-        }
+        Some(mut entry) => push_all(&mut entry, route.to, &moved, limits, depth),
+        None => push_all(
+            &mut cx.db.add_key(route.destination, Type::List, list::EMPTY, None),
+            route.to,
+            &moved,
+            limits,
+            depth,
+        ),
     };
     cx.db.ready(route.destination);
     cx.db.modified_times(route.source, count as u64);

@@ -10,6 +10,10 @@ mod set;
 
 use std::ops::Range;
 
+use std::iter::once;
+
+use russet_core::internal::change_ranges;
+
 use crate::keyspace::Notify;
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
@@ -18,7 +22,7 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::{EntryMut, EntryRef, Object, Type, Value};
 use crate::types;
-use crate::types::bitmap::{change_bytes, new_bytes};
+use crate::types::bitmap::new_bytes;
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[
@@ -290,7 +294,7 @@ fn append(cx: &mut DataContext<'_>) -> CommandResult {
         Some(old_len) => {
             let len = grown_len(cx, old_len, more.len())?;
             if let Some(mut entry) = cx.db.lookup_write(key) {
-                change_bytes(&mut entry, len, |bytes| bytes[old_len..len].copy_from_slice(more));
+                change_ranges(&mut entry, len, once(old_len..len), |bytes| bytes[old_len..len].copy_from_slice(more));
             }
             len
         }
@@ -317,7 +321,7 @@ fn setrange(cx: &mut DataContext<'_>) -> CommandResult {
         cx.db.add_key(key, Type::String, new_bytes(&[]), None);
     }
     if let Some(mut entry) = cx.db.lookup_write(key) {
-        change_bytes(&mut entry, end, |bytes| bytes[offset..end].copy_from_slice(part));
+        change_ranges(&mut entry, end, once(offset..end), |bytes| bytes[offset..end].copy_from_slice(part));
     }
     cx.db.modified(key);
     cx.db.notify(Notify::STRING, "setrange", key);

@@ -15,6 +15,7 @@ use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
+use crate::server::context::BigArg;
 use crate::server::slot_migration::{Import, MoveState, Pull, SlotMigration, SlotMigrations};
 use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
 use crate::service::slot_migration::MigrationContext;
@@ -270,7 +271,7 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
             handle_syncslots(&mut MigrationContext::of(server), number, &argv[2].to_ascii_uppercase())
         }
         "multi" | "exec" | "ping" => {}
-        "select" => drop(call::replay(server, index, id, argv)),
+        "select" => drop(call::replay(server, index, id, argv, &[])),
         "function|restore" if is_from_redis => apply_definitions(server, index, id, argv, "functions"),
         _ => apply_write(server, index, number, id, argv),
     }
@@ -385,7 +386,7 @@ fn apply_definitions(server: &mut Server, index: ClientIndex, id: CommandId, arg
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
     server.keyspace.policy.on_due = OnDue::Ignore;
-    let result = call::replay(server, index, id, argv);
+    let result = call::replay(server, index, id, argv, &[]);
     server.update_write_restrictions();
     // A definition that this server cannot use does not prevent the import of keys.
     if let Err(error) = result {
@@ -460,7 +461,7 @@ fn execute(
     let (vanished, queued) = (server.keyspace.events.vanished.len(), server.keyspace.compression.queued_bytes());
     server.keyspace.exchange_arrival(number);
     let notify_flags = std::mem::take(&mut server.keyspace.events.notify_flags);
-    let result = call::replay(server, index, id, argv);
+    let result = call::replay(server, index, id, argv, &[]);
     server.keyspace.events.notify_flags = notify_flags;
     server.keyspace.exchange_arrival(number);
     compression::throttle_to_compression(&mut server.keyspace, &*server.host, queued);
@@ -475,6 +476,7 @@ pub(crate) fn replay(
     index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
+    bigs: &[BigArg],
 ) -> Result<(), CommandError> {
     if server.keyspace.has_arrivals()
         && let Some(client) = server.clients.get_at(index)
@@ -485,12 +487,12 @@ pub(crate) fn replay(
     }
     if argv.first() == Some(&deliver::UNLINK_MOVED) {
         let earlier = server.keyspace.events.notifications.len();
-        let result = call::replay(server, index, id, argv);
+        let result = call::replay(server, index, id, argv, &[]);
         server.keyspace.events.notifications.truncate(earlier);
         return result;
     }
     let queued = server.keyspace.compression.queued_bytes();
-    let result = call::replay(server, index, id, argv);
+    let result = call::replay(server, index, id, argv, bigs);
     compression::throttle_to_compression(&mut server.keyspace, &*server.host, queued);
     result
 }

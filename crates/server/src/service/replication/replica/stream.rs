@@ -224,7 +224,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
     // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
-    let result = import::replay(server, index, id, argv);
+    let result = import::replay(server, index, id, argv, &[]);
     server.update_write_restrictions();
     server.stats.total_commands_processed += 1;
     server.commands.entry_mut(id).stats.calls += 1;

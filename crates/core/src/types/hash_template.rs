@@ -1,0 +1,55 @@
+//! Converts small hashes to templates automatically, for `hash-min-template-entries` and related directives.
+
+use crate::config::Config;
+use crate::storage::template::{Template, compare_names};
+use crate::storage::{Encoding, EntryMut, NewValue, Type};
+
+use super::hash::{HashRef, template_value};
+
+/// The numbers of fields with which a hash is converted. A minimum of zero converts none, and a maximum of zero is no
+/// limit.
+#[derive(Clone, Copy, Debug)]
+pub struct TemplateRange {
+    min: u64,
+    max: u64,
+}
+
+impl TemplateRange {
+    /// The range for HSET and HMSET.
+    #[inline]
+    pub fn for_writes(config: &Config) -> TemplateRange {
+        TemplateRange { min: config.hash_min_template_entries as u64, max: config.hash_max_template_entries }
+    }
+
+    /// The range for files and RESTORE.
+    pub fn for_loading(config: &Config) -> TemplateRange {
+        let (min, max) = (config.hash_rdb_load_min_template_entries, config.hash_rdb_load_max_template_entries);
+        TemplateRange { min: min as u64, max: max as u64 }
+    }
+
+    /// Converts a packed hash without expiries if it is within the range, and many hashes have had its field names.
+    #[inline]
+    pub fn apply(self, entry: &mut EntryMut<'_>) {
+        if self.min > 0
+            && entry.encoding() == Encoding::Packed
+            && let Some(value) = HashRef::of(entry.read()).and_then(|hash| self.convert(hash))
+        {
+            entry.replace_value(Type::Hash, NewValue::Bytes(Encoding::Template, &value));
+        }
+    }
+
+    fn convert(self, hash: HashRef<'_>) -> Option<Vec<u8>> {
+        let count = hash.len() as u64;
+        if count < self.min || self.max > 0 && count > self.max {
+            return None;
+        }
+        let mut digits = itoa::Buffer::new();
+        let mut pairs: Vec<_> = hash
+            .iter()
+            .map(|field| [field.name, field.value].map(|text| text.as_bytes(&mut digits).to_vec()))
+            .collect();
+        pairs.sort_unstable_by(|[one, _], [other, _]| compare_names(one, other));
+        let template = Template::recognize(pairs.iter().map(|[name, _]| &name[..]))?;
+        Some(template_value(template, pairs.iter().map(|[_, value]| &value[..])))
+    }
+}
