@@ -49,6 +49,22 @@ def peak_resident_bytes(server: Server) -> int:
     return _proc_bytes(server.process.pid, "status", "VmHWM:")
 
 
+def peak_anonymous_bytes(server: Server) -> int:
+    """Excludes the program's own pages, which the kernel can reclaim."""
+    return peak_resident_bytes(server) - _proc_bytes(server.process.pid, "status", "RssFile:")
+
+
+def anonymous_bytes_with_children(server: Server) -> int:
+    """Pages that are shared after a fork count once."""
+    pid = server.process.pid
+    total = _proc_bytes(pid, "status", "RssAnon:")
+    for child in _children(pid):
+        # The child may have exited.
+        with suppress(OSError):
+            total += _proc_bytes(child, "smaps_rollup", "Private_Dirty:")
+    return total
+
+
 def resident_bytes_with_children(server: Server) -> int:
     """Cheap enough to poll: it reads the PSS only while the server has a child."""
     return proportional_bytes(server) if _children(server.process.pid) else resident_bytes(server)

@@ -13,7 +13,7 @@ from functools import partial
 from russet_bench import BenchError, options
 from russet_bench.deployment import is_russet
 
-from . import full_cluster, proxy, standalone, verdict
+from . import full_cluster, incidents, proxy, standalone, verdict
 from .search import Search
 from .target import Starter
 
@@ -27,6 +27,8 @@ def main() -> None:
             is_russet(program)
         if args.full_cluster:
             has_passed = full_cluster.check(args.russet, args.reference, args.confirmations)
+        elif args.incidents:
+            has_passed = incidents.check(args.russet, args.reference)
         else:
             has_passed = check_seeds(args)
     except (BenchError, OSError, subprocess.SubprocessError) as error:
@@ -44,13 +46,14 @@ def parse_arguments() -> argparse.Namespace:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--seeds", type=parse_seeds, help="such as 7,1000-1300; a range excludes its end")
     mode.add_argument("--full-cluster", action="store_true", help="redis-py and ioredis on a cluster; needs Valkey")
+    mode.add_argument("--incidents", action="store_true", help="single incidents, such as a kill; needs Redis 8.10")
     add("--proxy", choices=["pinned", "0"], help="run the seeds in this database, on the proxy port of a cluster")
     add("--jobs", type=options.at_least(1), default=1, help="seeds that run concurrently (default: %(default)s)")
     add("--confirmations", type=options.at_least(0), default=2, help="reruns of a finding (default: %(default)s)")
     add("--no-shrink", action="store_true", help="report a failing seed with all its clients")
     add("--verbose", action="store_true", help="also print the counts of seeds that pass")
     args = parser.parse_args()
-    if args.proxy and args.full_cluster:
+    if args.proxy and not args.seeds:
         parser.error("--proxy needs --seeds")
     return args
 

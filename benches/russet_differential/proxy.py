@@ -86,7 +86,7 @@ class ProxyPort:
 
     def measure(self) -> ServerCounts:
         counts = self._counts
-        counts.peak_mb = max(map(standalone.peak_anonymous_bytes, self._nodes)) / MB
+        counts.peak_mb = max(map(probes.peak_anonymous_bytes, self._nodes)) / MB
         excesses = map(standalone.above_maxmemory_mb, self._holders, self._maxmemory)
         counts.above_maxmemory_mb = max(excesses, default=0)
         for shard in self._shards:

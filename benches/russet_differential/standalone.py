@@ -82,7 +82,7 @@ class Standalone:
 
     def measure(self) -> ServerCounts:
         counts, server = self._counts, self._server
-        counts.peak_mb = peak_anonymous_bytes(server) / MB
+        counts.peak_mb = probes.peak_anonymous_bytes(server) / MB
         if maxmemory := self._limits.get("maxmemory"):
             counts.above_maxmemory_mb = above_maxmemory_mb(server, maxmemory)
         if self._state.operation in ("replica", "full sync"):
@@ -227,9 +227,3 @@ def _keys_with_evicted(server: Server) -> int:
 def _data_bytes(server: Server) -> int:
     memory = server.client.info("memory")
     return int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
-
-
-def peak_anonymous_bytes(server: Server) -> int:
-    """Excludes the program's own pages, which the kernel can reclaim."""
-    status = Path(f"/proc/{server.process.pid}/status").read_text()
-    return probes.peak_resident_bytes(server) - 1024 * sum(map(int, re.findall(r"RssFile:\s*(\d+)", status)))

@@ -20,6 +20,7 @@ DOCUMENTED = [
     "json --binary p --module m --redis r --preload l --scale 0.5",
     "large-commands a=p b=q --elements 9 --pin --preload l",
     "large-node --gigabytes 0.5 --value 10000 --steps save,restart --program p",
+    "large-values a=p b=q --megabytes 9 --types string,hash --compressible --preload l",
     "many-nodes --nodes 6 --kill 1 --timeout 900 --idle 0 --writers 2 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",

@@ -22,7 +22,6 @@ from russet_bench.launcher import Program
 from .. import MB, verdict
 from ..counts import ClientCounts, Outcome
 from ..search import side_by_side
-from ..standalone import peak_anonymous_bytes
 from ..state import container_bytes
 
 MAXMEMORY = 64 * MB
@@ -75,7 +74,7 @@ def _run(program: Program) -> Outcome:
             time.sleep(INTERVAL_SECONDS)
         outcome.server.keys = sum(node.client.integer("DBSIZE") for node in deployment.masters())
         outcome.server.evicted_keys = sum(map(probes.evicted_keys, deployment.nodes))
-        outcome.server.peak_mb = max(map(peak_anonymous_bytes, deployment.nodes)) / MB
+        outcome.server.peak_mb = max(map(probes.peak_anonymous_bytes, deployment.nodes)) / MB
     if is_russet(program):
         outcome.server.container_mb = container_bytes(MAXMEMORY) / MB
     total = sum(counts.replies for counts in outcome.clients.values())
