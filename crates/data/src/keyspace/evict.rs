@@ -18,6 +18,10 @@ pub(super) const VICTIMS_PER_BATCH: usize = 4;
 /// Scanning this many records of the expiry index costs about as much as one batch of samples from the table.
 const RECORDS_PER_BATCH: usize = 8192;
 
+/// The bits of an LFU score that are random in a sample. Most keys have the same counter, and without them the first
+/// keys of each batch would be the victims, which favors the sparse parts of a table.
+const LFU_TIE_BITS: u64 = 0xff;
+
 /// 2^64 divided by the golden ratio. Positions that advance by this step cover a table evenly in any number of steps.
 const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -150,7 +154,7 @@ impl EvictionPolicy {
             // Idle times are whole seconds. Among keys of the same second, those with short values, such as locks, are
             // evicted last, because they free the least memory.
             VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!entry.has_short_value()),
-            VictimOrder::Lfu => 255 - u64::from(lru::lfu_counter(entry.lru(), keep, now)),
+            VictimOrder::Lfu => (255 - u64::from(lru::lfu_counter(entry.lru(), keep, now))) << 8 | LFU_TIE_BITS,
             VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
             VictimOrder::Random | VictimOrder::Queues | VictimOrder::Adaptive => 0,
         }
@@ -248,7 +252,8 @@ impl Keyspace {
                     if policy.is_evictable(entry) {
                         seen += 1;
                         let hash = || self.hasher.hash_near(near, entry.key());
-                        offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);
+                        let tie = if policy.order == VictimOrder::Lfu { self.rng.next_u64() & LFU_TIE_BITS } else { 0 };
+                        offer(&mut pool.candidates, policy.score(entry, &keep, now) ^ tie, DbIndex(index as u16), hash);
                     }
                 });
                 if seen >= enough {
@@ -398,10 +403,14 @@ mod tests {
 
     #[test]
     fn old_keys_go_first_after_a_scan_has_deleted_a_part_of_the_table() {
-        for order in [KeyOrder::ByHash, KeyOrder::BySlot] {
+        use VictimOrder::{Lfu, Lru};
+        // Under LFU all keys are equal, so the new ones lose their share of three quarters.
+        for (order, victims, lost_max) in
+            [(KeyOrder::ByHash, Lru, 100), (KeyOrder::BySlot, Lru, 100), (KeyOrder::ByHash, Lfu, 1600)]
+        {
             let mut keyspace = Keyspace::new(1, 4, order);
             let set = |keyspace: &mut Keyspace, n: i64| {
-                keyspace.now = UnixMillis(n * 100);
+                keyspace.now = UnixMillis(if victims == Lru { n * 100 } else { 0 });
                 keyspace.db(DbIndex(0)).set_key(
                     format!("{n}").as_bytes(),
                     Type::String,
@@ -414,10 +423,10 @@ mod tests {
             keyspace.dbs[0].table().for_each(|entry| scanned.push(entry.key().to_vec()));
             scanned[..30_000].iter().for_each(|key| assert!(keyspace.db(DbIndex(0)).delete(key)));
             (40_000..70_000).for_each(|n| set(&mut keyspace, n));
-            let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
+            let policy = EvictionPolicy { order: victims, volatile_only: false, samples: 5 };
             assert!((0..2000).all(|_| keyspace.evict_key(policy)));
             let lost = 30_000 - survivors(&mut keyspace, 40_000..70_000);
-            assert!(lost < 100, "{order:?}: {lost}");
+            assert!(lost < lost_max, "{order:?}, {victims:?}: {lost}");
         }
     }
 
