@@ -297,3 +297,11 @@ fn postponed_requests_are_not_read_beyond_the_query_buffer_limit_and_are_not_idl
     assert_eq!(node.read_raw("writer"), b"+OK\r\n".repeat(sent));
     assert!(!is_open(&node, idle) && node.node.poll_readable().is_some());
 }
+
+#[test]
+fn complete_arguments_do_not_count_toward_the_query_buffer_limit() {
+    let mut node = TestNode::new(&[("client-query-buffer-limit", "1mb")]);
+    node.send("writer", b"*3002\r\n$5\r\nRPUSH\r\n$1\r\nk\r\n");
+    (0..3000).for_each(|_| node.send("writer", format!("$1000\r\n{}\r\n", "v".repeat(1000)).as_bytes()));
+    assert_eq!(node.read_raw("writer"), b":3000\r\n");
+}

@@ -130,14 +130,11 @@ fn errors_repeat_bytes_as_they_were_sent() {
 #[test]
 fn unfinished_requests_are_bounded() {
     let mut node = TestNode::new(&[("client-query-buffer-limit", "1mb")]);
-    node.send("a", b"*1000000\r\n");
+    node.send("a", b"*1\r\n$100000000\r\n");
     let mut sent = 0;
     while node.is_connected("a") {
-        node.send(
-            "a",
-            &b"$100\r\n".iter().chain(&[b'x'; 100]).chain(b"\r\n").copied().collect::<Vec<u8>>().repeat(500),
-        );
-        sent += 500 * 108;
+        node.send("a", &[b'x'; 50_000]);
+        sent += 50_000;
         assert!(sent < 1_200_000);
     }
     assert_eq!(node.ask("PING"), "PONG");

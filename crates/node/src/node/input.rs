@@ -739,8 +739,10 @@ impl Node {
         let Some(client) = server.clients.at(index) else { return false };
         let query = client.query_bytes();
         server.stats.client_recent_max_input_buffer = server.stats.client_recent_max_input_buffer.max(query);
+        // As in Redis, the complete arguments of a request do not count toward a lowered limit.
+        let limit = server.config.client_query_buffer_limit;
         if query <= ANONYMOUS_QUERY_MAX
-            || query as u64 <= server.config.client_query_buffer_limit && !client.is_anonymous()
+            || client.unparsed_bytes() as u64 <= limit && query as u64 <= limit.max(1 << 30) && !client.is_anonymous()
             || client.flags.has(ClientFlags::SLOT_SOURCE)
         {
             return true;
