@@ -896,6 +896,8 @@ fn a_second_server_with_save_points_serves_and_saves_only_once_it_holds_the_lock
         wait_until("it serves", || ask(&mut BufReader::new(server.connect()), "SET k second") == "+OK");
         server
     });
+    let mut idle = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--save", "900 1"]);
+    wait_until("it serves", || ask(&mut BufReader::new(idle.connect()), "PING") == "+PONG");
     let run_id = ask(&mut BufReader::new(leaving.connect()), "INFO server").split_once("run_id:").unwrap().1.to_owned();
     assert_eq!(ask(&mut BufReader::new(leaving.connect()), "SHUTDOWN"), "");
     assert!(leaving.process.wait_for_exit().success());
@@ -906,6 +908,10 @@ fn a_second_server_with_save_points_serves_and_saves_only_once_it_holds_the_lock
     assert!(ask(&mut conn, "SET k again") == "+OK" && !dump.exists());
     first.process.kill();
     wait_until("it saves", || dump.exists());
+    drop(staying);
+    std::fs::write(first.dir().join("dump.rdb"), "newer").expect("a file");
+    assert_eq!(ask(&mut BufReader::new(idle.connect()), "SHUTDOWN"), "");
+    assert!(idle.process.wait_for_exit().success() && std::fs::read(dump).unwrap() == b"newer");
 }
 
 #[test]

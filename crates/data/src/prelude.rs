@@ -12,6 +12,7 @@ use crate::persistence::aof::background::{Background, NewManifest};
 use crate::persistence::aof::loader::AofSource;
 use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::aof::writer::Writer;
+use crate::persistence::claims::Claims;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
@@ -34,6 +35,9 @@ russet_core::workspace_methods! {
     }
     BuildingMethods for Building<'_> {
         fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
+    }
+    ClaimsMethods for Claims {
+        fn holds_rdb(self: &Self) -> bool;
     }
     CommandBatchMethods for CommandBatch {
         fn visit_with_long<E>(

@@ -91,6 +91,10 @@ impl Claims {
         *self.place(written) = None;
     }
 
+    pub(crate) fn holds_rdb(&self) -> bool {
+        self.rdb.is_some()
+    }
+
     fn place(&mut self, written: Written) -> &mut Option<Claim> {
         match written {
             Written::Rdb => &mut self.rdb,

@@ -6,6 +6,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::wire::Durability;
 use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::claims::Claims;
+use crate::prelude::*;
 use crate::replication::replicas::Replica;
 use crate::server::client::messages::write_error;
 use crate::server::client::wake::{unblock_client, wait_for_end};
@@ -339,7 +340,10 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
         }
         commit::release(server);
     }
-    let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty());
+    // Unchanged data must not replace what another server has saved to a shared file meanwhile.
+    let is_worth_saving =
+        server.persistence.claims.holds_rdb() || server.keyspace.dirty != server.persistence.dirty_saved;
+    let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty() && is_worth_saving);
     let mut has_saved = false;
     if wants_save {
         log::notice("Saving the final RDB snapshot before exiting.");
@@ -375,9 +379,6 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
 
 /// Saves unsaved changes under another name, because the RDB file belongs to another server. Returns false on failure.
 fn save_beside(server: &mut Server) -> bool {
-    if server.keyspace.dirty == server.persistence.dirty_saved {
-        return true;
-    }
     let name = format!("{}.{:.8}", server.config.dbfilename.display(), server.identity.run_id);
     log::warning(&format!("Saving to {name} instead. To load that file, start with --dbfilename {name}."));
     let shared = std::mem::replace(&mut server.config.dbfilename, name.as_str().into());
