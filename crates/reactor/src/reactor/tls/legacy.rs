@@ -33,7 +33,7 @@ pub(super) fn verify(
     let leaf = EndEntityCert::try_from(&stand_in.certificate).map_err(|_| CertificateError::BadEncoding)?;
     match leaf.verify_for_usage(&algorithms, anchors, intermediates, now, KeyUsage::client_auth(), None, None) {
         Ok(_) => Ok(()),
-        Err(webpki::Error::CertExpired { .. }) => Err(CertificateError::Expired),
+        Err(webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity) => Err(CertificateError::Expired),
         Err(webpki::Error::UnknownIssuer) => Err(CertificateError::UnknownIssuer),
         Err(error) => Err(CertificateError::Other(rustls::OtherError(std::sync::Arc::new(error)))),
     }
