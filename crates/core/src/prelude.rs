@@ -81,6 +81,7 @@ workspace_methods! {
         fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
     }
     QuicklistMethods for Quicklist {
+        fn for_each_long_listpack(self: &Self, bytes_min: usize, visit: impl FnMut(&[u8]));
         fn for_each_node(self: &Self, visit: impl FnMut(NodeRef<'_>));
     }
     ReplyMethods for Reply<'_> {

@@ -17,6 +17,7 @@
 //! Readers take `&[u8]`, writers any [`ByteRegion`]. Elements are addressed by the offset of their entry. All functions
 //! but [`validate`] assume a valid listpack; on any other bytes they may panic, but read nothing out of bounds.
 
+pub(crate) mod backlen;
 mod entry;
 
 use super::decimal::parse_canonical;
@@ -395,6 +396,24 @@ pub fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
     write_total(lp, total);
     let known = count != COUNT_UNKNOWN && more != COUNT_UNKNOWN;
     write_count(lp, if known { usize::from(count) + usize::from(more) } else { usize::MAX });
+}
+
+/// A new listpack of these elements.
+pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> Vec<u8> {
+    let (mut lp, mut len, mut count) = (vec![0; 1024], HEADER, 0);
+    elements.for_each(|element| {
+        let end = len + entry_bytes(element);
+        if end >= lp.len() {
+            lp.resize((end + 1).max(2 * lp.len()), 0);
+        }
+        write_entry(&mut lp[len..end], element);
+        (len, count) = (end, count + 1);
+    });
+    lp[len] = END;
+    lp.truncate(len + 1);
+    write_total(&mut lp, len + 1);
+    write_count(&mut lp, count);
+    lp
 }
 
 /// Copies the offset range `from..to`, which holds `elements` elements, into a new listpack.

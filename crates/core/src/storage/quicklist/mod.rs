@@ -243,6 +243,20 @@ impl Quicklist {
         }
     }
 
+    /// Visits the listpacks of more than `bytes_min` bytes.
+    pub(crate) fn for_each_long_listpack(&self, bytes_min: usize, mut visit: impl FnMut(&[u8])) {
+        let mut index = 0;
+        while index < self.len {
+            let (node, _) = self.locate(index);
+            if node.packed_len() > Some(bytes_min)
+                && let NodeRef::Listpack(bytes) = node.decompressed().content()
+            {
+                visit(bytes);
+            }
+            index += node.count();
+        }
+    }
+
     /// Compresses the nodes that have moved more than `depth` nodes away from both ends. From each side, it stops at
     /// the first compressed node, or after `count_max` nodes. `depth` must be positive.
     pub(crate) fn compress_interior(&mut self, depth: usize, count_max: usize) {

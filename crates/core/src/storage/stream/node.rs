@@ -81,6 +81,8 @@ impl Node {
     /// # Errors
     /// If the bytes are not a valid node.
     pub fn from_listpack(id: StreamId, lp: &[u8]) -> Result<(Node, u64), Malformed> {
+        let wide = listpack::backlen::widened(lp);
+        let lp = wide.as_deref().unwrap_or(lp);
         listpack::validate(lp)?;
         let count = check(id, lp)?;
         Ok((Node::copy_of(lp), count))
@@ -91,7 +93,10 @@ impl Node {
     pub(crate) fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)> {
         let mut block = Block::zeroed(capacity_for(len));
         let lp = &mut block.bytes_mut()[..len];
-        let count = (fill(lp) && listpack::validate(lp).is_ok()).then(|| check(id, lp).ok())??;
+        if fill(lp).then(|| listpack::validate(lp))?.is_err() {
+            return Node::from_listpack(id, lp).ok();
+        }
+        let count = check(id, lp).ok()?;
         Some((Node { block }, count))
     }
 

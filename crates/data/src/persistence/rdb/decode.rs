@@ -339,7 +339,7 @@ impl Decoder {
 
     fn read_listpack(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
         self.read_blob(reader)?;
-        listpack::validate(&self.blob).map_err(|bad| reader.bad(bad.what))?;
+        check_listpack(reader, &mut self.blob)?;
         for element in listpack::iter(&self.blob) {
             match element {
                 Element::Int(number) => self.elements.push(itoa::Buffer::new().format(number).as_bytes()),
@@ -550,7 +550,7 @@ fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &m
         1 if blob.is_empty() => return Err(reader.bad("a list node without an element")),
         1 => building.push_buffer(blob),
         2 => {
-            listpack::validate(blob).map_err(|bad| reader.bad(bad.what))?;
+            check_listpack(reader, blob)?;
             match listpack::count(blob) {
                 0 => {}
                 // Redis 7.0 keeps even a very long element in a listpack.
@@ -568,6 +568,13 @@ fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &m
         _ => return Err(reader.bad("an unknown kind of list node")),
     }
     Ok(())
+}
+
+fn check_listpack(reader: &Reader<'_>, blob: &mut Vec<u8>) -> Result<(), BadFormat> {
+    if let Some(wide) = russet_core::internal::widened(blob) {
+        *blob = wide;
+    }
+    listpack::validate(blob).map(drop).map_err(|bad| reader.bad(bad.what))
 }
 
 fn ziplist(reader: &mut Reader<'_>, broken: &'static str) -> Result<Vec<Vec<u8>>, BadFormat> {

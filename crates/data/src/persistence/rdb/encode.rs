@@ -1,6 +1,6 @@
 //! Encodes values as RDB bytes, using the oldest RDB type that can represent each value.
 
-use russet_core::internal::LentString;
+use russet_core::internal::{DISPUTED_BYTES_MIN, LentString, is_disputed, listpack_of};
 
 use crate::base::{crc, lzf};
 use crate::prelude::*;
@@ -158,19 +158,42 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
         Type::List => code::LIST_QUICKLIST_2,
         Type::Set => match SetRef::of(entry) {
             Some(SetRef::Intset(_)) => code::SET_INTSET,
-            Some(SetRef::Packed(_)) if form != Form::Redis70 => code::SET_LISTPACK,
+            Some(SetRef::Packed(_)) if form != Form::Redis70 && fits_listpack(entry) => code::SET_LISTPACK,
             _ => code::SET,
         },
-        Type::Zset if entry.encoding() == Encoding::Tree => code::ZSET_2,
+        Type::Zset if !fits_listpack(entry) => code::ZSET_2,
         Type::Zset => code::ZSET_LISTPACK,
-        Type::Hash => match (HashRef::of(entry), next_field_expiry(entry).is_some() && form != Form::Redis70) {
-            (Some(HashRef::Packed(..) | HashRef::Template(..)), false) => code::HASH_LISTPACK,
-            (_, true) if form == Form::Valkey => code::HASH_2,
-            (Some(HashRef::Packed(..)), true) => code::HASH_LISTPACK_EX,
-            (_, false) => code::HASH,
-            (_, true) => code::HASH_METADATA,
+        Type::Hash => match next_field_expiry(entry).is_some() && form != Form::Redis70 {
+            false if fits_listpack(entry) => code::HASH_LISTPACK,
+            true if form == Form::Valkey => code::HASH_2,
+            true if fits_listpack(entry) => code::HASH_LISTPACK_EX,
+            false => code::HASH,
+            true => code::HASH_METADATA,
         },
     }
+}
+
+/// Whether a hash, set or sorted set is small, and every server would read it as a listpack.
+fn fits_listpack(entry: EntryRef<'_>) -> bool {
+    if matches!(entry.encoding(), Encoding::Dict | Encoding::Tree) {
+        return false;
+    }
+    if entry.encoding() != Encoding::Template
+        && matches!(entry.value(), Value::Bytes(bytes) if bytes.len() < DISPUTED_BYTES_MIN)
+    {
+        return true;
+    }
+    !match entry.value_type() {
+        Type::Hash => HashRef::of(entry)
+            .is_some_and(|hash| hash.iter().any(|field| is_disputed(field.name) || is_disputed(field.value))),
+        Type::Set => SetRef::of(entry).is_some_and(|set| set.iter().any(is_disputed)),
+        _ => ZsetRef::of(entry).is_some_and(|zset| zset.iter().any(|(member, _)| is_disputed(member))),
+    }
+}
+
+/// Whether some servers would misread this node of a list. Each of its elements is then written as a node.
+fn is_disputed_node(listpack: &[u8]) -> bool {
+    listpack.len() > DISPUTED_BYTES_MIN && listpack::iter(listpack).any(is_disputed)
 }
 
 /// Appends the body of a value. `kind` is the type byte that `kind_of` returned for it.
@@ -327,30 +350,46 @@ impl<O: Out> Writer<'_, O> {
     }
 
     fn list(&mut self, entry: EntryRef<'_>) {
+        let added = |node: &[u8]| if is_disputed_node(node) { listpack::count(node) - 1 } else { 0 };
         match entry.value() {
             Value::Object(Object::List(list)) => {
-                self.len(list.node_count() as u64);
-                list.for_each_node(|node| {
-                    match node {
-                        NodeRef::Plain(bytes) => {
-                            self.len(1);
-                            self.string(bytes);
-                        }
-                        NodeRef::Listpack(bytes) => {
-                            self.len(2);
-                            self.blob(bytes);
-                        }
-                    }
-                    self.out.spill();
-                });
+                let mut count = list.node_count();
+                list.for_each_long_listpack(DISPUTED_BYTES_MIN, |node| count += added(node));
+                self.len(count as u64);
+                list.for_each_node(|node| self.list_node(node));
             }
             Value::Bytes(bytes) => {
-                self.len(1);
-                self.len(2);
-                self.blob(bytes);
+                self.len(1 + added(bytes) as u64);
+                self.list_node(NodeRef::Listpack(bytes));
             }
             _ => self.len(0),
         }
+    }
+
+    fn list_node(&mut self, node: NodeRef<'_>) {
+        const PLAIN: u64 = 1;
+        const PACKED: u64 = 2;
+        match node {
+            NodeRef::Plain(bytes) => {
+                self.len(PLAIN);
+                self.string(bytes);
+            }
+            NodeRef::Listpack(bytes) if is_disputed_node(bytes) => {
+                for element in listpack::iter(bytes) {
+                    if is_disputed(element) {
+                        self.len(PLAIN);
+                        self.element(element);
+                    } else {
+                        self.list_node(NodeRef::Listpack(&listpack_of([element].into_iter())));
+                    }
+                }
+            }
+            NodeRef::Listpack(bytes) => {
+                self.len(PACKED);
+                self.blob(bytes);
+            }
+        }
+        self.out.spill();
     }
 
     fn set(&mut self, entry: EntryRef<'_>, kind: u8) {
@@ -379,13 +418,11 @@ impl<O: Out> Writer<'_, O> {
             zset.range(0..zset.len(), Direction::Backward).for_each(|(member, score)| self.scored(member, score));
             return;
         }
-        let mut bytes = listpack::EMPTY.to_vec();
-        for (member, score) in zset.iter() {
-            listpack::push_back(&mut bytes, member);
-            let text = crate::base::number::format_f64(score);
-            listpack::push_back(&mut bytes, Element::from_text(text.as_bytes()));
-        }
-        self.blob(&bytes);
+        let pairs: Vec<_> =
+            zset.iter().map(|(member, score)| (member, crate::base::number::format_f64(score))).collect();
+        self.blob(&listpack_of(
+            pairs.iter().flat_map(|(member, score)| [*member, Element::from_text(score.as_bytes())]),
+        ));
     }
 
     fn hash(&mut self, entry: EntryRef<'_>, kind: u8) {
@@ -398,13 +435,9 @@ impl<O: Out> Writer<'_, O> {
                 let mut fields: Vec<_> = hash.iter().collect();
                 // Order by expiry, earliest first. Fields without an expiry come last.
                 fields.sort_by_key(|field| field.expire_at.unwrap_or(i64::MAX));
-                let mut bytes = listpack::EMPTY.to_vec();
-                for field in &fields {
-                    listpack::push_back(&mut bytes, field.name);
-                    listpack::push_back(&mut bytes, field.value);
-                    listpack::push_back(&mut bytes, Element::Int(field.expire_at.unwrap_or(0)));
-                }
-                self.blob(&bytes);
+                let triples =
+                    fields.iter().map(|field| [field.name, field.value, Element::Int(field.expire_at.unwrap_or(0))]);
+                self.blob(&listpack_of(triples.flatten()));
             }
             _ => {
                 self.elements_head(kind, soonest, hash.len());
@@ -580,10 +613,4 @@ impl<O: Out> Writer<'_, O> {
         self.len(additions.map_or(0, |additions| additions.added));
         self.len(additions.map_or(0, |additions| additions.duplicates));
     }
-}
-
-fn listpack_of<'a>(elements: impl Iterator<Item = Element<'a>>) -> Vec<u8> {
-    let mut bytes = listpack::EMPTY.to_vec();
-    elements.for_each(|element| listpack::push_back(&mut bytes, element));
-    bytes
 }
