@@ -18,6 +18,27 @@ pub use crate::storage::arena::{
 pub use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed, widened};
 pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;
+pub use crate::types::bit_operation::combine_bits;
+pub use crate::types::geo_polygon::Polygon;
 pub use crate::types::hash_template::TemplateRange;
 pub use crate::types::list_compression::compress_list;
 pub use crate::types::string_edit::change_ranges;
+
+/// A new listpack of these elements.
+#[inline]
+pub fn listpack_of<'e>(elements: impl Iterator<Item = crate::storage::listpack::Element<'e>>) -> Vec<u8> {
+    crate::storage::listpack::from_elements(elements)
+}
+
+/// Raises each of the registers in `union` to its value in the HyperLogLog `bytes`.
+///
+/// # Errors
+/// If that is corrupt.
+pub fn merge_hyperloglog(union: &mut [u8], bytes: &[u8]) -> Result<(), crate::types::hyperloglog::Invalid> {
+    crate::types::hyperloglog::merge(union, bytes)
+}
+
+/// Overwrites the registers of the dense HyperLogLog `bytes`.
+pub fn set_hyperloglog_registers(bytes: &mut [u8], registers: &[u8]) {
+    crate::types::hyperloglog::set_registers(bytes, registers);
+}

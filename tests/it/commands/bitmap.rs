@@ -44,8 +44,9 @@ fn counting_and_finding() {
         (int) 6
         > BITCOUNT s 5 30 BIT
         (int) 17
-        > BITCOUNT s 0
-        (error) ERR syntax error
+        !reference differs: only Valkey accepts a start without an end
+        > BITCOUNT s 1
+        (int) 22
         > BITCOUNT nokey
         (int) 0
         > SET p "\xff\xf0\x00"

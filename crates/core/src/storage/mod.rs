@@ -37,6 +37,7 @@ pub mod region;
 mod released;
 pub mod segment_view;
 pub mod shared;
+pub(crate) mod simd;
 pub mod stream;
 pub mod table;
 pub mod template;

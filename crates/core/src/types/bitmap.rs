@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::storage::{EntryMut, NewValue};
+use crate::storage::{EntryMut, NewValue, simd};
 
 /// The unit of a range's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +39,8 @@ pub fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
     if first == last {
         return u64::from((bytes[first] & head & tail).count_ones());
     }
-    let (words, rest) = bytes[first + 1..last].as_chunks::<8>();
-    let inner: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    let rest: u64 = rest.iter().map(|byte| u64::from(byte.count_ones())).sum();
-    u64::from((bytes[first] & head).count_ones()) + inner + rest + u64::from((bytes[last] & tail).count_ones())
+    let ends = (bytes[first] & head).count_ones() + (bytes[last] & tail).count_ones();
+    u64::from(ends) + simd::count_ones(&bytes[first + 1..last])
 }
 
 /// The position of the first bit in the range that equals `wanted`.
@@ -52,7 +50,8 @@ pub fn position(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize>
     while at < bits.end {
         if at.is_multiple_of(8) {
             let whole = &bytes[at / 8..bits.end / 8];
-            at += whole.iter().take_while(|&&byte| byte == skip).count() * 8;
+            let skipped = 32 * whole.as_chunks().0.iter().take_while(|&&block| block == [skip; 32]).count();
+            at += (skipped + whole[skipped..].iter().take_while(|&&byte| byte == skip).count()) * 8;
             if at >= bits.end {
                 return None;
             }
@@ -106,42 +105,7 @@ impl Operation {
 
 /// Applies a bitwise operation to one or more strings. Shorter strings are padded with zeros.
 pub fn combine(operation: Operation, strings: &[Vec<u8>]) -> Vec<u8> {
-    let len = strings.iter().map(Vec::len).max().unwrap_or(0);
-    let mut result = strings[0].clone();
-    result.resize(len, 0);
-    if operation == Operation::Not {
-        result.iter_mut().for_each(|byte| *byte = !*byte);
-        return result;
-    }
-    // `others` collects the bits set in any source but the first. For ONE, `twice` collects the bits set in more than
-    // one source.
-    let mut others = vec![0u8; len];
-    let mut twice = vec![0u8; len];
-    for string in &strings[1..] {
-        for (index, other) in others.iter_mut().enumerate() {
-            let byte = string.get(index).copied().unwrap_or(0);
-            match operation {
-                Operation::And => result[index] &= byte,
-                Operation::Or => result[index] |= byte,
-                Operation::Xor => result[index] ^= byte,
-                Operation::One => {
-                    twice[index] |= (result[index] | *other) & byte;
-                    *other |= byte;
-                }
-                _ => *other |= byte,
-            }
-        }
-    }
-    for (index, byte) in result.iter_mut().enumerate() {
-        match operation {
-            Operation::Diff => *byte &= !others[index],
-            Operation::Diff1 => *byte = others[index] & !*byte,
-            Operation::AndOr => *byte &= others[index],
-            Operation::One => *byte = (*byte | others[index]) & !twice[index],
-            _ => {}
-        }
-    }
-    result
+    super::bit_operation::combine_bits(operation, strings)
 }
 
 /// What happens to a number that does not fit its field.

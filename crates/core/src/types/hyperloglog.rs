@@ -10,6 +10,7 @@
 //! The estimate follows O. Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
 
 use crate::base::murmur::murmur64a;
+use crate::storage::simd;
 
 /// Number of registers.
 pub const REGISTERS: usize = 1 << P;
@@ -125,20 +126,33 @@ fn put_values(out: &mut Vec<u8>, value: u8, len: usize) {
 /// # Errors
 /// If the register data is corrupt.
 pub fn registers(bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
+    let mut all = vec![0; REGISTERS];
+    merge(&mut all, bytes).map(|()| all)
+}
+
+/// Raises each of the registers in `union` to its value in `bytes`.
+pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
     if layout(bytes)? == Layout::Dense {
-        return Ok((0..REGISTERS).map(|index| dense_get(&bytes[HEADER..], index)).collect());
+        simd::raise_to_sixes(union, &bytes[HEADER..]);
+        return Ok(());
     }
-    let mut all = Vec::with_capacity(REGISTERS);
-    let mut at = HEADER;
+    let (mut at, mut index) = (HEADER, 0);
     while at < bytes.len() {
         let run = run_at(bytes, at).ok_or(Invalid::Corrupted)?;
-        if all.len() + run.len > REGISTERS {
-            return Err(Invalid::Corrupted);
+        let values = union.get_mut(index..index + run.len).ok_or(Invalid::Corrupted)?;
+        if run.value > 0 {
+            values.iter_mut().for_each(|value| *value = run.value.max(*value));
         }
-        all.resize(all.len() + run.len, run.value);
-        at += run.bytes;
+        (at, index) = (at + run.bytes, index + run.len);
     }
-    if all.len() == REGISTERS { Ok(all) } else { Err(Invalid::Corrupted) }
+    if index == REGISTERS { Ok(()) } else { Err(Invalid::Corrupted) }
+}
+
+/// Overwrites the registers of a dense HyperLogLog.
+pub(crate) fn set_registers(bytes: &mut [u8], registers: &[u8]) {
+    for (three, &[a, b, c, d]) in bytes[HEADER..].as_chunks_mut().0.iter_mut().zip(registers.as_chunks().0) {
+        *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+    }
 }
 
 /// Converts the sparse encoding to the dense one.
@@ -153,9 +167,7 @@ pub fn to_dense(bytes: &mut Vec<u8>) -> Result<(), Invalid> {
     let mut dense = vec![0; DENSE_LEN];
     dense[..HEADER].copy_from_slice(&bytes[..HEADER]);
     dense[4] = 0;
-    for (index, &value) in all.iter().enumerate().filter(|(_, value)| **value > 0) {
-        dense_set(&mut dense[HEADER..], index, value);
-    }
+    set_registers(&mut dense, &all);
     *bytes = dense;
     Ok(())
 }
@@ -250,8 +262,7 @@ pub fn set_cached(bytes: &mut [u8], cardinality: u64) {
 
 /// Estimates the cardinality from these registers.
 pub fn estimate(registers: &[u8]) -> u64 {
-    let mut histogram = [0u32; 64];
-    registers.iter().for_each(|&value| histogram[usize::from(value & 63)] += 1);
+    let histogram = simd::histogram(registers);
     let m = REGISTERS as f64;
     let mut z = m * tau((m - f64::from(histogram[Q + 1])) / m);
     for value in (1..=Q).rev() {

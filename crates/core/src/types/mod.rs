@@ -2,11 +2,13 @@
 //! `keyspace` and `commands`.
 
 pub mod array;
+pub(crate) mod bit_operation;
 pub mod bitmap;
 pub mod compression;
 pub mod digest;
 pub mod filter;
 pub mod geo;
+pub(crate) mod geo_polygon;
 pub mod hash;
 pub(crate) mod hash_template;
 pub mod hyperloglog;

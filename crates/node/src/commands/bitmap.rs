@@ -14,7 +14,7 @@ use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::{EntryRef, Type};
+use crate::storage::{EntryRef, Shared, Type};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
 use crate::types::string;
 
@@ -319,6 +319,7 @@ fn unit_of(arg: Option<&&[u8]>) -> Result<Unit, CommandError> {
 fn bitcount(cx: &mut DataContext<'_>) -> CommandResult {
     let range = match cx.argv.len() {
         2 => None,
+        3 => Some((context::integer(cx.argv[2])?, -1, Unit::Byte)),
         4 | 5 => Some((context::integer(cx.argv[2])?, context::integer(cx.argv[3])?, unit_of(cx.argv.get(4))?)),
         _ => return Err(CommandError::Syntax),
     };
@@ -379,16 +380,19 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
         let name = String::from_utf8_lossy(&name).into_owned();
         return Err(CommandError::err(format!("BITOP {name} must be called with at least two source keys.")));
     }
-    let mut strings: SmallVec<[Vec<u8>; 4]> = SmallVec::new();
     for key in sources {
-        strings.push(string_of(cx.db.lookup_read(key))?.into_owned());
+        if cx.db.lookup_read(key).is_some_and(|entry| entry.value_type() != Type::String) {
+            return Err(CommandError::WrongType);
+        }
     }
-    let result = bitmap::combine(operation, &strings);
+    let strings: SmallVec<[_; 4]> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
+    let result = Shared::new(russet_core::internal::combine_bits(operation, &strings));
+    drop(strings);
     let destination = cx.argv[2];
     if result.is_empty() {
         store_empty_result(cx, destination);
     } else {
-        cx.db.set_key(destination, Type::String, bitmap::new_bytes(&result), KeepTtl::Clear);
+        cx.db.set_key(destination, Type::String, string::new_bytes(&result, Some(result.clone())), KeepTtl::Clear);
         if let Some(mut entry) = cx.db.lookup_write(destination) {
             entry.set_raw(true);
         }

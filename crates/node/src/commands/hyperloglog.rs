@@ -1,5 +1,9 @@
 //! HyperLogLog: cardinality estimation in little memory.
 
+use std::borrow::Cow;
+
+use russet_core::internal::{merge_hyperloglog, set_hyperloglog_registers};
+
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::prelude::*;
@@ -111,21 +115,21 @@ fn invalid_error(invalid: Invalid) -> CommandError {
 }
 
 /// The bytes of a HyperLogLog key; None if it does not exist.
-fn read(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
+fn read<'a>(cx: &'a mut DataContext<'_>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>, CommandError> {
     bytes_of(cx.db.lookup_read(key))
 }
 
 /// Like `read`, for a key that is about to be changed.
 fn read_before_write(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
-    bytes_of(cx.db.lookup_before_write(key))
+    Ok(bytes_of(cx.db.lookup_before_write(key))?.map(Cow::into_owned))
 }
 
-fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Vec<u8>>, CommandError> {
+fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Cow<'_, [u8]>>, CommandError> {
     let Some(entry) = entry else { return Ok(None) };
     if entry.value_type() != Type::String {
         return Err(CommandError::WrongType);
     }
-    let bytes = string::bytes(entry).into_owned();
+    let bytes = string::bytes(entry);
     hll::layout(&bytes).map_err(invalid_error)?;
     Ok(Some(bytes))
 }
@@ -145,12 +149,12 @@ fn sparse_max(cx: &DataContext<'_>) -> usize {
 fn pfadd(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let sparse_max = sparse_max(cx);
-    let found = read_before_write(cx, key)?;
+    let found = bytes_of(cx.db.lookup_before_write(key))?;
     let mut changed = found.is_none();
-    let mut bytes = found.unwrap_or_else(hll::new);
-    if hll::layout(&bytes) == Ok(Layout::Dense) {
+    if found.as_ref().is_some_and(|bytes| hll::layout(bytes) == Ok(Layout::Dense)) {
         changed |= add_in_place(cx, key);
     } else {
+        let mut bytes = found.map_or_else(hll::new, Cow::into_owned);
         for element in &cx.argv[2..] {
             let (index, value) = hll::register_of(element);
             changed |= hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
@@ -217,8 +221,7 @@ fn union_of(cx: &mut DataContext<'_>, keys: &[&[u8]]) -> Result<(Vec<u8>, bool),
     for key in keys {
         let Some(bytes) = read(cx, key)? else { continue };
         dense |= hll::layout(&bytes) == Ok(Layout::Dense);
-        let registers = hll::registers(&bytes).map_err(invalid_error)?;
-        union.iter_mut().zip(registers).for_each(|(most, value)| *most = value.max(*most));
+        merge_hyperloglog(&mut union, &bytes).map_err(invalid_error)?;
     }
     Ok((union, dense))
 }
@@ -230,9 +233,11 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
     let mut bytes = read_before_write(cx, key)?.unwrap_or_else(hll::new);
     if dense {
         hll::to_dense(&mut bytes).map_err(invalid_error)?;
-    }
-    for (index, &value) in union.iter().enumerate().filter(|(_, value)| **value > 0) {
-        hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
+        set_hyperloglog_registers(&mut bytes, &union);
+    } else {
+        for (index, &value) in union.iter().enumerate().filter(|(_, value)| **value > 0) {
+            hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
+        }
     }
     hll::invalidate_cache(&mut bytes);
     store(cx, key, &bytes);

@@ -1,0 +1,194 @@
+//! Loops over long byte strings, with AVX2 where the CPU has it. Each has a portable version, which is the reference of
+//! its test.
+
+/// The number of set bits.
+pub(crate) fn count_ones(bytes: &[u8]) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_available() {
+        let (blocks, rest) = bytes.as_chunks();
+        // SAFETY: the CPU has AVX2.
+        return unsafe { avx2::count_ones(blocks) } + portable::count_ones(rest);
+    }
+    portable::count_ones(bytes)
+}
+
+/// Raises each of `values` to the corresponding six bits of `packed`, which start at the least significant bit.
+pub(crate) fn raise_to_sixes(values: &mut [u8], packed: &[u8]) {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_available() {
+        // SAFETY: the CPU has AVX2.
+        let done = unsafe { avx2::raise_to_sixes(values, packed) };
+        return portable::raise_to_sixes(&mut values[done..], &packed[done / 4 * 3..]);
+    }
+    portable::raise_to_sixes(values, packed);
+}
+
+/// How often each value of the low six bits occurs.
+pub(crate) fn histogram(values: &[u8]) -> [u32; 64] {
+    #[cfg(target_arch = "x86_64")]
+    if let (blocks, []) = values.as_chunks()
+        && avx2::is_available()
+    {
+        // SAFETY: the CPU has AVX2.
+        return unsafe { avx2::histogram(blocks) };
+    }
+    portable::histogram(values)
+}
+
+/// Replaces each byte of `target` by `combine` of it and the corresponding byte of `source`, as far as both reach.
+#[inline]
+pub(crate) fn combine_bytes(target: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_available() {
+        // SAFETY: the CPU has AVX2.
+        return unsafe { avx2::combine_bytes(target, source, combine) };
+    }
+    portable::combine_bytes(target, source, combine);
+}
+
+mod portable {
+    pub(super) fn count_ones(bytes: &[u8]) -> u64 {
+        let (words, rest) = bytes.as_chunks();
+        let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+        words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum()
+    }
+
+    pub(super) fn raise_to_sixes(values: &mut [u8], packed: &[u8]) {
+        for (four, &[a, b, c]) in values.as_chunks_mut::<4>().0.iter_mut().zip(packed.as_chunks().0) {
+            for (value, other) in four.iter_mut().zip([a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2]) {
+                *value = (other & 63).max(*value);
+            }
+        }
+    }
+
+    pub(super) fn histogram(values: &[u8]) -> [u32; 64] {
+        // Separate counters keep equal neighbors from waiting for each other's stores.
+        let mut counts = [[0; 64]; 4];
+        values.iter().enumerate().for_each(|(index, value)| counts[index % 4][usize::from(value & 63)] += 1);
+        std::array::from_fn(|value| counts.iter().map(|counts| counts[value]).sum())
+    }
+
+    #[inline(always)]
+    pub(super) fn combine_bytes(target: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
+        target.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+mod avx2 {
+    use std::arch::x86_64::*;
+
+    type Block = [u8; 32];
+
+    pub(super) fn is_available() -> bool {
+        is_x86_feature_detected!("avx2")
+    }
+
+    #[target_feature(enable = "avx2")]
+    pub(super) fn count_ones(blocks: &[Block]) -> u64 {
+        let (table, low) =
+            (load(&std::array::from_fn(|nibble| (nibble % 16).count_ones() as u8)), _mm256_set1_epi8(15));
+        // A block adds at most 8 to each byte.
+        let of_group = |group: &[Block]| {
+            let mut counts = _mm256_setzero_si256();
+            for block in group {
+                let lows = _mm256_shuffle_epi8(table, _mm256_and_si256(load(block), low));
+                let highs = _mm256_shuffle_epi8(table, _mm256_and_si256(_mm256_srli_epi16::<4>(load(block)), low));
+                counts = _mm256_add_epi8(counts, _mm256_add_epi8(lows, highs));
+            }
+            sum(counts)
+        };
+        blocks.chunks(31).map(of_group).sum()
+    }
+
+    /// Returns the number of values that it has handled.
+    #[target_feature(enable = "avx2")]
+    pub(super) fn raise_to_sixes(values: &mut [u8], packed: &[u8]) -> usize {
+        // Each half of the vector gets twelve bytes, and then each lane of 32 bits three of them.
+        let halves = _mm256_setr_epi32(0, 1, 2, 0, 3, 4, 5, 0);
+        let lanes = load(&std::array::from_fn(|index| (index % 16 / 4 * 3 + index % 4) as u8));
+        let mut done = 0;
+        for block in values.as_chunks_mut().0 {
+            let Some(source) = packed[done / 4 * 3..].first_chunk() else { break };
+            let bits = _mm256_shuffle_epi8(_mm256_permutevar8x32_epi32(load(source), halves), lanes);
+            let sixes =
+                [bits, _mm256_slli_epi32::<2>(bits), _mm256_slli_epi32::<4>(bits), _mm256_slli_epi32::<6>(bits)];
+            let mut others = _mm256_setzero_si256();
+            for (byte, six) in sixes.into_iter().enumerate() {
+                others = _mm256_or_si256(others, _mm256_and_si256(six, _mm256_set1_epi32(63 << (8 * byte))));
+            }
+            // SAFETY: both types consist of 32 bytes, for which every value is valid.
+            *block = unsafe { std::mem::transmute::<__m256i, Block>(_mm256_max_epu8(load(block), others)) };
+            done += block.len();
+        }
+        done
+    }
+
+    /// Counts one value after another, until all are found. The registers of a HyperLogLog are small.
+    #[target_feature(enable = "avx2")]
+    pub(super) fn histogram(blocks: &[Block]) -> [u32; 64] {
+        let mut histogram = [0; 64];
+        for group in blocks.chunks(128) {
+            let mut left = 32 * group.len() as u64;
+            for (value, total) in histogram.iter_mut().enumerate() {
+                let (wanted, mut counts) = (_mm256_set1_epi8(value as i8), _mm256_setzero_si256());
+                for block in group {
+                    let six = _mm256_and_si256(load(block), _mm256_set1_epi8(63));
+                    counts = _mm256_sub_epi8(counts, _mm256_cmpeq_epi8(six, wanted));
+                }
+                let count = sum(counts);
+                *total += count as u32;
+                left -= count;
+                if left == 0 {
+                    break;
+                }
+            }
+        }
+        histogram
+    }
+
+    /// The compiler vectorizes the portable loop.
+    #[target_feature(enable = "avx2")]
+    pub(super) fn combine_bytes(target: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
+        super::portable::combine_bytes(target, source, combine);
+    }
+
+    #[inline(always)]
+    fn load(block: &Block) -> __m256i {
+        // SAFETY: both types consist of 32 bytes, for which every value is valid.
+        unsafe { std::mem::transmute(*block) }
+    }
+
+    /// The sum of the bytes.
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    fn sum(bytes: __m256i) -> u64 {
+        // SAFETY: as in `load`.
+        let sums: [u64; 4] = unsafe { std::mem::transmute(_mm256_sad_epu8(bytes, _mm256_setzero_si256())) };
+        sums.iter().sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::rng::Rng;
+
+    #[test]
+    #[cfg_attr(miri, ignore = "slow")]
+    fn vector_instructions_agree_with_the_portable_loops() {
+        let mut rng = Rng::new(1);
+        for (len, set) in (0..200).chain([992, 4096, 16_384]).flat_map(|len| [(len, 0), (len, 0xff)]) {
+            let bytes: Vec<u8> = (0..len).map(|_| rng.next_u64() as u8 | set).collect();
+            assert_eq!(count_ones(&bytes), portable::count_ones(&bytes), "{len}");
+            assert_eq!(histogram(&bytes), portable::histogram(&bytes), "{len}");
+            let mut values: Vec<u8> = (0..len / 3 * 4).map(|_| rng.below(64) as u8).collect();
+            let mut expected = values.clone();
+            raise_to_sixes(&mut values, &bytes);
+            combine_bytes(&mut values, &bytes, |a, b| a ^ b);
+            portable::raise_to_sixes(&mut expected, &bytes);
+            portable::combine_bytes(&mut expected, &bytes, |a, b| a ^ b);
+            assert_eq!(values, expected, "{len}");
+        }
+    }
+}
