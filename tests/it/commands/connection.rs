@@ -702,3 +702,27 @@ fn only_so_many_keys_are_remembered() {
          PONG",
     );
 }
+
+#[test]
+fn client_filters_can_be_negated() {
+    check(
+        "!reference ends: only Valkey has these filters
+         !sockets ends: the runner has further connections
+         b> CLIENT SETNAME kept
+         OK
+         c> CLIENT CAPA redirect
+         OK
+         > CLIENT KILL NOT-ID $b $c NOT-TYPE pubsub
+         (int) 0
+         > CLIENT KILL NOT-NAME kept NOT-CAPA r
+         (int) 0
+         > CLIENT KILL ID $b $c NOT-NAME kept
+         (int) 1
+         b> PING
+         PONG
+         > CLIENT KILL NOT-FLAGS s
+         (error) ERR Invalid value 's' for not-flags
+         > CLIENT LIST NOT-IDLE 1
+         (error) ERR syntax error",
+    );
+}

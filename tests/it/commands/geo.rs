@@ -262,3 +262,28 @@ fn distances_halfway_between_two_decimals_are_rounded_to_the_even_one() {
          0.0000",
     );
 }
+
+#[test]
+fn a_search_may_repeat_its_options_or_use_a_polygon() {
+    check(
+        "
+        > GEOADD g 10 50 a 10.01 50 b 11 51 c
+        (int) 3
+        > GEOSEARCH g FROMLONLAT 11 51 BYRADIUS 1 m FROMLONLAT 10 50 BYRADIUS 1 km ASC
+        [a b]
+        > GEOSEARCH g FROMLONLAT 10 50 FROMMEMBER a BYRADIUS 1 km
+        (error) ERR syntax error
+        !reference ends: only Valkey has polygons
+        > GEOSEARCH g BYPOLYGON 5 9 49 12 49 10.005 49.99 10.005 52 9 52
+        [a]
+        > GEOADD west -74 40 w
+        (int) 1
+        > GEOSEARCH west BYPOLYGON 4 -179 -80 179 -80 179 80 -179 80
+        [w]
+        > GEOSEARCH g FROMMEMBER a BYPOLYGON 3 9 49 12 49 9 52
+        (error) ERR syntax error
+        > GEOSEARCH g BYPOLYGON 4 9 49 12 49 9 52
+        (error) ERR GEOSEARCH BYPOLYGON must have at least 3 vertices
+        ",
+    );
+}

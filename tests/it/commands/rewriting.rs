@@ -143,8 +143,39 @@ fn a_sort_that_may_have_ties_is_propagated_as_its_result() {
 fn an_approximate_trim_that_empties_a_stream_empties_it_on_replicas() {
     check_repeated(
         "
+        ZADD g 5 a -> ZADD g 5 a
+        GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m -> DEL d; ZADD d 5 a
         XADD s 1-1 f v -> XADD s 1-1 f v
         XTRIM s MINID ~ 2 -> XTRIM s MINID = 18446744073709551615-18446744073709551615
         ",
     );
+}
+
+#[test]
+fn moved_and_repeated_options_are_propagated_in_the_form_that_older_releases_accept() {
+    check_repeated(
+        "
+        HSETEX h FIELDS 2 a 1 NX 2 NX EX 10 FNX -> HSETEX h FNX PXAT 1700000010000 FIELDS 2 a 1 NX 2
+        HSETEX h NX FIELDS 1 a 2 ->
+        HSETEX h XX FIELDS 1 a 2 -> HSETEX h FIELDS 1 a 2
+        HEXPIRE h 100 FIELDS 2 a NX NX -> HPEXPIREAT h 1700000100000 NX FIELDS 1 a
+        HGETEX h FIELDS 1 a PERSIST -> HPERSIST h FIELDS 1 a
+        ZADD g 5 a -> ZADD g 5 a
+        GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m -> DEL d; ZADD d 5 a
+        XADD s 1-1 f v -> XADD s 1-1 f v
+        XDELEX s IDS 2 IDS 3-1 DELREF IDS 1 1-1 -> XDELEX s DELREF IDS 1 1-1
+        XDELEX s IDS 1 2-1 IDS 1 1-1 ->
+        HSETEX h FIELDS 1 a b FXX FIELDS 2 ->
+        ",
+    );
+}
+
+#[test]
+fn removing_only_the_pending_entries_of_a_deleted_entry_is_propagated() {
+    let mut node = TestNode::start_on(MemoryDisk::default(), &[("appendonly", "yes")]);
+    let last = "XDELEX s DELREF IDS 1 1-0";
+    for request in ["XADD s 1-0 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "XDEL s 1-0", last] {
+        node.ask(request);
+    }
+    assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof").pop().as_deref(), Some(last));
 }

@@ -1,5 +1,7 @@
 //! Geospatial indexes: sorted sets whose scores are geohashes (`types::geo`), and searches among them.
 
+use russet_core::internal::Polygon;
+
 use std::ops::Bound;
 
 use crate::base::number;
@@ -478,6 +480,8 @@ enum Form {
 struct Search<'a> {
     from: Option<Origin>,
     shape: Option<Shape>,
+    /// For BYPOLYGON, in which case `shape` encloses it.
+    polygon: Option<Polygon>,
     /// The length of the distance unit, in metres.
     unit: f64,
     with_coord: bool,
@@ -490,6 +494,8 @@ struct Search<'a> {
     sort: Option<Direction>,
     store: Option<&'a [u8]>,
     store_dist: bool,
+    /// Whether an origin or a shape was given twice.
+    has_repeats: bool,
 }
 
 /// A search result.
@@ -526,6 +532,15 @@ fn parse_box(args: &mut Args<'_>) -> Result<(Shape, f64), CommandError> {
     Ok((Shape::Box(width * unit, height * unit), unit))
 }
 
+/// The number of vertices, and their coordinates.
+fn parse_polygon(args: &mut Args<'_>) -> Result<Polygon, CommandError> {
+    let count = args.integer().map_err(|_| CommandError::err("invalid number of vertices"))?;
+    if !(3..=args.left() as i64 / 2).contains(&count) {
+        return Err(CommandError::err("GEOSEARCH BYPOLYGON must have at least 3 vertices"));
+    }
+    (0..count).map(|_| parse_point(args.required()?, args.required()?)).collect::<Result<_, _>>().map(Polygon)
+}
+
 /// The coordinates of a member. If the key exists, the member must exist too.
 fn member_origin(zset: Option<ZsetRef<'_>>, member: &[u8]) -> Result<Origin, CommandError> {
     if zset.is_none() {
@@ -540,6 +555,7 @@ impl<'a> Search<'a> {
         Search {
             from: None,
             shape: None,
+            polygon: None,
             unit: 1.0,
             with_coord: false,
             with_dist: false,
@@ -549,6 +565,7 @@ impl<'a> Search<'a> {
             sort: None,
             store: None,
             store_dist: false,
+            has_repeats: false,
         }
     }
 
@@ -561,6 +578,18 @@ impl<'a> Search<'a> {
         name: &[u8],
     ) -> Result<(), CommandError> {
         let is_search = matches!(form, Form::Search | Form::SearchStore);
+        // An option may be repeated, as go-redis does, but not be combined with its alternative.
+        let (mut origin_option, mut shape_option) = (None, None);
+        let mut taken = 0;
+        let mut take = |args: &mut Args<'_>, chosen: &mut Option<&str>, option: &'static str, values: usize| {
+            let is_taken = is_search
+                && chosen.is_none_or(|chosen| chosen == option)
+                && args.left() > values
+                && args.take_word(option);
+            *chosen = chosen.or(is_taken.then_some(option));
+            taken += usize::from(is_taken);
+            is_taken
+        };
         while args.left() > 0 {
             if args.take_word("WITHDIST") {
                 self.with_dist = true;
@@ -584,18 +613,26 @@ impl<'a> Search<'a> {
                 (self.store, self.store_dist) = (args.next(), true);
             } else if form == Form::SearchStore && args.take_word("STOREDIST") {
                 self.store_dist = true;
-            } else if is_search && self.from.is_none() && args.left() > 1 && args.take_word("FROMMEMBER") {
+            } else if take(&mut args, &mut origin_option, "FROMMEMBER", 1) {
                 self.from = Some(member_origin(zset, args.required()?)?);
-            } else if is_search && self.from.is_none() && args.left() > 2 && args.take_word("FROMLONLAT") {
+            } else if take(&mut args, &mut origin_option, "FROMLONLAT", 2) {
                 self.from = Some(Origin::Point(parse_point(args.required()?, args.required()?)?));
-            } else if is_search && self.shape.is_none() && args.left() > 2 && args.take_word("BYRADIUS") {
+            } else if take(&mut args, &mut shape_option, "BYRADIUS", 2) {
                 self.set_shape(parse_circle(&mut args)?);
-            } else if is_search && self.shape.is_none() && args.left() > 3 && args.take_word("BYBOX") {
+            } else if take(&mut args, &mut shape_option, "BYBOX", 3) {
                 self.set_shape(parse_box(&mut args)?);
+            } else if take(&mut args, &mut origin_option, "BYPOLYGON", 1)
+                && shape_option.replace("BYPOLYGON").is_none_or(|old| old == "BYPOLYGON")
+            {
+                let polygon = parse_polygon(&mut args)?;
+                let (centre, bounds) = polygon.bounds();
+                (self.from, self.polygon) = (Some(Origin::Point(centre)), Some(polygon));
+                self.set_shape((bounds, 1.0));
             } else {
                 return Err(CommandError::Syntax);
             }
         }
+        self.has_repeats = taken > 2;
         if self.store.is_some() && (self.with_dist || self.with_hash || self.with_coord) {
             let what = if form == Form::Radius { "STORE option in GEORADIUS" } else { "GEOSEARCHSTORE" };
             let text = format!("{what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
@@ -639,7 +676,9 @@ impl<'a> Search<'a> {
                     break;
                 }
                 let point = Point::from_score(score);
-                if let Some(distance) = shape.distance_within(centre, point) {
+                if let Some(distance) = shape.distance_within(centre, point)
+                    && self.polygon.as_ref().is_none_or(|polygon| polygon.contains(point))
+                {
                     let member = member.as_bytes(&mut digits).to_vec();
                     found.push(SearchResult { member, score, point, distance: distance / self.unit });
                 }
@@ -695,6 +734,13 @@ fn finish(cx: &mut DataContext<'_>, search: &Search<'_>, key: &[u8], event: &'st
         found.iter().map(|location| (score(location), location.member.as_slice())).collect();
     members.sort_unstable_by(|a, b| compare(*a, *b));
     store_sorted(cx, destination, &members, event);
+    if (search.has_repeats || search.polygon.is_some()) && cx.propagates() {
+        // Older releases refuse such a request, so its result is propagated.
+        cx.propagate_as(&[b"DEL", destination]);
+        for (score, member) in &members {
+            cx.propagate_as(&[b"ZADD", destination, number::format_shortest(*score).as_bytes(), member]);
+        }
+    }
     cx.reply.int(members.len() as i64);
     Ok(Outcome::Done)
 }

@@ -559,10 +559,8 @@ const CLIENT_UNBLOCK: Command = Command {
     handler: Handler::Server(client_unblock),
 };
 fn client_unblock(cx: &mut ServerContext<'_>) -> CommandResult {
-    if cx.argv.len() > 4 {
-        return Err(CommandError::subcommand_syntax("CLIENT", cx.argv[1]));
-    }
-    let error = match cx.argv.get(3) {
+    // Valkey ignores several reasons.
+    let error = match cx.argv.get(3).filter(|_| cx.argv.len() == 4) {
         None => None,
         Some(word) if word.eq_ignore_ascii_case(b"timeout") => None,
         Some(word) if word.eq_ignore_ascii_case(b"error") => Some("UNBLOCKED client unblocked via CLIENT UNBLOCK"),

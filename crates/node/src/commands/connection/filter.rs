@@ -1,9 +1,11 @@
 //! The options of CLIENT LIST and CLIENT KILL that select connections.
 
+use std::collections::BTreeMap;
+
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::server::client::describe::flag_letters;
-use crate::server::context::Args;
+use crate::server::context::{self, Args};
 use crate::server::{Client, ClientFlags, ClientId, Server, ServerContext};
 
 /// Whether the calling client is excluded. SKIPME overrides the default.
@@ -44,104 +46,132 @@ impl ClientType {
     }
 }
 
-/// Conditions that a connection must all meet. A field that is None or empty matches any connection.
+/// A condition on a connection.
+#[derive(Clone, Debug)]
+enum Test {
+    Ids(Vec<ClientId>),
+    Type(ClientType),
+    /// A field of the client, and its wanted value.
+    Text(fn(&Client) -> &[u8], Vec<u8>),
+    MaxAge(i64),
+    Idle(i64),
+    Db(i64),
+    Flags(Vec<u8>),
+    Capabilities(Vec<u8>),
+}
+
+/// Conditions that a connection must all meet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter {
-    ids: Vec<ClientId>,
-    type_: Option<ClientType>,
-    addr: Option<Vec<u8>>,
-    laddr: Option<Vec<u8>>,
-    user: Option<Vec<u8>>,
-    maxage: Option<i64>,
-    idle: Option<i64>,
-    name: Option<Vec<u8>>,
-    lib_name: Option<Vec<u8>>,
-    lib_ver: Option<Vec<u8>>,
-    ip: Option<Vec<u8>>,
-    db: Option<i64>,
-    flags: Option<Vec<u8>>,
+    /// By the option's name in lower case. A name that starts with `not-` negates its test.
+    tests: BTreeMap<Vec<u8>, Test>,
     skip: Skip,
 }
 
 impl Filter {
     /// A filter that matches the connection from this address.
     pub fn of_addr(addr: &[u8]) -> Filter {
-        Filter { addr: Some(addr.to_vec()), ..Filter::default() }
+        let test = Test::Text(|client| client.addr.as_bytes(), addr.to_vec());
+        Filter { tests: [(b"addr".to_vec(), test)].into(), ..Filter::default() }
     }
 
-    /// Reads the options from the third argument on.
+    /// Reads the options from the third argument on. A repeated option replaces the earlier one, except for IDs.
     pub fn parse(cx: &ServerContext<'_>, skip: Skip) -> Result<Filter, CommandError> {
         let mut filter = Filter { skip, ..Filter::default() };
-        let for_list = skip == Skip::Nobody;
         let mut args = Args::new(cx.argv, 2);
         while let Some(option) = args.next() {
             let option = option.to_ascii_lowercase();
-            if args.left() == 0 {
-                return Err(CommandError::Syntax);
-            }
-            match option.as_slice() {
-                b"id" => filter.parse_ids(&mut args, for_list)?,
-                b"type" => filter.type_ = Some(ClientType::parse(args.required()?)?),
-                b"addr" => filter.addr = Some(args.required()?.to_vec()),
-                b"laddr" => filter.laddr = Some(args.required()?.to_vec()),
-                b"user" => filter.user = Some(known_user(cx, args.required()?)?),
-                b"maxage" => filter.maxage = Some(positive(args.required()?, "maxage")?),
-                b"idle" => filter.idle = Some(positive(args.required()?, "idle")?),
-                b"name" => filter.name = Some(args.required()?.to_vec()),
-                b"lib-name" => filter.lib_name = Some(args.required()?.to_vec()),
-                b"lib-ver" => filter.lib_ver = Some(args.required()?.to_vec()),
-                b"ip" => filter.ip = Some(args.required()?.to_vec()),
-                b"db" => filter.db = Some(args.integer()?),
-                b"flags" => filter.flags = Some(args.required()?.to_vec()),
-                b"skipme" => filter.skip = parse_skip(args.required()?)?,
+            let value = args.next().ok_or(CommandError::Syntax)?;
+            let text = |field| Test::Text(field, value.to_vec());
+            let test = match (option.as_slice(), option.strip_prefix(b"not-").unwrap_or(&option)) {
+                (b"skipme", _) => {
+                    filter.skip = parse_skip(value)?;
+                    continue;
+                }
+                (b"maxage", _) => Test::MaxAge(positive(value, "maxage")?),
+                (b"idle", _) => Test::Idle(positive(value, "idle")?),
+                (_, b"id") => {
+                    let given = parse_ids(&cx.argv[args.position() - 1..], skip)?;
+                    args = Args::new(cx.argv, args.position() - 1 + given.len());
+                    let mut ids =
+                        if let Some(Test::Ids(ids)) = filter.tests.remove(&option) { ids } else { Vec::new() };
+                    ids.extend(given);
+                    Test::Ids(ids)
+                }
+                (_, b"type") => Test::Type(ClientType::parse(value)?),
+                (_, b"addr") => text(|client| client.addr.as_bytes()),
+                (_, b"laddr") => text(|client| client.laddr.as_bytes()),
+                (_, b"user") => Test::Text(|client| &client.user, known_user(cx, value)?),
+                (_, b"name") => text(|client| &client.name),
+                (_, b"lib-name") => text(|client| &client.lib_name),
+                (_, b"lib-ver") => text(|client| &client.lib_ver),
+                (_, b"ip") => text(ip_of),
+                (_, b"db") => Test::Db(context::integer(value)?),
+                (_, b"flags") => Test::Flags(value.to_vec()),
+                (_, b"capa") => Test::Capabilities(value.to_vec()),
                 _ => return Err(CommandError::Syntax),
+            };
+            // The negation of a mistyped value would select every client.
+            if option.starts_with(b"not-") && !test.can_hold(cx.server) {
+                return Err(CommandError::err(format!("Invalid value '{}' for {}", shown(value), shown(&option))));
             }
+            filter.tests.insert(option, test);
         }
         Ok(filter)
     }
 
-    fn parse_ids(&mut self, args: &mut Args<'_>, for_list: bool) -> Result<(), CommandError> {
-        let id_of = |word: &[u8]| crate::base::number::parse_i64(word);
-        if !for_list {
-            let id = id_of(args.required()?).filter(|&id| id > 0);
-            let id = id.ok_or(CommandError::err("client-id should be greater than 0"))?;
-            self.ids.push(ClientId(id as u64));
-            return Ok(());
-        }
-        // CLIENT LIST accepts any number of IDs.
-        while let Some(word) = args.next() {
-            let id = id_of(word).ok_or(CommandError::err("Invalid client ID"))?;
-            self.ids.push(ClientId(id.max(0) as u64));
-        }
-        Ok(())
-    }
-
     /// Does a connection meet all conditions? `me` is the calling client.
     pub fn matches(&self, server: &Server, client: &Client, me: ClientId) -> bool {
-        let is = |wanted: &Option<Vec<u8>>, value: &[u8]| wanted.as_deref().is_none_or(|wanted| wanted == value);
-        let seconds = |since: crate::base::time::MonoTime| (server.now.mono.since(since) / 1_000_000) as i64;
-        let ip = client.addr.rsplit_once(':').map_or("", |(ip, _)| ip.trim_matches(['[', ']']));
         // A replica counts once: its acknowledgement link is part of its replication link, and closes with it.
         let is_ack_link =
             client.flags.has(ClientFlags::REPLICA) && server.replication.replicas.of_ack_link(client.id.0).is_some();
         !is_ack_link
-            && (self.ids.is_empty() || self.ids.contains(&client.id))
-            && self.type_.is_none_or(|wanted| wanted == ClientType::of(client))
-            && is(&self.addr, client.addr.as_bytes())
-            && is(&self.laddr, client.laddr.as_bytes())
-            && is(&self.user, &client.user)
-            && is(&self.name, &client.name)
-            && is(&self.lib_name, &client.lib_name)
-            && is(&self.lib_ver, &client.lib_ver)
-            && is(&self.ip, ip.as_bytes())
-            && self.maxage.is_none_or(|age| seconds(client.created) >= age)
-            && self.idle.is_none_or(|idle| seconds(client.last_interaction) >= idle)
-            && self.db.is_none_or(|db| i64::from(client.db.0) == db)
-            && self.flags.as_ref().is_none_or(|wanted| {
+            && self.tests.iter().all(|(option, test)| test.holds(server, client) != option.starts_with(b"not-"))
+            && !(self.skip == Skip::Me && client.id == me)
+    }
+}
+
+impl Test {
+    fn can_hold(&self, server: &Server) -> bool {
+        match self {
+            Test::Db(db) => (0..server.keyspace.databases() as i64).contains(db),
+            Test::Flags(letters) => letters.iter().all(|letter| b"ABEIMNOPRSTUbcdeirtux".contains(letter)),
+            Test::Capabilities(letters) => letters.iter().all(|&letter| letter == b'r'),
+            _ => true,
+        }
+    }
+
+    fn holds(&self, server: &Server, client: &Client) -> bool {
+        let seconds = |since: crate::base::time::MonoTime| (server.now.mono.since(since) / 1_000_000) as i64;
+        match self {
+            Test::Ids(ids) => ids.contains(&client.id),
+            Test::Type(wanted) => *wanted == ClientType::of(client),
+            Test::Text(field, wanted) => field(client) == wanted,
+            Test::MaxAge(age) => seconds(client.created) >= *age,
+            Test::Idle(idle) => seconds(client.last_interaction) >= *idle,
+            Test::Db(db) => i64::from(client.db.0) == *db,
+            Test::Flags(wanted) => {
                 let letters = flag_letters(client);
                 wanted.iter().all(|letter| letters.as_bytes().contains(letter))
-            })
-            && !(self.skip == Skip::Me && client.id == me)
+            }
+            Test::Capabilities(wanted) => wanted.iter().all(|&letter| letter == b'r' && client.capa_redirect),
+        }
+    }
+}
+
+fn ip_of(client: &Client) -> &[u8] {
+    client.addr.rsplit_once(':').map_or("", |(ip, _)| ip.trim_matches(['[', ']'])).as_bytes()
+}
+
+/// The IDs at the start of `words`. `skip` tells CLIENT KILL from CLIENT LIST, whose errors differ.
+fn parse_ids(words: &[&[u8]], skip: Skip) -> Result<Vec<ClientId>, CommandError> {
+    let ids: Vec<i64> = words.iter().map_while(|word| crate::base::number::parse_i64(word)).collect();
+    match skip {
+        Skip::Me if ids.iter().min().is_none_or(|&id| id < 1) => {
+            Err(CommandError::err("client-id should be greater than 0"))
+        }
+        Skip::Nobody if ids.is_empty() || ids.len() + 1 == words.len() => Err(CommandError::err("Invalid client ID")),
+        _ => Ok(ids.into_iter().map(|id| ClientId(id.max(0) as u64)).collect()),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Commands for hash field expiration.
 
+use std::borrow::Cow;
+
 use crate::base::number;
 use crate::base::shown::shown;
 use crate::keyspace::{Notify, OnDue};
@@ -377,6 +379,22 @@ fn parse_fields<'a>(
     Ok(names)
 }
 
+/// The request with any options that follow its fields moved before them. Each field takes `width` arguments.
+fn with_fields_last<'a>(argv: &'a [&'a [u8]], width: usize) -> Cow<'a, [&'a [u8]]> {
+    const OPTIONS: [&str; 12] =
+        ["NX", "XX", "GT", "LT", "FNX", "FXX", "EX", "PX", "EXAT", "PXAT", "PERSIST", "KEEPTTL"];
+    let reordered = || {
+        let start = 2 + argv[2..].iter().position(|word| word.eq_ignore_ascii_case(b"FIELDS"))?;
+        let count = usize::try_from(number::parse_i64(argv.get(start + 1)?)?).ok()?;
+        let end = count.checked_mul(width)?.checked_add(start + 2)?;
+        let next = argv.get(end)?;
+        let is_option = OPTIONS.iter().any(|option| next.eq_ignore_ascii_case(option.as_bytes()));
+        let is_repeated = argv[end..].iter().any(|word| word.eq_ignore_ascii_case(b"FIELDS"));
+        (is_option && !is_repeated).then(|| [&argv[..start], &argv[end..], &argv[start..end]].concat())
+    };
+    reordered().map_or(Cow::Borrowed(argv), Cow::Owned)
+}
+
 /// Would a field with this expiry be deleted immediately? Never when a master controls expiration.
 fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
     let decides = cx.db.keyspace().policy.on_due == OnDue::Delete;
@@ -416,11 +434,12 @@ fn propagate_expiry(cx: &mut DataContext<'_>, key: &[u8], at: i64, condition: Op
 }
 
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
+    let (argv, key) = (&*with_fields_last(cx.argv, 1), cx.argv[1]);
     lookup_before_write(&mut cx.db, key)?;
     let at = unit.parse(cx, argv[2], name)?;
     let condition = Condition::parse(argv[3]);
-    let fields_at = if condition.is_some() { 4 } else { 3 };
+    let fields_at =
+        3 + argv[3..].iter().take_while(|word| condition.is_some() && Condition::parse(word) == condition).count();
     let not_positive = "Parameter `numFields` should be greater than 0";
     let names = parse_fields(argv, fields_at, i64::from(i32::MAX), not_positive)?;
     cx.db.expire_fields(key, names.iter().copied());
@@ -571,7 +590,7 @@ fn hpexpiretime(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
+    let (argv, key) = (&*with_fields_last(cx.argv, 1), cx.argv[1]);
     lookup_before_write(&mut cx.db, key)?;
     let unit = TimeUnit::of_option(argv[2]);
     let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
@@ -627,14 +646,14 @@ enum Presence {
 struct SetEx<'a> {
     presence: Presence,
     ttl: FieldTtl,
-    /// The argument index of the expiry option, if any.
-    unit_at: Option<usize>,
+    /// Valkey's NX or XX.
+    key_must_exist: Option<bool>,
     pairs: &'a [&'a [u8]],
 }
 
 impl<'a> SetEx<'a> {
     fn parse(cx: &mut DataContext<'_>, argv: &'a [&'a [u8]]) -> Result<SetEx<'a>, CommandError> {
-        let mut request = SetEx { presence: Presence::Any, ttl: FieldTtl::Clear, unit_at: None, pairs: &[] };
+        let mut request = SetEx { presence: Presence::Any, ttl: FieldTtl::Clear, key_must_exist: None, pairs: &[] };
         let mut has_ttl = false;
         let mut at = 2;
         while at < argv.len() {
@@ -650,10 +669,17 @@ impl<'a> SetEx<'a> {
                 return Ok(request);
             }
             if word.eq_ignore_ascii_case(b"FNX") || word.eq_ignore_ascii_case(b"FXX") {
-                if request.presence != Presence::Any {
+                let presence = if word.eq_ignore_ascii_case(b"FNX") { Presence::None } else { Presence::All };
+                if ![Presence::Any, presence].contains(&std::mem::replace(&mut request.presence, presence)) {
                     return Err(CommandError::err("Only one of FXX or FNX arguments can be specified"));
                 }
-                request.presence = if word.eq_ignore_ascii_case(b"FNX") { Presence::None } else { Presence::All };
+                at += 1;
+                continue;
+            }
+            if let Some(condition @ (Condition::Nx | Condition::Xx)) = Condition::parse(word) {
+                if request.key_must_exist.replace(condition == Condition::Xx) == Some(condition == Condition::Nx) {
+                    return Err(CommandError::Syntax);
+                }
                 at += 1;
                 continue;
             }
@@ -671,7 +697,6 @@ impl<'a> SetEx<'a> {
                 None => FieldTtl::Keep,
                 Some(unit) => {
                     let Some(time) = argv.get(at + 1) else { break };
-                    request.unit_at = Some(at);
                     at += 1;
                     FieldTtl::At(unit.parse(cx, time, "hsetex")?)
                 }
@@ -681,15 +706,38 @@ impl<'a> SetEx<'a> {
         Err(CommandError::Arity("hsetex".into()))
     }
 
+    /// Propagates the request in the form that every server accepts, with an absolute time.
+    fn propagate(&self, cx: &mut DataContext<'_>, key: &[u8]) {
+        let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let mut argv: Vec<&[u8]> = vec![b"HSETEX", key];
+        match self.presence {
+            Presence::Any => {}
+            Presence::None => argv.push(b"FNX"),
+            Presence::All => argv.push(b"FXX"),
+        }
+        match self.ttl {
+            FieldTtl::Clear => {}
+            FieldTtl::Keep => argv.push(b"KEEPTTL"),
+            FieldTtl::At(at) => argv.extend([b"PXAT", time.format(at).as_bytes()]),
+        }
+        argv.extend([b"FIELDS", count.format(self.pairs.len() / 2).as_bytes()]);
+        argv.extend(self.pairs);
+        cx.propagate_as(&argv);
+    }
+
     fn names(&self) -> impl Iterator<Item = &'a [u8]> {
         self.pairs.chunks_exact(2).map(|pair| pair[0])
     }
 }
 
 fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
+    let (argv, key) = (&*with_fields_last(cx.argv, 2), cx.argv[1]);
     let request = SetEx::parse(cx, argv)?;
-    lookup_before_write(&mut cx.db, key)?;
+    let exists = lookup_before_write(&mut cx.db, key)?.is_some();
+    if request.key_must_exist == Some(!exists) {
+        cx.reply.int(0);
+        return Ok(Outcome::Done);
+    }
     if request.presence != Presence::Any {
         cx.db.expire_fields(key, request.names());
         let hash = lookup_before_write(&mut cx.db, key)?;
@@ -725,15 +773,11 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
         delete_if_empty(cx, key);
         return Ok(Outcome::Done);
     }
-    if let FieldTtl::At(at) = request.ttl {
+    if matches!(request.ttl, FieldTtl::At(_)) {
         cx.db.notify_subkeys(Notify::HASH, "hexpire", key, names);
-        if let Some(unit_at) = request.unit_at.filter(|_| cx.propagates()) {
-            let at = at.to_string();
-            let mut rewritten = argv.to_vec();
-            rewritten[unit_at] = b"PXAT";
-            rewritten[unit_at + 1] = at.as_bytes();
-            cx.propagate_as(&rewritten);
-        }
+    }
+    if cx.propagates() {
+        request.propagate(cx, key);
     }
     Ok(Outcome::Done)
 }

@@ -4,7 +4,7 @@ use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::stream::{Deletion, References};
+use crate::storage::stream::{Deletion, References, Stream};
 use crate::types::stream;
 
 use super::trim::{self, TrimOptions};
@@ -119,7 +119,7 @@ impl<'a> IdsOptions<'a> {
             if let Some(given) = trim::references(argv[at]).filter(|_| references.is_none()) {
                 references = Some(given);
                 at += 1;
-            } else if argv[at].eq_ignore_ascii_case(b"IDS") && at + 1 < argv.len() && ids.is_none() {
+            } else if argv[at].eq_ignore_ascii_case(b"IDS") && at + 1 < argv.len() {
                 let count = crate::base::number::parse_i64(argv[at + 1]).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|&count| count > 0);
                 let count = count.ok_or(CommandError::err("Number of IDs must be a positive integer"))?;
@@ -132,6 +132,22 @@ impl<'a> IdsOptions<'a> {
             }
         }
         Ok(IdsOptions { references: references.unwrap_or(References::Keep), ids: ids.ok_or(CommandError::Syntax)? })
+    }
+}
+
+/// If a valid request has several IDS options from argument `at` on, propagates it with only the last, which counts.
+/// Older releases refuse the others.
+pub(super) fn propagate_last_ids(cx: &mut DataContext<'_>, mut at: usize) {
+    let (argv, mut superseded) = (cx.argv, Vec::new());
+    let mut last = None;
+    while let Some(offset) = argv[at..].iter().position(|word| word.eq_ignore_ascii_case(b"IDS")) {
+        let start = at + offset;
+        at = start + 2 + crate::base::number::parse_i64(argv[start + 1]).unwrap_or(0) as usize;
+        superseded.extend(last.replace(start..at).into_iter().flatten());
+    }
+    if !superseded.is_empty() {
+        let kept = (0..argv.len()).filter(|index| superseded.binary_search(index).is_err());
+        cx.propagate_as(&kept.map(|index| argv[index]).collect::<Vec<_>>());
     }
 }
 
@@ -154,12 +170,22 @@ fn xdelex(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     let ids = ids(options.ids)?;
-    let outcomes = change(&mut cx.db, key, |stream| {
-        ids.iter().map(|&id| stream.delete(id, options.references)).collect::<Vec<_>>()
+    // DELREF also removes the pending entries of an entry that is already deleted.
+    let (outcomes, is_pending_changed) = change(&mut cx.db, key, |stream| {
+        let pending = |stream: &Stream| stream.groups().map(|(_, group)| group.pending().len()).sum::<usize>();
+        let before = (options.references != References::Keep).then(|| pending(stream));
+        let outcomes: Vec<_> = ids.iter().map(|&id| stream.delete(id, options.references)).collect();
+        (outcomes, before.is_some_and(|before| before != pending(stream)))
     })?
     .unwrap_or_default();
     let deleted = outcomes.iter().filter(|outcome| **outcome == Deletion::Deleted).count();
     record_deleted(cx, key, deleted as u64);
+    if deleted == 0 && is_pending_changed {
+        cx.db.count_changes(1);
+    }
+    if deleted > 0 || is_pending_changed {
+        propagate_last_ids(cx, 2);
+    }
     cx.reply.array(outcomes.len());
     outcomes.into_iter().for_each(|outcome| cx.reply.int(code(outcome)));
     Ok(Outcome::Done)

@@ -162,6 +162,9 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
     if only_acknowledged > 0 {
         cx.db.count_changes(only_acknowledged);
     }
+    if deleted + only_acknowledged > 0 {
+        super::delete::propagate_last_ids(cx, 3);
+    }
     cx.reply.array(outcomes.len());
     outcomes.into_iter().for_each(|outcome| cx.reply.int(outcome));
     Ok(Outcome::Done)
@@ -209,7 +212,7 @@ impl<'a> NackOptions<'a> {
         let mut options = NackOptions { mode: NackMode::parse(argv[3])?, ids: &[], deliveries: None, force: false };
         let mut args = Args::new(argv, 4);
         while args.left() > 0 {
-            if options.ids.is_empty() && args.left() > 1 && args.take_word("IDS") {
+            if args.left() > 1 && args.take_word("IDS") {
                 let count = parse_i64(args.required()?).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|&count| count > 0);
                 let count = count.ok_or(CommandError::err("numids must be a positive integer"))?;
@@ -263,6 +266,7 @@ fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     if given_back > 0 {
         record_extended_features(cx);
         cx.db.count_changes(given_back);
+        super::delete::propagate_last_ids(cx, 4);
         cx.db.ready(key);
     }
     cx.reply.int(given_back as i64);
