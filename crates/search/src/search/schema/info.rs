@@ -140,6 +140,9 @@ fn statistics(summary: &Summary) -> Vec<(&'static str, Item<'static>)> {
     let megabytes = |bytes: u64| Item::Number(bytes as f64 / f64::from(1 << 20));
     let average = |sum: u64, count: u64| Item::Number(if count == 0 { 0.0 } else { sum as f64 / count as f64 });
     let inverted_bytes = summary.memory_bytes.saturating_sub(summary.vector_bytes);
+    // go-redis reads these four by position. The global counts cover only this index.
+    let open = summary.cursors;
+    let cursors = [("global_idle", open), ("global_total", open), ("index_capacity", 128), ("index_total", open)];
     vec![
         ("num_docs", Item::Count(summary.documents)),
         ("max_doc_id", Item::Count(summary.documents)),
@@ -159,7 +162,7 @@ fn statistics(summary: &Summary) -> Vec<(&'static str, Item<'static>)> {
         ("hash_indexing_failures", Item::Count(summary.failures)),
         ("indexing", Item::Count(summary.is_indexing.into())),
         ("percent_indexed", Item::Number(summary.progress())),
-        ("cursor_stats", Item::Map(vec![("index_total", Item::Count(summary.cursors))])),
+        ("cursor_stats", Item::Map(cursors.map(|(name, count)| (name, Item::Count(count))).into())),
     ]
 }
 
