@@ -202,6 +202,9 @@ pub fn format_shortest(value: f64) -> String {
 
 /// Prints a double as C's `%.17g`: up to 17 significant digits, trailing zeros dropped, the exponent at least two digits.
 pub fn format_17g(value: f64) -> String {
+    if let Some(integer @ (-999_999_999_999_999..=-1 | 1..=999_999_999_999_999)) = f64_as_i64(value) {
+        return integer.to_string();
+    }
     format_g(value, 17)
 }
 

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use smallvec::SmallVec;
-
 use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::commands::elements::reply_double;
@@ -16,6 +14,7 @@ use crate::storage::EntryRef;
 use crate::types::set::SetRef;
 use crate::types::zset::{ZsetRef, compare};
 
+use super::member_index::{Member, MemberIndex, Scored};
 use super::range::store_sorted;
 
 pub(super) const ZUNION: Command = Command {
@@ -374,27 +373,27 @@ fn lookup_sources(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A short member needs no allocation.
-type Member = SmallVec<[u8; 16]>;
-type Scored = (f64, Member);
-
-fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate) -> Vec<Scored> {
-    let mut scores: BTreeMap<Member, f64> = BTreeMap::new();
+fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, seed: HashSeed) -> Vec<Scored> {
     // Sort the sources by size, smallest first, as in Redis. Sums are rounded, so the order affects the result.
     let mut sources: Vec<(Source<'_>, f64)> =
         sources.iter().filter_map(|(source, weight)| Some(((*source)?, *weight))).collect();
     sources.sort_by_key(|(source, _)| source.len());
+    let mut members = Vec::with_capacity(sources.last().map_or(0, |(source, _)| source.len()));
+    let mut index = MemberIndex::new(&members, members.capacity(), seed);
     for (source, weight) in sources {
         source.each(|member, score| {
             let score = or_zero(aggregate.weigh(score, weight));
-            match scores.get_mut(member) {
-                Some(sum) => *sum = aggregate.join(*sum, score),
-                None => _ = scores.insert(Member::from_slice(member), score),
+            match index.find(&members, member) {
+                Ok(at) => members[at].0 = aggregate.join(members[at].0, score),
+                Err(vacancy) => {
+                    members.push((score, Member::from_slice(member)));
+                    index.add_last(&members, vacancy);
+                }
             }
             true
         });
     }
-    sorted(scores.into_iter().map(|(member, score)| (score, member)).collect())
+    sorted(members)
 }
 
 /// Calls `show` for each member of the intersection, with its aggregated score, until it returns false.
@@ -446,34 +445,11 @@ fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, see
 /// Retains the members that `source` has, and merges its scores into theirs. Reading a source sequentially causes far
 /// fewer cache misses than looking each member up in it.
 fn hash_join(members: &mut Vec<Scored>, source: Source<'_>, seed: HashSeed, merge: impl Fn(&mut f64, f64)) {
-    // Linear probing. A slot holds an index in its low bits and hash bits above them. The table is at most half full,
-    // so no index has all its bits set.
-    const EMPTY: u32 = u32::MAX;
-    let mut slots = vec![EMPTY; (2 * members.len()).next_power_of_two()];
-    let mask = slots.len() - 1;
-    let home_and_tag = |member: &[u8]| {
-        let hash = seed.hash(member);
-        (hash as usize & mask, hash as u32 & !(mask as u32))
-    };
-    for (index, (_, member)) in members.iter().enumerate() {
-        let (mut at, tag) = home_and_tag(member);
-        while slots[at] != EMPTY {
-            at = (at + 1) & mask;
-        }
-        slots[at] = tag | index as u32;
-    }
-    let mut is_found = vec![false; members.len()];
+    let (index, mut is_found) = (MemberIndex::new(members, members.len(), seed), vec![false; members.len()]);
     source.each(|member, score| {
-        let (mut at, tag) = home_and_tag(member);
-        while slots[at] != EMPTY {
-            // If the slot has a different tag, XOR leaves high bits set and the index is out of range.
-            let index = (slots[at] ^ tag) as usize;
-            if let Some((sum, _)) = members.get_mut(index).filter(|candidate| *candidate.1 == *member) {
-                merge(sum, score);
-                is_found[index] = true;
-                break;
-            }
-            at = (at + 1) & mask;
+        if let Ok(at) = index.find(members, member) {
+            merge(&mut members[at].0, score);
+            is_found[at] = true;
         }
         true
     });
@@ -531,7 +507,7 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, outpu
         return Ok(Outcome::Done);
     }
     let members = match operation {
-        Operation::Union => unite(&sources, request.aggregate),
+        Operation::Union => unite(&sources, request.aggregate, seed),
         Operation::Diff => subtract(&sources),
         Operation::Inter => sorted(intersection(&sources, request.aggregate, seed)),
     };

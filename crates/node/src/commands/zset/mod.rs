@@ -2,6 +2,7 @@
 //! several sets are in `algebra`.
 
 mod algebra;
+mod member_index;
 mod pop;
 pub(super) mod range;
 
