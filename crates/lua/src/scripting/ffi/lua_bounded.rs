@@ -165,6 +165,8 @@ fn comparisons(text_len: usize, pattern: &[u8], caret: Caret) -> Option<u64> {
     while let Some(&byte) = rest.next() {
         parts += 1;
         match byte {
+            // A greedy repetition at the end never backtracks, and a match that reaches it consumes its text.
+            b'*' | b'+' if rest.as_slice().iter().all(|&byte| byte == b')') => count = len.checked_add(count)?,
             b'*' | b'+' | b'-' => count = len.checked_mul(count)?,
             b'?' => count = count.checked_mul(2)?,
             b'%' => match rest.next() {
@@ -232,6 +234,7 @@ mod tests {
         let of = |len, pattern: &str| comparisons(len, pattern.as_bytes(), Caret::Anchors);
         assert_eq!(of(9, "abc"), Some(10 * 4));
         assert_eq!(of(9, "^(%w+):(%d+)$"), Some(10 * 10 * 12));
+        assert_eq!(of(9, "(%w+)"), Some((10 + 10) * 5));
         assert_eq!(of(9, "%%%*"), Some(10 * 3));
         assert_eq!(of(9, "[]+*]-"), Some(10 * 10 * 6));
         assert_eq!(of(9, "%bxy"), Some(10 * 10 * 2));
