@@ -154,6 +154,25 @@ impl Db<'_> {
         (self.keyspace.policy.on_due == OnDue::Ignore || !self.is_due(entry)).then_some(entry)
     }
 
+    /// Prefetches the keys of one command, so that their cache misses overlap. They are every `step`th of `arguments`.
+    #[inline]
+    pub(crate) fn prefetch_keys(&self, arguments: &[&[u8]], step: usize) {
+        /// A smaller table is likely to be in the CPU's cache.
+        const TABLE_KEYS_MIN: usize = 50_000;
+        /// Further keys would displace the first ones from that cache.
+        const KEYS_MAX: usize = 512;
+        let (keyspace, db) = (&*self.keyspace, self.index);
+        if arguments.len() <= 2 * step || keyspace.dbs[usize::from(db.0)].table().len() < TABLE_KEYS_MIN {
+            return;
+        }
+        for group in arguments.chunks(16 * step).take(KEYS_MAX / 16) {
+            let hashes: smallvec::SmallVec<[u64; 16]> =
+                group.iter().step_by(step).map(|key| keyspace.prefetch_bucket(db, key)).collect();
+            hashes.iter().for_each(|&hash| keyspace.prefetch_entry(db, hash));
+            keyspace.prefetch_objects(hashes.iter().map(|&hash| (db, hash)));
+        }
+    }
+
     /// Returns a key's entry even if it has expired, without side effects (for DEBUG).
     pub fn inspect(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         self.keyspace.inspect(self.index, key)

@@ -218,6 +218,7 @@ pub(super) fn database(cx: &mut DataContext<'_>, arg: &[u8]) -> Result<DbIndex, 
 }
 
 fn delete(cx: &mut DataContext<'_>, freeing: Freeing) -> CommandResult {
+    cx.db.prefetch_keys(&cx.argv[1..], 1);
     let mut removed = 0;
     for key in &cx.argv[1..] {
         // A key past its expiry time counts as expired, not as deleted by this command.
@@ -244,6 +245,7 @@ fn unlink(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn exists(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_keys(&cx.argv[1..], 1);
     let count = cx.argv[1..].iter().filter(|key| cx.db.lookup_untouched(key).is_some()).count();
     cx.reply.int(count as i64);
     Ok(Outcome::Done)

@@ -20,6 +20,7 @@ use super::reply_string;
 const INLINE_BYTES_MAX: usize = 128 * 1024;
 
 pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_keys(&cx.argv[1..], 1);
     cx.reply.array(cx.argv.len() - 1);
     let mut decompressed = 0;
     for (index, key) in cx.argv.iter().enumerate().skip(1) {

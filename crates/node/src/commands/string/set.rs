@@ -573,6 +573,7 @@ fn getex(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn mset(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_keys(&cx.argv[1..], 2);
     set_pairs(cx, "mset")?;
     cx.reply.ok();
     Ok(Outcome::Done)
