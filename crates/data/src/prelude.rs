@@ -57,6 +57,7 @@ russet_core::workspace_methods! {
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
         fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;
         fn spare_last_writes(self: &mut Self);
+        fn polled_next_due(self: &Self) -> Option<i64>;
         fn end_sparing(self: &mut Self);
         fn set_maxmemory_policy(self: &mut Self, policy: MaxmemoryPolicy, lfu_decay_time: u32);
     }

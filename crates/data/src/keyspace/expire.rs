@@ -5,6 +5,10 @@
 
 use super::{DbIndex, Keyspace, OnDue};
 
+/// `polled_next_due` runs twice in every turn. With more databases in use than this, it returns the time that cron or
+/// the last slice found, so a key with a very short TTL can be deleted one cron interval late.
+const POLLED_DATABASES_MAX: usize = 16;
+
 impl Keyspace {
     /// Deletes up to `limit` expired keys. Returns their number; fewer than `limit` means that no expired key is left.
     pub fn active_expire_slice(&mut self, limit: usize) -> usize {
@@ -31,8 +35,26 @@ impl Keyspace {
         if self.policy.on_due != OnDue::Delete {
             return None;
         }
-        // This runs twice per event loop iteration, so it must be cheap for databases without expiries, which are the
-        // majority.
+        self.find_next_due()
+    }
+
+    /// Like `next_due`, in constant time. With many databases, it can be late.
+    #[inline]
+    pub(crate) fn polled_next_due(&self) -> Option<i64> {
+        if self.occupied.0.len() <= POLLED_DATABASES_MAX {
+            return self.next_due();
+        }
+        self.sampled_next_due.filter(|_| self.policy.on_due == OnDue::Delete)
+    }
+
+    /// Updates what `polled_next_due` returns while many databases are in use.
+    pub(super) fn sample_next_due(&mut self) {
+        if self.occupied.0.len() > POLLED_DATABASES_MAX {
+            self.sampled_next_due = self.find_next_due();
+        }
+    }
+
+    fn find_next_due(&self) -> Option<i64> {
         let mut next = None;
         for (_, db) in self.occupied.of(&self.dbs) {
             if db.has_expiries() {
@@ -98,5 +120,18 @@ mod tests {
         assert_eq!(average(&keyspace), 0);
         keyspace.db(DbIndex(0)).set_expire(b"b", None);
         assert_eq!(average(&keyspace), 0);
+    }
+
+    #[test]
+    fn among_many_databases_the_next_expiry_is_found_by_cron_and_by_each_slice() {
+        let mut keyspace = Keyspace::new(100, 9, KeyOrder::ByHash);
+        for n in 0..100 {
+            keyspace.db(DbIndex(n)).set_key(b"k", Type::String, NewValue::Int(0), KeepTtl::At(1000 - i64::from(n)));
+        }
+        keyspace.forget_empty_databases();
+        assert_eq!(keyspace.polled_next_due(), Some(901));
+        keyspace.now = UnixMillis(951);
+        assert_eq!((keyspace.active_expire_slice(100), keyspace.active_expire_fields_slice(100)), (50, 0));
+        assert_eq!(keyspace.polled_next_due(), Some(951));
     }
 }

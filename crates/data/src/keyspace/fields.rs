@@ -109,6 +109,7 @@ impl Keyspace {
                 }
             }
         }
+        self.sample_next_due();
         removed
     }
 }

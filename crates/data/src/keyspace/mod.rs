@@ -127,6 +127,8 @@ impl KnownKey {
 pub struct Keyspace {
     pub(crate) dbs: Vec<DbState>,
     occupied: occupied::Occupied,
+    /// See `polled_next_due`.
+    sampled_next_due: Option<i64>,
     /// The frozen time of the running command.
     pub now: UnixMillis,
     /// Do accesses leave the access bits of keys unchanged (CLIENT NO-TOUCH)?
@@ -204,6 +206,7 @@ impl Keyspace {
         Keyspace {
             dbs: (0..databases).map(|_| DbState::new(hasher, None)).collect(),
             occupied: occupied::Occupied::new(),
+            sampled_next_due: None,
             now: UnixMillis(0),
             no_touch: false,
             for_script: false,

@@ -57,6 +57,7 @@ impl Keyspace {
     /// Stops visiting the databases that have become empty. Called periodically, between commands.
     pub fn forget_empty_databases(&mut self) {
         self.occupied.0.retain(|db| db.0 == 0 || !self.dbs[usize::from(db.0)].table().is_empty());
+        self.sample_next_due();
         debug_assert_eq!(self.total_keys(), self.dbs.iter().map(|db| db.table().len()).sum::<usize>());
     }
 }

@@ -95,7 +95,7 @@ impl Node {
             wait = wait.min(at.since(now));
         }
         if is_expiring(server)
-            && let Some(at) = server.keyspace.next_due()
+            && let Some(at) = server.keyspace.polled_next_due()
         {
             // One time slice may not have been enough for all expired keys. The rest are deleted a millisecond later.
             let now = server.now.plus_us(now.since(server.now.mono));
@@ -141,7 +141,7 @@ impl Node {
     /// Are there expired keys or hash fields that the server may delete now?
     pub(super) fn has_expired_keys(&self) -> bool {
         let server = &self.server;
-        is_expiring(server) && server.keyspace.next_due().is_some_and(|at| at < server.now.unix().0)
+        is_expiring(server) && server.keyspace.polled_next_due().is_some_and(|at| at < server.now.unix().0)
     }
 
     /// Deletes expired keys and expired fields of hashes, for a slice of time.
