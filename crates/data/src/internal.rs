@@ -1,6 +1,7 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
 pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits};
+pub use crate::keyspace::size_histograms::SizeHistograms;
 pub use crate::persistence::workers::Workers;
 
 /// The statistics that CACHE.STATS reports.

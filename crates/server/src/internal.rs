@@ -15,6 +15,11 @@ pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> boo
         && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
 }
 
+/// Continues the scan of `INFO keysizes`, if one is running.
+pub fn advance_size_histograms(server: &mut Server) {
+    server.with_size_histograms(russet_data::internal::SizeHistograms::advance);
+}
+
 /// Finds where each reply from another node ends.
 pub mod frame {
     pub use crate::server::peer::frame::{Malformed, Scanner, elements, text};

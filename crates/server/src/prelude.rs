@@ -34,6 +34,8 @@ russet_core::workspace_methods! {
         fn allow_spill(self: &Self, out: &mut Output);
     }
     ServerMethods for Server {
+        fn reset_ext_stats(self: &mut Self);
+        fn note_used_memory(self: &mut Self, used: usize);
         fn ext(self: &Self) -> &ServerExt;
         fn ext_mut(self: &mut Self) -> &mut ServerExt;
         fn settings(self: &Self) -> &Settings;

@@ -578,3 +578,20 @@ fn info_reports_whether_a_hotkeys_session_is_active() {
         }
     }
 }
+
+#[test]
+fn key_sizes_are_counted_at_once_in_a_small_keyspace_and_by_cron_in_a_large_one() {
+    let mut node = crate::runner::TestNode::new(&[("enable-debug-command", "yes")]);
+    for request in ["SET empty \"\"", "SETRANGE long 2047 x", "RPUSH list a b c"] {
+        node.ask(request);
+    }
+    let text = node.ask("INFO keysizes");
+    assert!(
+        text.contains("db0_distrib_strings_sizes:0=1,2K=1") && text.contains("db0_distrib_lists_items:2=1"),
+        "{text}"
+    );
+    node.ask("DEBUG POPULATE 30000 key 40");
+    assert!(!node.ask("INFO keysizes").contains("32="));
+    node.advance_ms(2000);
+    assert!(node.ask("INFO keysizes").contains("db0_distrib_strings_sizes:0=1,32=30000,2K=1"));
+}

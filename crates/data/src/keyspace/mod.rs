@@ -31,6 +31,7 @@ mod pinned;
 mod released;
 pub mod retention;
 pub mod s3fifo;
+pub(crate) mod size_histograms;
 pub(crate) mod sizing;
 mod slot_export;
 mod slot_import;

@@ -149,10 +149,11 @@ impl Node {
         let server = &mut self.server;
         let start = server.host.mono_us();
         loop {
-            let removed = server
-                .keyspace
-                .active_expire_slice(EXPIRE_SLICE_KEYS)
-                .max(server.keyspace.active_expire_fields_slice(EXPIRE_SLICE_KEYS));
+            let keys = server.keyspace.active_expire_slice(EXPIRE_SLICE_KEYS);
+            let fields = server.keyspace.active_expire_fields_slice(EXPIRE_SLICE_KEYS);
+            let (removed, stats) = (keys.max(fields), &mut server.ext_mut().stats);
+            stats.expired_keys_active += keys as u64;
+            stats.expired_subkeys_active += fields as u64;
             settle(server);
             let spent = server.host.mono_us() - start;
             if removed < EXPIRE_SLICE_KEYS || spent >= time_share::slice_us(server, EXPIRE_SLICE_US) {
@@ -230,8 +231,11 @@ impl Node {
         stats.cycle_rate.sample(stats.eventloop_cycles, now.mono);
         stats.busy_rate.sample(stats.eventloop_duration_sum_us, now.mono);
         stats.io_threads.iter_mut().for_each(|thread| thread.busy_rate.sample(thread.busy_us, now.mono));
+        let (input, output) = (stats.total_net_repl_input_bytes, stats.total_net_repl_output_bytes);
+        server.ext_mut().stats.repl_input_rate.sample(input, now.mono);
+        server.ext_mut().stats.repl_output_rate.sample(output, now.mono);
         let used = server.used_memory();
-        server.stats.peak_memory = server.stats.peak_memory.max(used);
+        server.note_used_memory(used);
         crate::service::memory::cron(server);
         if server.memory.data_limit > 0 {
             memory::make_room(server);
@@ -241,6 +245,7 @@ impl Node {
         russet_data::internal::maintain_adaptive(&mut server.keyspace);
         server.keyspace.compression.cron(now.mono);
         history::cron(server);
+        russet_server::internal::advance_size_histograms(server);
         let limit = russet_server::internal::cache_stats::limit_of(server);
         russet_data::internal::cache_stats::cron(&mut server.keyspace, limit);
         self.clients_cron();

@@ -1,9 +1,15 @@
 //! The part of a server's state that is not part of the library. New server state, including INFO counters, goes here.
 
 use russet_core::internal::Settings;
+use russet_data::internal::SizeHistograms;
 
 use super::Server;
+use super::metrics::process_sample::ProcessSample;
+use super::metrics::stats::Rate;
+use crate::base::account::Charge;
 use crate::base::time::MonoTime;
+use crate::keyspace::Keyspace;
+use crate::storage::Shared;
 use crate::time_share::Overrun;
 
 /// Reached through `Server::ext` and `Server::ext_mut`.
@@ -17,9 +23,45 @@ pub struct ServerExt {
     pub(crate) is_aof_synced_ahead: bool,
     /// When a save point may next ask for the RDB file that another server has claimed.
     pub(crate) rdb_claim_at: MonoTime,
+    /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
+    pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
+    pub stats: ExtStats,
+    pub(crate) size_histograms: SizeHistograms,
+    /// The Unix time in seconds at which `Stats::peak_memory` last rose.
+    pub(crate) peak_memory_time: i64,
+    pub(crate) process_sample: Option<ProcessSample>,
+}
+
+/// The counters that `Stats` lacks.
+#[derive(Debug, Default)]
+pub struct ExtStats {
+    pub repl_input_rate: Rate,
+    pub repl_output_rate: Rate,
+    pub expired_keys_active: u64,
+    pub expired_subkeys_active: u64,
 }
 
 impl Server {
+    /// Resets the counters that `Stats` lacks.
+    pub(crate) fn reset_ext_stats(&mut self) {
+        self.ext_mut().stats = ExtStats::default();
+        self.metrics.commandlog.slow.totals = Default::default();
+    }
+
+    /// Runs a step of `INFO keysizes`.
+    pub(crate) fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
+        let mut histograms = std::mem::take(&mut self.ext_mut().size_histograms);
+        step(&mut histograms, &self.keyspace);
+        self.ext_mut().size_histograms = histograms;
+    }
+
+    /// Raises the peak of the memory usage to `used`.
+    pub(crate) fn note_used_memory(&mut self, used: usize) {
+        if used > self.stats.peak_memory {
+            (self.stats.peak_memory, self.ext_mut().peak_memory_time) = (used, self.now.unix().seconds());
+        }
+    }
+
     /// The current values of the directives that `config` lacks.
     #[inline]
     pub(crate) fn settings(&self) -> &Settings {

@@ -1,10 +1,14 @@
 //! COMMAND: introspection of the command table.
 
+use crate::base::account::Account;
 use crate::base::glob::{self, Case};
+use crate::prelude::*;
+use crate::resp::Output;
 use crate::resp::{CommandError, Reply};
 use crate::server::table::CommandEntry;
 use crate::server::{Command, CommandId, CommandResult, CommandTable, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::storage::Shared;
 
 use crate::commands::help;
 
@@ -35,9 +39,18 @@ pub(super) const COMMAND: Command = Command {
     ),
 };
 fn command(cx: &mut ServerContext<'_>) -> CommandResult {
-    let ids: Vec<CommandId> = top_level(&cx.server.commands).collect();
-    cx.reply.array(ids.len());
-    ids.into_iter().for_each(|id| write_info(&mut cx.reply, &cx.server.commands, id));
+    let version = usize::from(cx.reply.is_resp3());
+    let (bytes, charge) = cx.server.ext_mut().command_replies[version].take().unwrap_or_else(|| {
+        let (ids, mut out) = (top_level(&cx.server.commands).collect::<Vec<_>>(), Output::default());
+        let mut reply = Reply::new(&mut out, cx.reply.proto());
+        reply.array(ids.len());
+        ids.into_iter().for_each(|id| write_info(&mut reply, &cx.server.commands, id));
+        let bytes = out.to_vec();
+        let charge = cx.server.keyspace.ledger().charge_to(Account::Connections, bytes.capacity());
+        (Shared::new(bytes), charge)
+    });
+    cx.reply.raw_shared(&bytes);
+    cx.server.ext_mut().command_replies[version] = Some((bytes, charge));
     Ok(Outcome::Done)
 }
 

@@ -11,6 +11,7 @@ use crate::config::set::{self, Permit};
 use crate::config::{Config, Directive, Flags as DirectiveFlags, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, Identity, Outcome, Server, ServerContext, WaitReason, apply};
 use crate::service::{PersistenceContext, aof, snapshot};
@@ -100,6 +101,7 @@ const CONFIG_RESETSTAT: Command = Command {
 fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     let server = &mut *cx.server;
     server.stats.reset();
+    server.reset_ext_stats();
     server.keyspace.stats = Default::default();
     server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();

@@ -32,6 +32,15 @@ pub struct Log {
     next_id: u64,
     /// The memory of the entries.
     bytes: usize,
+    pub(crate) totals: Totals,
+}
+
+/// The number, sum and maximum of the values that a log has recorded.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) count: u64,
+    pub(crate) sum: u64,
+    pub(crate) max: u64,
 }
 
 /// The three logs.
@@ -72,6 +81,8 @@ impl Log {
         if threshold < 0 || value < threshold as u64 || len_max == 0 {
             return;
         }
+        let Totals { count, sum, max } = self.totals;
+        self.totals = Totals { count: count + 1, sum: sum.saturating_add(value), max: max.max(value) };
         let entry = LogEntry { id: self.next_id, value, ..entry() };
         self.bytes += entry.memory_bytes();
         self.entries.push_front(entry);

@@ -13,8 +13,9 @@ use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::memory::{Budget, UNLIMITED};
 use crate::server::metrics::history::History;
-use crate::storage::alloc::{self, AllocatorStats};
+use crate::storage::alloc::AllocatorStats;
 
+use super::process_sample::ProcessSample;
 use super::stats::IoThreadStats;
 use super::stats::Stall;
 use super::{history, hotkeys, replication_info};
@@ -35,6 +36,7 @@ enum Writer {
     /// The first request starts the recording of the history.
     History(fn(&History, &mut String)),
     Hotkeys,
+    KeySizes,
 }
 
 /// Which INFO requests include a section, besides those that name it explicitly.
@@ -71,6 +73,7 @@ const SECTIONS: &[Section] = &[
     ("cluster", "Cluster", Shown::Default, Writer::Reads(write_cluster)),
     ("sentinel", "Sentinel", Shown::Default, Writer::Reads(write_sentinel)),
     ("keyspace", "Keyspace", Shown::Default, Writer::Reads(write_keyspace)),
+    ("keysizes", "Keysizes", Shown::All, Writer::KeySizes),
     ("history_5m", "History_5m", Shown::Named, Writer::History(history::write_minutes)),
     ("history_1h", "History_1h", Shown::Named, Writer::History(history::write_hour)),
     ("debug", "Debug", Shown::Named, Writer::Reads(write_debug)),
@@ -108,10 +111,14 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
                 let memory = MemoryUse::of(server, text.capacity());
                 write(server, &memory, &mut text);
             }
-            Writer::Process(write) => write(&server.host.process_facts(), &mut text),
+            Writer::Process(write) => write(&ProcessSample::of(server).process, &mut text),
             Writer::History(write) => {
                 let history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
                 write(server.metrics.history.insert(history), &mut text);
+            }
+            Writer::KeySizes => {
+                server.with_size_histograms(russet_data::internal::SizeHistograms::request);
+                text.push_str(&server.ext().size_histograms.text());
             }
             Writer::Hotkeys => hotkeys::write(&mut server.metrics, &server.config, server.now.mono, &mut text),
         }
@@ -296,12 +303,12 @@ impl MemoryUse {
     pub fn of(server: &mut Server, answer_bytes: usize) -> MemoryUse {
         let used = server.used_memory().saturating_sub(answer_bytes);
         let budget = server.memory_budget();
-        let process = server.host.process_facts();
+        let ProcessSample { process, allocator, .. } = ProcessSample::of(server);
         let clients_normal = mem_clients_normal(server);
         let startup = server.startup_memory;
         let replication = server.mem_replication_backlog() + server.mem_clients_slaves();
         let overhead = startup + clients_normal + replication + server.keyspace.overhead_bytes();
-        server.stats.peak_memory = server.stats.peak_memory.max(used);
+        server.note_used_memory(used);
         MemoryUse {
             used,
             peak: server.stats.peak_memory,
@@ -310,7 +317,7 @@ impl MemoryUse {
             overhead,
             dataset: used.saturating_sub(overhead),
             keys: server.keyspace.total_keys(),
-            allocator: alloc::allocator_stats(),
+            allocator,
             process,
             budget,
             data: budget.usage.data.saturating_sub(answer_bytes),
@@ -379,6 +386,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "used_memory_rss_human": human(rss);
         "used_memory_peak": memory.peak;
         "used_memory_peak_human": human(memory.peak);
+        "used_memory_peak_time": server.ext().peak_memory_time;
         "used_memory_peak_perc": format_args!("{:.2}%", memory.peak_percent());
         "used_memory_overhead": memory.overhead;
         "used_memory_startup": memory.startup;
@@ -543,8 +551,9 @@ fn write_threads(server: &Server, out: &mut String) {
 
 fn write_stats(server: &Server, out: &mut String) {
     let leases = &server.keyspace.leases;
-    let (stats, keyspace) = (&server.stats, &server.keyspace.stats);
+    let (stats, ext, keyspace) = (&server.stats, &server.ext().stats, &server.keyspace.stats);
     let kbps = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
+    let slow = server.metrics.commandlog.slow.totals;
     let cycles = stats.cycle_rate.per_second();
     let exceeded_us = server.eviction.over_since.map_or(0, |since| server.now.mono.since(since));
     let tracked = server.tracking.counts();
@@ -560,14 +569,16 @@ fn write_stats(server: &Server, out: &mut String) {
         "total_net_repl_output_bytes": stats.total_net_repl_output_bytes;
         "instantaneous_input_kbps": kbps(stats.input_rate.per_second());
         "instantaneous_output_kbps": kbps(stats.output_rate.per_second());
-        "instantaneous_input_repl_kbps": kbps(0);
-        "instantaneous_output_repl_kbps": kbps(0);
+        "instantaneous_input_repl_kbps": kbps(ext.repl_input_rate.per_second());
+        "instantaneous_output_repl_kbps": kbps(ext.repl_output_rate.per_second());
         "rejected_connections": stats.rejected_connections;
         "sync_full": server.replication.syncs[0];
         "sync_partial_ok": server.replication.syncs[1];
         "sync_partial_err": server.replication.syncs[2];
         "expired_subkeys": keyspace.expired_subkeys;
+        "expired_subkeys_active": ext.expired_subkeys_active;
         "expired_keys": keyspace.expired_keys;
+        "expired_keys_active": ext.expired_keys_active;
         "expired_stale_perc": "0.00";
         "expired_time_cap_reached_count": keyspace.expired_time_cap_reached_count;
         "expire_cycle_cpu_milliseconds": keyspace.expire_cycle_cpu_us / 1000;
@@ -630,6 +641,9 @@ fn write_stats(server: &Server, out: &mut String) {
         "eventloop_duration_cmd_sum": stats.eventloop_duration_cmd_sum_us;
         "instantaneous_eventloop_cycles_per_sec": cycles;
         "instantaneous_eventloop_duration_usec": stats.cycle_duration_us();
+        "slowlog_commands_count": slow.count;
+        "slowlog_commands_time_ms_max": format_args!("{:.2}", slow.max as f64 / 1000.0);
+        "slowlog_commands_time_ms_sum": format_args!("{:.2}", slow.sum as f64 / 1000.0);
         "acl_access_denied_auth": stats.acl_access_denied.auth;
         "acl_access_denied_cmd": stats.acl_access_denied.command;
         "acl_access_denied_key": stats.acl_access_denied.key;

@@ -7,6 +7,7 @@ pub mod history;
 pub mod hotkeys;
 pub mod info;
 pub mod latency;
+pub(crate) mod process_sample;
 pub(super) mod replication_info;
 pub mod slot_stats;
 pub mod stats;

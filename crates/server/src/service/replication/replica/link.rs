@@ -159,6 +159,7 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
             sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat)
         });
     }
+    server.stats.total_net_input_bytes += bytes.len() as u64;
     server.stats.total_net_repl_input_bytes += bytes.len() as u64;
     let is_up = master_of(&mut server.replication, link).is_some_and(|master| master.is_up());
     let greeting = if is_up { Greeting::default() } else { greeting(&mut ReplicationContext::of(server)) };
