@@ -15,7 +15,10 @@ from russet_bench.deployment import is_russet
 
 from . import full_cluster, incidents, proxy, standalone, verdict
 from .search import Search
+from .sweep import cost, sizes, syntax
 from .target import Starter
+
+SWEEPS = {"syntax": syntax.check, "sizes": sizes.check, "cost": cost.check}
 
 
 def main() -> None:
@@ -29,6 +32,8 @@ def main() -> None:
             has_passed = full_cluster.check(args.russet, args.reference, args.confirmations)
         elif args.incidents:
             has_passed = incidents.check(args.russet, args.reference)
+        elif args.sweep:
+            has_passed = SWEEPS[args.sweep](args.russet, [args.reference, *args.also], args.released)
         else:
             has_passed = check_seeds(args)
     except (BenchError, OSError, subprocess.SubprocessError) as error:
@@ -47,6 +52,11 @@ def parse_arguments() -> argparse.Namespace:
     mode.add_argument("--seeds", type=parse_seeds, help="such as 7,1000-1300; a range excludes its end")
     mode.add_argument("--full-cluster", action="store_true", help="redis-py and ioredis on a cluster; needs Valkey")
     mode.add_argument("--incidents", action="store_true", help="single incidents, such as a kill; needs Redis 8.10")
+    mode.add_argument(
+        "--sweep", choices=SWEEPS, help="all options, the limits of all encodings, or all commands' times"
+    )
+    add("--also", type=options.program, action="append", default=[], help="a further reference for --sweep")
+    add("--released", type=options.program, help="an earlier Russet, which must accept what --sweep sends it")
     add("--proxy", choices=["pinned", "0"], help="run the seeds in this database, on the proxy port of a cluster")
     add("--jobs", type=options.at_least(1), default=1, help="seeds that run concurrently (default: %(default)s)")
     add("--confirmations", type=options.at_least(0), default=2, help="reruns of a finding (default: %(default)s)")
@@ -86,8 +96,8 @@ def check_seeds(args: argparse.Namespace) -> bool:
                 print(f"seed {seed}: {problems or 'passed'}\n{comparison}\n", flush=True)
         pool.close()
         pool.join()
-    cost = f"{time.monotonic() - start:.0f} s and {sum(os.times()[:4]):.0f} CPU seconds"
-    print(f"{len(args.seeds) - len(failed)} of {len(args.seeds)} seeds passed in {cost}")
+    spent = f"{time.monotonic() - start:.0f} s and {sum(os.times()[:4]):.0f} CPU seconds"
+    print(f"{len(args.seeds) - len(failed)} of {len(args.seeds)} seeds passed in {spent}")
     if failed:
         print(f"to repeat the others: --seeds {','.join(failed)}")
     return not failed

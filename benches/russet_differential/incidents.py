@@ -198,7 +198,9 @@ def _is_answered(client: Client, request: Request = ()) -> bool:
 
 INCIDENTS = [
     *(
-        Incident(f"writes lost by a kill after {request[0]}, appendfsync {policy}", partial(kill_after, [request], policy))
+        Incident(
+            f"writes lost by a kill after {request[0]}, appendfsync {policy}", partial(kill_after, [request], policy)
+        )
         for request in [("BGREWRITEAOF",), ("BGSAVE",)]
         for policy in ("everysec", "no", "always")
     ),

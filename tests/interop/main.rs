@@ -5,6 +5,7 @@ mod clients;
 mod differential;
 mod frameworks;
 mod interchange;
+mod sweep;
 
 #[path = "../support/environment.rs"]
 mod environment;

@@ -1,0 +1,26 @@
+//! The sweeps of `scripts/differential`, which docs/design/differential-test.md describes.
+
+use std::process::Command;
+
+use crate::environment;
+
+#[test]
+fn every_order_of_options_that_redis_or_valkey_accepts_has_the_same_result() {
+    sweep("syntax");
+}
+
+#[test]
+fn values_at_the_limits_of_every_encoding_move_to_and_from_redis_and_valkey() {
+    sweep("sizes");
+}
+
+fn sweep(kind: &str) {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let Some(valkey) = environment::reference_server("RUSSET_TEST_VALKEY") else { return };
+    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/differential"))
+        .args(["--russet", env!("CARGO_BIN_EXE_russet"), "--reference", &redis, "--also", &valkey, "--sweep", kind])
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .output()
+        .expect("the script starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
