@@ -23,6 +23,7 @@ use crate::environment;
 type Allowance = (&'static str, fn(&[Vec<u8>], &Reply, &Reply) -> bool, &'static str);
 
 const ALLOWED: &[Allowance] = &[
+    ("BITCOUNT", |argv, _, _| argv.len() == 3, "a start without an end is accepted, as in Valkey"),
     (
         "HPEXPIREAT",
         |_, got, wanted| got.show().contains("`numfields`") && wanted.show().starts_with("-ERR unknown argument"),

@@ -595,3 +595,11 @@ fn key_sizes_are_counted_at_once_in_a_small_keyspace_and_by_cron_in_a_large_one(
     node.advance_ms(2000);
     assert!(node.ask("INFO keysizes").contains("db0_distrib_strings_sizes:0=1,32=30000,2K=1"));
 }
+
+#[test]
+fn the_cursor_statistics_of_an_index_have_the_four_pairs_that_clients_read_by_position() {
+    let mut node = crate::runner::TestNode::new(&[]);
+    node.ask("FT.CREATE idx SCHEMA title TEXT");
+    let text = node.ask("FT.INFO idx").replace("(int) ", "");
+    assert!(text.contains("[global_idle 0 global_total 0 index_capacity 128 index_total 0]"), "{text}");
+}

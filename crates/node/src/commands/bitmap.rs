@@ -319,7 +319,7 @@ fn unit_of(arg: Option<&&[u8]>) -> Result<Unit, CommandError> {
 fn bitcount(cx: &mut DataContext<'_>) -> CommandResult {
     let range = match cx.argv.len() {
         2 => None,
-        3 => Some((context::integer(cx.argv[2])?, -1, Unit::Byte)),
+        3 => Some((context::integer(cx.argv[2]).map_err(|_| CommandError::Syntax)?, -1, Unit::Byte)),
         4 | 5 => Some((context::integer(cx.argv[2])?, context::integer(cx.argv[3])?, unit_of(cx.argv.get(4))?)),
         _ => return Err(CommandError::Syntax),
     };
