@@ -200,6 +200,30 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
 }
 
 #[test]
+fn a_write_to_an_expired_key_of_another_slot_during_a_handover_is_the_same_on_the_replica() {
+    let mut world = World::new(7, 6, CONFIG);
+    make_cluster(&mut world);
+    world.slow(0, 5000);
+    assert!(begin_move(&mut world, 2, 0, 16383, 16383));
+    let is_handing_over =
+        |world: &mut World| world.node(2).is_some_and(|node| node.server.slot_moves.is_handing_over());
+    assert!(run_closely_until(&mut world, is_handing_over));
+    (1..6).for_each(|other| world.cut(0, other));
+    for request in ["SADD {foo}s old", "PEXPIRE {foo}s 20", "HSET {foo}h n 5 m 1", "HPEXPIRE {foo}h 20 FIELDS 1 n"] {
+        ask(&mut world, 2, &request.split(' ').collect::<Vec<_>>());
+    }
+    world.run_for(50);
+    assert_eq!(ask(&mut world, 2, &["SADD", "{foo}s", "new"]).as_deref(), Some(":1"));
+    assert_eq!(ask(&mut world, 2, &["HINCRBY", "{foo}h", "n", "1"]).as_deref(), Some(":1"));
+    assert!(is_handing_over(&mut world));
+    world.run_for(50);
+    for read in [&["SCARD", "{foo}s"][..], &["HSTRLEN", "{foo}h", "n"]] {
+        let replies = exchange(&mut world, 5, &[&["READONLY"], read]).expect("an answer");
+        assert_eq!(replies[1], ":1", "{read:?}");
+    }
+}
+
+#[test]
 fn no_write_waits_while_the_targets_replica_catches_up() {
     let mut world = World::new(9, 6, CONFIG);
     make_cluster(&mut world);

@@ -1,6 +1,6 @@
 //! Calling a command: freeze the time, run the handler, measure and count the call, gather its effects.
 
-use crate::keyspace::{DbIndex, Keyspace};
+use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
@@ -61,6 +61,9 @@ pub(super) fn call(
     mode: Mode,
 ) -> Called {
     let command = server.commands.entry(id).command;
+    let unhides = server.keyspace.policy.on_due == OnDue::Hide
+        && server.replication.master.is_none()
+        && super::migration_gates::writes_beside_handover(server, index, id, argv);
     let Some(client) = server.clients.at(index) else { return Called::Done };
     client.last_command = Some(id);
     let (client_id, db, proto, flags) = (client.id, client.db, client.proto, client.flags);
@@ -79,6 +82,9 @@ pub(super) fn call(
     server.keyspace.no_touch = flags.has(ClientFlags::NO_TOUCH) && command.info.name != "touch";
     let start_us = server.host.mono_us();
     let mut silent = muted.then(Output::default);
+    if unhides {
+        server.keyspace.policy.on_due = OnDue::Delete;
+    }
     let mut result = match command.handler {
         Handler::Data(run) => {
             let out = silent.as_mut().unwrap_or(&mut client.out);
@@ -121,6 +127,9 @@ pub(super) fn call(
         }
         Handler::Container(_) => Err(CommandError::Arity(command.info.name.into())),
     };
+    if unhides {
+        server.update_write_restrictions();
+    }
     let (mut failed, mut wrote) = (result.is_err(), false);
     let has_script = matches!(result, Ok(Outcome::RunScript(_)));
     if has_script {

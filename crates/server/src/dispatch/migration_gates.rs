@@ -64,6 +64,16 @@ pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv
     }
 }
 
+/// Whether this command writes to other slots than those whose transfer has hidden all expired keys. It must then delete
+/// the expired keys and fields that it meets, or replicas and the AOF would apply it to their old values.
+#[cold]
+pub(super) fn writes_beside_handover(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+    server.slot_moves.is_handing_over()
+        && !server.may_delete_nothing()
+        && server.commands.entry(id).info().flags.has(Flags::WRITE)
+        && !must_wait(server, index, id, argv)
+}
+
 /// Must this request wait, because one of its keys is missing in a slot that is being repaired?
 #[cold]
 pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {

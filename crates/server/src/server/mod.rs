@@ -385,14 +385,18 @@ impl Server {
         if self.is_replica() {
             self.keyspace.clear_leases(None);
         }
-        let hands_over = self.slot_moves.is_handing_over();
-        let hides = self.pause.until.is_some() || self.replication.master.is_some() || hands_over || self.is_fenced();
+        let hides = self.may_delete_nothing() || self.slot_moves.is_handing_over();
         self.keyspace.policy.on_due = match &self.persistence.loading {
             Some(loading) if !loading.serves() => OnDue::Ignore,
             _ if hides => OnDue::Hide,
             _ => OnDue::Delete,
         };
         self.limits_writes = self.must_limit_writes();
+    }
+
+    /// Whether expired keys of every slot must stay.
+    pub(crate) fn may_delete_nothing(&self) -> bool {
+        self.pause.until.is_some() || self.replication.master.is_some() || self.is_fenced()
     }
 
     /// The value that `limits_writes` caches. Call `update_write_restrictions` after changing any of these conditions.
