@@ -54,6 +54,12 @@ void *REPLACE(rallocx)(void *old, size_t size, int flags) {
     return block;
 }
 
+// A block never grows in place.
+size_t REPLACE(xallocx)(void *block, size_t size, size_t extra, int flags) {
+    (void)size, (void)extra, (void)flags;
+    return malloc_usable_size(block);
+}
+
 void REPLACE(sdallocx)(void *block, size_t size, int flags) {
     (void)flags;
     size_t allocated_size = malloc_usable_size(block);
