@@ -8,10 +8,10 @@ use std::sync::Arc;
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::disk::Disk;
 use crate::base::disk_budget::{Content, DiskBudget};
+use crate::base::rng::Rng;
 use crate::base::temp_file::TempFile;
 use crate::resp::{Output, Reply};
 use crate::storage::dict::Dict;
-use crate::storage::expiry::ExpiryIndex;
 use crate::storage::listpack::Order;
 use crate::storage::quicklist::{Entry, NodeRef, Quicklist};
 use crate::storage::stream::{Node, StreamId};
@@ -58,11 +58,6 @@ workspace_methods! {
         fn has_short_value(self: Self) -> bool;
         fn value_type(self: Self) -> Type;
     }
-    ExpiryIndexMethods for ExpiryIndex {
-        fn forget(self: &mut Self, at: i64, hash: u64);
-        fn insert_all(self: &mut Self, records: &[(i64, u64)]);
-        fn select(self: &Self, indexes: Vec<usize>) -> impl Iterator<Item = (i64, u64)>;
-    }
     LedgerMethods for Ledger {
         fn bytes_of(self: &Self, account: Account) -> usize;
         fn charge_to(self: &Self, account: Account, bytes: usize) -> Charge;
@@ -94,6 +89,11 @@ workspace_methods! {
         fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)>;
     }
     TableMethods for Table {
+        fn expiry_index_bytes(self: &Self) -> usize;
+        fn next_due(self: &Self) -> Option<i64>;
+        fn sample_expiring<'t>(self: &'t Self, rng: &mut Rng, count: usize, visit: impl FnMut(EntryRef<'t>));
+        fn set_expire(self: &mut Self, hash: u64, key: &[u8], expire: Option<i64>) -> Option<Option<i64>>;
+        fn take_expired(self: &mut Self, now: i64, limit: usize, visit: impl FnMut(EntryRef<'_>));
         fn place_at(self: &Self, fraction: u64) -> u64;
         fn insert_new<'a>(
             self: &'a mut Self, hash: u64, key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32

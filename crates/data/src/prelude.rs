@@ -54,8 +54,10 @@ russet_core::workspace_methods! {
         fn set_key(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);
     }
     KeyspaceMethods for Keyspace {
+        fn active_expire_step(self: &mut Self, limit: usize) -> (usize, bool);
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
         fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;
+        fn expired_share(self: &Self) -> f64;
         fn spare_last_writes(self: &mut Self);
         fn polled_next_due(self: &Self) -> Option<i64>;
         fn end_sparing(self: &mut Self);

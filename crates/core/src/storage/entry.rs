@@ -613,7 +613,7 @@ impl<'a> EntryMut<'a> {
         self.set_flag(REFERENCED, is_referenced);
     }
 
-    /// Sets or removes the expiry. The keyspace must update the expiry index.
+    /// Sets or removes the expiry. Active expiry misses the change; for an entry of a table, use `Table::set_expire`.
     pub fn set_expire(&mut self, expire: Option<i64>) {
         let had = self.read().expire_at().is_some();
         match expire {

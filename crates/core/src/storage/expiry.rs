@@ -1,21 +1,16 @@
-//! The expiry index: the keys that have an expiry, ordered by expiry time, at about eight bytes per key.
+//! The expiry index, which orders hashes with expiring fields, or a table's segments, by time.
 //!
-//! A record is a key's expiry and 40 bits of its hash, by which the table finds the entry again. Records are stored
+//! A record is a time and 40 bits of a hash, by which the table finds the entry or segment again. Records are stored
 //! unsorted in leaves of up to 256; a leaf covers an interval of (expiry, hash bits) and packs a record into 64 bits,
 //! as the milliseconds since the leaf's base (24 bits) and the hash bits. Adding and removing cost a search among
 //! leaves and a scan of one leaf; due records are taken leaf by leaf, from the first.
 
 mod leaves;
 
-use std::cell::Cell;
-
 use super::alloc::good_size;
-use super::prefetch::{prefetch, prefetch_slice};
-use leaves::{BATCH_MAX, FIRST, Key, Leaf, Leaves, Position};
+use leaves::{FIRST, Leaf, Leaves, Position};
 
 const LEAF_MAX: usize = 256;
-/// Below this number of leaves, the index is assumed to fit into the CPU cache.
-const UNCACHED_LEAVES_MIN: usize = if cfg!(test) { 2 } else { 512 };
 const SPAN_BITS: u32 = 24;
 const SPAN: i64 = 1 << SPAN_BITS;
 const HASH_BITS: u32 = 40;
@@ -25,11 +20,9 @@ const MEMORY_SAMPLES: usize = 256;
 #[derive(Debug, Default)]
 pub struct ExpiryIndex {
     leaves: Leaves,
-    /// Records whose removal `forget` has deferred. They are never in the first leaf, and `len` excludes them.
-    forgotten: Vec<Key>,
     len: usize,
-    /// The cached earliest expiry. Computing it requires a scan of the first leaf.
-    first: Cell<Option<i64>>,
+    /// The earliest expiry in `leaves`.
+    first: Option<i64>,
     /// Indexes adopted by `join`. Their records count as part of this index until `merge` has moved them.
     joined: Vec<ExpiryIndex>,
 }
@@ -49,7 +42,6 @@ impl ExpiryIndex {
     /// Adopts all records of `other` without moving them. Later calls of `merge` move them into this index's own
     /// leaves.
     pub fn join(&mut self, mut other: ExpiryIndex) {
-        other.settle();
         self.joined.append(&mut other.joined);
         if other.len > 0 {
             self.joined.push(other);
@@ -65,7 +57,7 @@ impl ExpiryIndex {
     pub fn merge(&mut self) {
         let Some(other) = self.joined.last_mut() else { return };
         let leaf = other.leaves.remove(FIRST);
-        other.first.set(None);
+        other.update_first();
         other.len -= leaf.records.len();
         if other.len == 0 {
             self.joined.pop();
@@ -77,42 +69,17 @@ impl ExpiryIndex {
     /// form.
     #[inline]
     fn locate(&self, at: i64, hash: u64) -> Option<(Position, u64)> {
-        self.pack(self.leaves.find((at, hash))?, at, hash)
-    }
-
-    #[inline]
-    fn pack(&self, position: Position, at: i64, hash: u64) -> Option<(Position, u64)> {
+        let position = self.leaves.find((at, hash))?;
         let base = self.leaves[position].key.0;
         (at.abs_diff(base) >> SPAN_BITS == 0).then(|| (position, record(at, base, hash)))
     }
 
     /// Adds a record for a key that expires at `at`. `hash` holds 40 bits of the key's hash.
     pub fn insert(&mut self, at: i64, hash: u64) {
-        self.insert_at(self.leaves.find((at, hash)), at, hash);
-    }
-
-    /// Inserts a batch of unsorted records, faster than inserting them one by one.
-    pub(crate) fn insert_all(&mut self, records: &[Key]) {
-        self.settle();
-        for batch in records.chunks(BATCH_MAX) {
-            let leaf_count = self.leaves.len();
-            let positions = self.leaves.find_all(batch, |leaf| prefetch(leaf.as_ptr_range().end.cast()));
-            for (&(at, hash), position) in batch.iter().zip(positions) {
-                let position = if self.leaves.len() == leaf_count { position } else { self.leaves.find((at, hash)) };
-                self.insert_at(position, at, hash);
-            }
-        }
-    }
-
-    #[inline]
-    fn insert_at(&mut self, position: Option<Position>, at: i64, hash: u64) {
         debug_assert!(hash >> HASH_BITS == 0);
-        if self.len == 0 || self.first.get().is_some_and(|first| at < first) {
-            self.first.set(Some(at));
-        }
+        self.first = Some(self.first.map_or(at, |first| first.min(at)));
         self.len += 1;
-        let packed = position.and_then(|position| self.pack(position, at, hash));
-        match packed.map(|(position, record)| (&mut self.leaves[position].records, record)) {
+        match self.locate(at, hash).map(|(position, record)| (&mut self.leaves[position].records, record)) {
             Some((records, record)) if records.len() < LEAF_MAX => push(records, record),
             _ => self.insert_with_new_leaf(at, hash),
         }
@@ -120,7 +87,6 @@ impl ExpiryIndex {
 
     #[cold]
     fn insert_with_new_leaf(&mut self, at: i64, hash: u64) {
-        self.settle();
         let Some((position, packed)) = self.locate(at, hash) else {
             // The new leaf must start after the time span of the preceding leaf, which may hold records up to the end
             // of that span.
@@ -140,42 +106,6 @@ impl ExpiryIndex {
         }
     }
 
-    /// Removes a record, which must exist. In a large index, removals are deferred and batched, so that their cache
-    /// misses overlap.
-    pub(crate) fn forget(&mut self, at: i64, hash: u64) {
-        let may_wait = self.leaves.len() >= UNCACHED_LEAVES_MIN
-            && self.joined.is_empty()
-            && self.leaves.after(FIRST).is_some_and(|second| self.leaves[second].key <= (at, hash));
-        if !may_wait {
-            let was_there = self.remove(at, hash);
-            return debug_assert!(was_there, "only existing records are forgotten");
-        }
-        self.forgotten.push((at, hash));
-        self.len -= 1;
-        if self.forgotten.len() == BATCH_MAX {
-            self.settle();
-        }
-    }
-
-    /// Applies the removals that `forget` has deferred. Must be called before a leaf is split, and before any removal
-    /// from the first leaf.
-    #[inline]
-    fn settle(&mut self) {
-        if self.forgotten.is_empty() {
-            return;
-        }
-        let leaf_count = self.leaves.len();
-        for (index, position) in (0..self.forgotten.len()).zip(self.leaves.find_all(&self.forgotten, prefetch_slice)) {
-            let (at, hash) = self.forgotten[index];
-            let position = if self.leaves.len() == leaf_count { position } else { self.leaves.find((at, hash)) };
-            let was_there = position
-                .is_some_and(|position| self.remove_from(position, record(at, self.leaves[position].key.0, hash)));
-            debug_assert!(was_there, "only existing records are forgotten");
-            self.len += usize::from(!was_there);
-        }
-        self.forgotten.clear();
-    }
-
     /// Removes one record; false if it does not exist.
     pub fn remove(&mut self, at: i64, hash: u64) -> bool {
         self.remove_own(at, hash) || !self.joined.is_empty() && self.remove_joined(at, hash)
@@ -189,12 +119,11 @@ impl ExpiryIndex {
     }
 
     fn remove_own(&mut self, at: i64, hash: u64) -> bool {
-        self.settle();
         if !self.locate(at, hash).is_some_and(|(position, record)| self.remove_from(position, record)) {
             return false;
         }
-        if self.first.get() == Some(at) {
-            self.first.set(None);
+        if self.first == Some(at) {
+            self.update_first();
         }
         self.len -= 1;
         true
@@ -234,23 +163,21 @@ impl ExpiryIndex {
         if !self.joined.is_empty() {
             return self.first().map(|(at, _)| at);
         }
-        if self.len == 0 {
-            return None;
-        }
-        self.first.get().or_else(|| self.find_first())
+        self.first
     }
 
-    #[cold]
-    fn find_first(&self) -> Option<i64> {
-        self.first.set(self.first().map(|(at, _)| at));
-        self.first.get()
+    fn update_first(&mut self) {
+        self.first = self.own_first().map(|(at, _)| at);
     }
 
     /// The first record.
     pub fn first(&self) -> Option<(i64, u64)> {
+        self.joined.iter().filter_map(ExpiryIndex::first).chain(self.own_first()).min()
+    }
+
+    fn own_first(&self) -> Option<(i64, u64)> {
         // The expiry time is in a packed record's highest bits, so the smallest record of the first leaf expires first.
-        let own = self.leaves.iter().next().and_then(|leaf| Some(unpack(*leaf.records.iter().min()?, leaf.key.0)));
-        self.joined.iter().filter_map(ExpiryIndex::first).chain(own).min()
+        self.leaves.iter().next().and_then(|leaf| Some(unpack(*leaf.records.iter().min()?, leaf.key.0)))
     }
 
     /// The records at these indexes, which must be ascending. Takes time in proportion to the number of leaves.
@@ -261,8 +188,7 @@ impl ExpiryIndex {
             while let Some(leaf) = leaves.next_if(|leaf| passed + leaf.records.len() <= index) {
                 passed += leaf.records.len();
             }
-            let selected = leaves.peek().map(|leaf| unpack(leaf.records[index - passed], leaf.key.0));
-            selected.filter(|selected| !self.forgotten.contains(selected)).or_else(|| self.first())
+            leaves.peek().map(|leaf| unpack(leaf.records[index - passed], leaf.key.0))
         })
     }
 
@@ -279,7 +205,6 @@ impl ExpiryIndex {
 
     fn pop_own_due(&mut self, now: i64, limit: usize, due: &mut Vec<(i64, u64)>) {
         let mut left = limit;
-        self.settle();
         while left > 0 && self.len > 0 {
             let first = &mut self.leaves[FIRST];
             let base = first.key.0;
@@ -303,7 +228,7 @@ impl ExpiryIndex {
                 return;
             }
             self.len -= due.len() - before;
-            self.first.set(None);
+            self.update_first();
         }
     }
 
@@ -326,7 +251,7 @@ impl ExpiryIndex {
             assert!(unpack_all(leaf).all(|whole| whole >= leaf.key && end.is_none_or(|end| whole < end)));
         }
         let total: usize = self.leaves.iter().map(|leaf| leaf.records.len()).sum();
-        assert_eq!(total, self.len + self.forgotten.len());
+        assert_eq!(total, self.len);
         assert!(self.joined.iter().all(|other| other.len > 0 && other.joined.is_empty()));
         self.joined.iter().for_each(ExpiryIndex::check_invariants);
     }
@@ -386,12 +311,7 @@ mod tests {
                         let pick = model.range((at, hash)..).next().map(|(&key, _)| key);
                         let (at, hash) = pick.unwrap_or((at, hash));
                         let had = model.get(&(at, hash)).copied().unwrap_or(0);
-                        if had > 0 && step % 3 > 0 {
-                            index.forget(at, hash);
-                            assert!(step % 64 > 0 || index.select(0..index.len()).all(|other| other != (at, hash)));
-                        } else {
-                            assert_eq!(index.remove(at, hash), had > 0);
-                        }
+                        assert_eq!(index.remove(at, hash), had > 0);
                         match had {
                             0 => {}
                             1 => {
@@ -457,10 +377,10 @@ mod tests {
         let count = if cfg!(miri) { 2000 } else { 100_000 };
         let mut left: Vec<(i64, u64)> = (0..count).map(|n| (n * 1000, rng.below(1 << HASH_BITS))).collect();
         left.sort_by_key(|&(_, hash)| hash);
-        index.insert_all(&left);
+        left.iter().for_each(|&(at, hash)| index.insert(at, hash));
         while left.len() > count as usize / 50 {
             let (at, hash) = left.swap_remove(rng.below(left.len() as u64) as usize);
-            index.forget(at, hash);
+            assert!(index.remove(at, hash));
         }
         index.check_invariants();
         let bytes = index.memory_bytes() / left.len();

@@ -17,11 +17,12 @@
 //! that has overflowed moves one displaced entry back, and repeats that for the new gap. So past deletions never
 //! degrade the table.
 //!
-//! Deliberately absent: expiry (the keyspace checks it) and the bookkeeping of a snapshot beyond the bits of buckets
-//! (`snapshot`).
+//! Lookups ignore expiry times; the keyspace checks them, and finds expired keys through `expiries`. Of a snapshot, the
+//! table keeps only the bits of buckets (`snapshot`).
 
 pub mod defrag;
 mod directories;
+mod expiries;
 mod growth;
 mod segment;
 pub mod slots;
@@ -29,6 +30,7 @@ mod snapshot;
 mod walk;
 
 use super::entry::{self, EntryMut, EntryRef, NewValue, RawEntry, Type};
+use super::expiry::ExpiryIndex;
 use super::owned::OwnedEntry;
 use super::prefetch::prefetch;
 use super::{Object, Value};
@@ -59,6 +61,8 @@ pub struct Table {
     /// The number of segments, and their total number of buckets.
     segment_count: usize,
     bucket_count: usize,
+    /// The segments that have expiring keys (see `expiries`).
+    expiries: ExpiryIndex,
     hasher: KeyHasher,
     /// The slot of all keys, in the table of a pinned database.
     pinned_slot: Option<Slot>,
@@ -89,6 +93,7 @@ impl Table {
             len: 0,
             segment_count,
             bucket_count: segment_count * usize::from(SIZES[0]),
+            expiries: ExpiryIndex::default(),
             hasher,
             pinned_slot: None,
             resizing: true,
@@ -316,6 +321,9 @@ impl Table {
                 self.len += 1;
                 self.directories.count_in(hash);
                 let position = put(segment, header.depth, hash, entry);
+                if let Some(at) = self.entry_at(position).expire_at() {
+                    self.add_expiry(segment, hash, at);
+                }
                 if self.snapshotting {
                     self.mark_born(position);
                 }
@@ -329,6 +337,9 @@ impl Table {
         let position = self.find(hash, |entry| entry.key() == key)?;
         let mut raw = *self.slot_at(position);
         let segment = position.segment;
+        if self.entry_at(position).expire_at().is_some() {
+            self.remove_expiry(segment, hash);
+        }
         // SAFETY: the position's segment is live and exclusively held.
         let (bucket, header) = unsafe { (&mut *segment.bucket(position.bucket), segment.header().as_mut()) };
         bucket.slots[position.slot] = None;

@@ -421,13 +421,17 @@ impl Db<'_> {
                 None => lru::overwritten(old, policy, *now, rng),
             });
         }
-        match ttl {
-            KeepTtl::Keep => {}
-            KeepTtl::Clear => found.set_expire(None),
-            KeepTtl::At(at) => found.set_expire(Some(at)),
-        }
+        let old = entry.read().expire_at();
         if let Some(object) = found.replace_value(type_, value) {
             garbage.discard_object(key, object, policy.lazyfree_lazy_server_del);
+        }
+        let new = match ttl {
+            KeepTtl::Keep => old,
+            KeepTtl::Clear => None,
+            KeepTtl::At(at) => Some(at),
+        };
+        if new != old {
+            self.state().keys().set_expire(hash, key, new);
         }
     }
 
@@ -435,9 +439,7 @@ impl Db<'_> {
     pub fn set_expire(&mut self, key: &[u8], expire: Option<i64>) -> bool {
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);
-        let Some(mut found) = self.state().get_mut(hash, key) else { return false };
-        found.set_expire(expire);
-        true
+        self.state().keys().set_expire(hash, key, expire)
     }
 
     /// Deletes a key as a side effect of a command: `lazyfree-lazy-server-del` decides which thread frees the value.
@@ -601,7 +603,7 @@ impl Db<'_> {
     pub fn entry_overhead(entry: EntryRef<'_>) -> usize {
         // The cost of a table slot and its tag, at the average load factor of a segment.
         let slot = 12;
-        entry.allocated_bytes() + slot + if entry.expire_at().is_some() { 9 } else { 0 }
+        entry.allocated_bytes() + slot
     }
 }
 

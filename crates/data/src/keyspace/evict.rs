@@ -1,7 +1,7 @@
 //! Eviction: chooses a key to delete when memory is short, by Redis's policies and sampling.
 //!
 //! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
-//! expiry index knows the exact order of TTLs, but that order would evict every short-lived lock as soon as it is taken.
+//! exact order of TTLs would evict every short-lived lock as soon as it is taken.
 
 use super::spared::Spared;
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
@@ -15,8 +15,8 @@ const POOL_SIZE: usize = 32;
 /// The number of evictions that one batch of samples serves. The sampled keys are adjacent in the table and may share a
 /// hash tag, so the pool must hold the candidates of several batches.
 pub(super) const VICTIMS_PER_BATCH: usize = 4;
-/// Scanning this many records of the expiry index costs about as much as one batch of samples from the table.
-const RECORDS_PER_BATCH: usize = 8192;
+/// If fewer than one key in this many has an expiry, sampling through the expiry index is cheaper.
+const RARITY_MAX: usize = 16;
 
 /// The bits of an LFU score that are random in a sample. Most keys have the same counter, and without them the first
 /// keys of each batch would be the victims, which favors the sparse parts of a table.
@@ -261,7 +261,7 @@ impl Keyspace {
                 }
             }
             if seen < enough && policy.volatile_only {
-                for entry in db.sample_expiring(&mut self.rng, wanted - seen) {
+                for entry in sample_expiring(db, &mut self.rng, wanted - seen) {
                     let hash = || db.table().hash(entry.key());
                     offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);
                 }
@@ -283,7 +283,7 @@ impl Keyspace {
             let mut entries = (0..table_attempts(db, eligible)).map_while(|_| db.table().random(&mut self.rng));
             let is_unspared = |entry: &EntryRef<'_>| !self.evict_pool.spared.contains(|| db.table().hash(entry.key()));
             let found = entries.find(|entry| (!volatile_only || entry.expire_at().is_some()) && is_unspared(entry));
-            let expiring = || (db.expiring() > 0).then(|| db.sample_expiring(&mut self.rng, 1).find(is_unspared))?;
+            let expiring = || sample_expiring(db, &mut self.rng, 1).find(is_unspared);
             if let Some(entry) = found.or_else(expiring) {
                 self.evict_pool.hold_key(entry.key());
                 return self.evict_chosen(DbIndex(index as u16));
@@ -320,7 +320,20 @@ impl Keyspace {
 /// rare that sampling the expiry index is cheaper.
 fn table_attempts(db: &DbState, eligible: usize) -> usize {
     let rarity = db.table().len() / eligible;
-    if rarity > 1 + eligible / RECORDS_PER_BATCH { 0 } else { 32 * rarity }
+    if rarity > RARITY_MAX { 0 } else { 32 * rarity }
+}
+
+/// Up to `count` random entries that expire.
+fn sample_expiring<'d>(db: &'d DbState, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'d>> + use<'d> {
+    let mut entries = Vec::new();
+    db.table().sample_expiring(rng, count, |entry| entries.push(entry));
+    // The table visits whole segments. More samples would select the exact order of TTLs.
+    let count = count.min(entries.len());
+    for index in 0..count {
+        let other = index + rng.below((entries.len() - index) as u64) as usize;
+        entries.swap(index, other);
+    }
+    entries.into_iter().take(count)
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
-//! Active expiry: expired keys are deleted without being looked up, in order of time and in slices.
+//! Active expiry: expired keys are deleted without being looked up, in slices.
 //!
-//! Redis samples keys with an expiry. Here the index yields exactly the expired keys, so a key is deleted within one
-//! cycle of its expiry time, however many other keys there are, and no unexpired key is examined.
+//! Redis samples keys with an expiry. Here the table finds the expired keys (`storage::table::expiries`), so a key is
+//! deleted within one cycle of its expiry time, however many other keys there are.
 
-use super::{DbIndex, Keyspace, OnDue};
+use super::db::is_due;
+use super::{Keyspace, OnDue};
+use crate::base::rng::Rng;
+use crate::prelude::*;
 
 /// `polled_next_due` runs twice in every turn. With more databases in use than this, it returns the time that cron or
 /// the last slice found, so a key with a very short TTL can be deleted one cron interval late.
@@ -12,25 +15,36 @@ const POLLED_DATABASES_MAX: usize = 16;
 impl Keyspace {
     /// Deletes up to `limit` expired keys. Returns their number; fewer than `limit` means that no expired key is left.
     pub fn active_expire_slice(&mut self, limit: usize) -> usize {
-        if self.policy.on_due != OnDue::Delete {
-            return 0;
-        }
         let mut removed = 0;
-        for position in 0..self.occupied.0.len() {
-            let index = usize::from(self.occupied.0[position].0);
-            // A key has expired when its expiry time lies before `now`.
-            let due = self.dbs[index].due_keys(self.now.0 - 1, limit - removed);
-            removed += due.len();
-            due.iter().for_each(|key| self.db(DbIndex(index as u16)).expire(key));
-            if removed >= limit {
-                break;
+        loop {
+            let (count, is_finished) = self.active_expire_step(limit - removed);
+            removed += count;
+            if is_finished || removed == limit {
+                return removed;
             }
         }
-        removed
     }
 
-    /// The earliest time at which a key or a field of a hash expires; None if this server does not delete expired keys
-    /// itself.
+    /// Deletes up to `limit` expired keys, in a time proportional to `limit`. Returns their number, and whether no
+    /// expired key is left.
+    pub(crate) fn active_expire_step(&mut self, limit: usize) -> (usize, bool) {
+        // A key has expired when its expiry time lies before `now`.
+        let (mut removed, last) = (0, self.now.0 - 1);
+        let databases = if self.policy.on_due == OnDue::Delete { self.occupied.0.len() } else { 0 };
+        for position in 0..databases {
+            let db = self.occupied.0[position];
+            let due = self.db(db).state().take_due_keys(last, limit - removed);
+            removed += due.len();
+            due.for_each(|key| self.db(db).expire(&key));
+            if self.db(db).state().table().next_due().is_some_and(|at| at <= last) {
+                return (removed, false);
+            }
+        }
+        (removed, true)
+    }
+
+    /// The time at which to look for expired keys or hash fields: their first expiry, or earlier if such a key was deleted
+    /// or its TTL extended. None if nothing expires, or this server does not delete expired keys itself.
     pub fn next_due(&self) -> Option<i64> {
         if self.policy.on_due != OnDue::Delete {
             return None;
@@ -45,6 +59,22 @@ impl Keyspace {
             return self.next_due();
         }
         self.sampled_next_due.filter(|_| self.policy.on_due == OnDue::Delete)
+    }
+
+    /// Estimates the share of the keys with an expiry that have expired but are not deleted yet.
+    pub(crate) fn expired_share(&self) -> f64 {
+        let (mut rng, mut expired, mut expiring) = (Rng::new(self.now.0 as u64), 0.0, 0);
+        for (_, db) in self.occupied.of(&self.dbs) {
+            expiring += db.expiring();
+            if db.table().next_due().is_some_and(|at| at < self.now.0) {
+                let (mut due, mut seen) = (0, 0);
+                db.table().sample_expiring(&mut rng, 64, |entry| {
+                    (due, seen) = (due + u32::from(is_due(entry.expire_at(), self.now.0)), seen + 1);
+                });
+                expired += db.expiring() as f64 * f64::from(due) / f64::from(seen.max(1));
+            }
+        }
+        expired / expiring.max(1) as f64
     }
 
     /// Updates what `polled_next_due` returns while many databases are in use.
@@ -67,7 +97,7 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{KeepTtl, Keyspace};
+    use super::super::{DbIndex, KeepTtl};
     use super::*;
     use crate::base::hash::KeyOrder;
     use crate::base::time::UnixMillis;

@@ -101,7 +101,6 @@ impl Keyspace {
     /// # Errors
     /// Under `OnExisting::Refuse`, the first key that already exists. The keys after it are dropped.
     pub fn insert_loaded(&mut self, keys: Vec<LoadedKey>, on_existing: OnExisting) -> Result<(), (DbIndex, Vec<u8>)> {
-        let mut unindexed = Vec::with_capacity(keys.len());
         let mut keys = keys.into_iter();
         while let Some(key) = keys.next() {
             if let Some(LoadedKey { db, hash, entry, .. }) = keys.as_slice().get(AHEAD) {
@@ -109,24 +108,13 @@ impl Keyspace {
                 self.dbs[usize::from(db.0)].table().prefetch_bucket(self.hash_in(*db, *hash));
             }
             let db = key.db;
-            let result = self.insert_one(key, on_existing, &mut unindexed);
-            if result.is_err() || keys.as_slice().first().is_none_or(|next| next.db != db) {
-                self.dbs[usize::from(db.0)].index_expiries(&mut unindexed);
-            }
-            result.map_err(|key| (db, key))?;
+            self.insert_one(key, on_existing).map_err(|key| (db, key))?;
         }
         Ok(())
     }
 
-    /// Inserts a key. Its expiry time is appended to `unindexed`, which the caller must add to the expiry index of the
-    /// key's database.
-    fn insert_one(
-        &mut self,
-        key: LoadedKey,
-        on_existing: OnExisting,
-        unindexed: &mut Vec<(i64, u64)>,
-    ) -> Result<(), Vec<u8>> {
-        let LoadedKey { db, hash, mut expiries, mut entry } = key;
+    fn insert_one(&mut self, key: LoadedKey, on_existing: OnExisting) -> Result<(), Vec<u8>> {
+        let LoadedKey { db, hash, expiries, mut entry } = key;
         if let Some(adaptive) = &mut self.adaptive {
             let bits = adaptive.loaded(db, entry.read().lru());
             entry.edit().set_lru(bits);
@@ -146,10 +134,8 @@ impl Keyspace {
             if on_existing == OnExisting::Refuse {
                 return Err(entry.read().key().to_vec());
             }
-            self.dbs[usize::from(db.0)].index_expiries(unindexed);
             drop(self.db(db).take(entry.read().key()));
         }
-        unindexed.extend(expiries.key.take().map(|at| (at, hash)));
         self.dbs[usize::from(db.0)].keys().insert_owned(hash, expiries, entry);
         Ok(())
     }

@@ -6,7 +6,6 @@
 //! entries.
 
 use crate::base::hash::KeyHasher;
-use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
 use crate::prelude::*;
@@ -23,11 +22,13 @@ pub(crate) struct DbState {
     indexes: Indexes,
 }
 
-/// Keys that expire, and hashes with fields that expire, each ordered by time.
+/// What a database knows of expiry times, besides the order of keys that its table keeps.
 #[derive(Default)]
 struct Indexes {
-    keys: ExpiryIndex,
+    /// The hashes with fields that expire, ordered by time.
     fields: ExpiryIndex,
+    /// The number of keys that expire.
+    expiring: usize,
     /// The sum of the expiry times of all keys, from which the average TTL is computed.
     keys_at_sum: i128,
 }
@@ -49,8 +50,8 @@ pub(super) struct Keys<'s> {
 
 /// An existing entry, borrowed for a change.
 pub(super) struct Found<'s> {
-    /// The entry. Change the key's expiry, or the fields of a hash, only through the functions of `Found`, which update
-    /// the indexes. Everything else may be changed directly.
+    /// The entry. Change the key's expiry only through `Keys`, and the fields of a hash only through `Found`.
+    /// Everything else may be changed directly.
     pub(super) entry: EntryMut<'s>,
     indexes: &'s mut Indexes,
     hash: u64,
@@ -94,7 +95,7 @@ impl DbState {
 
     /// Number of keys that expire.
     pub(super) fn expiring(&self) -> usize {
-        self.indexes.keys.len()
+        self.indexes.expiring
     }
 
     /// The mean time to live of the keys that expire, in milliseconds.
@@ -111,32 +112,12 @@ impl DbState {
     /// Are there any keys or fields that expire?
     #[inline]
     pub(super) fn has_expiries(&self) -> bool {
-        // Most databases are empty, so check that first.
-        !(self.table.is_empty() || self.indexes.keys.is_empty() && self.indexes.fields.is_empty())
+        self.indexes.expiring > 0 || !self.indexes.fields.is_empty()
     }
 
-    /// The earliest time at which a key or a field expires.
+    /// A time at or before the first expiry of a key or a field.
     pub(super) fn next_due(&self) -> Option<i64> {
-        [self.indexes.keys.next_due(), self.indexes.fields.next_due()].into_iter().flatten().min()
-    }
-
-    /// `count` random entries that expire, each equally likely. There must be at least one.
-    pub(super) fn sample_expiring(&self, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
-        let mut indexes: Vec<usize> = (0..count).map(|_| rng.below(self.expiring() as u64) as usize).collect();
-        indexes.sort_unstable();
-        let records = self.indexes.keys.select(indexes);
-        records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
-    }
-
-    /// Adds keys that are already in the table to the expiry index. `keys` holds pairs of expiry time and key hash, and
-    /// is cleared.
-    pub(super) fn index_expiries(&mut self, keys: &mut Vec<(i64, u64)>) {
-        for (at, hash) in keys.iter_mut() {
-            self.indexes.keys_at_sum += i128::from(*at);
-            *hash = prefix_of_hash(*hash);
-        }
-        self.indexes.keys.insert_all(keys);
-        keys.clear();
+        [self.table.next_due(), self.indexes.fields.next_due()].into_iter().flatten().min()
     }
 
     /// The earliest time at which a hash field expires.
@@ -146,7 +127,7 @@ impl DbState {
 
     /// Bytes of the index of keys that expire.
     pub(super) fn index_bytes(&self) -> usize {
-        self.indexes.keys.memory_bytes()
+        self.table.expiry_index_bytes()
     }
 
     /// May the table shrink?
@@ -188,16 +169,24 @@ impl DbState {
         self.table.get_mut_by_hash(hash)
     }
 
-    /// Up to `limit` keys that expire at this time or earlier.
-    pub(super) fn due_keys(&mut self, at: i64, limit: usize) -> Vec<Vec<u8>> {
-        let is_it = |entry: EntryRef<'_>, at| entry.expire_at() == Some(at);
-        find_due(&self.table, &mut self.indexes.keys, at, limit, is_it)
+    /// Up to `limit` keys that expire at this time or earlier, in that order. The caller must remove them. See
+    /// `Table::take_expired`.
+    pub(super) fn take_due_keys(&mut self, at: i64, limit: usize) -> impl ExactSizeIterator<Item = Vec<u8>> + use<> {
+        let mut due = Vec::new();
+        self.table.take_expired(at, limit, |entry| due.push((entry.expire_at(), entry.key().to_vec())));
+        due.sort_by_key(|&(at, _)| at);
+        due.into_iter().map(|(_, key)| key)
     }
 
-    /// The key of a hash that has a field whose expiry is `at` or earlier, if there is one.
+    /// The key of a hash that has a field whose expiry is `at` or earlier, if there is one. Its record stays in the
+    /// index until the hash changes.
     pub(super) fn due_hash(&mut self, at: i64) -> Option<Vec<u8>> {
-        let is_it = |entry: EntryRef<'_>, at| next_field_expiry(entry) == Some(at);
-        find_due(&self.table, &mut self.indexes.fields, at, 1, is_it).pop()
+        let mut due = Vec::new();
+        self.indexes.fields.pop_due(at, 1, &mut due);
+        let (at, prefix) = due.pop()?;
+        let entry = self.table.find_by_prefix(prefix, |entry| next_field_expiry(entry) == Some(at))?;
+        self.indexes.fields.insert(at, prefix);
+        Some(entry.key().to_vec())
     }
 
     /// Replaces the table, which must be empty, by another empty table that is preallocated.
@@ -225,22 +214,20 @@ impl DbState {
         state
     }
 
-    /// Takes over all keys of `other`, which belong to these slots. The slots must be empty here. Expiry records are
-    /// adopted unmerged; `merge_expiries` integrates them later.
+    /// Takes over all keys of `other`, which belong to these slots. The slots must be empty here. Records of expiring
+    /// fields are adopted unmerged; `merge_expiries` integrates them later.
     pub(super) fn adopt(&mut self, mut other: DbState, slots: &[Slot]) {
         slots.iter().for_each(|slot| self.table.adopt_slot(&mut other.table, *slot));
         assert!(other.table.is_empty(), "keys would lose their indexes");
-        self.indexes.keys.join(other.indexes.keys);
+        self.indexes.expiring += other.indexes.expiring;
         self.indexes.fields.join(other.indexes.fields);
         self.indexes.keys_at_sum += other.indexes.keys_at_sum;
     }
 
     /// Merges some expiry records that `adopt` added. False if there are none.
     pub(super) fn merge_expiries(&mut self) -> bool {
-        let Indexes { keys, fields, .. } = &mut self.indexes;
-        let has_any = keys.is_joined() || fields.is_joined();
-        keys.merge();
-        fields.merge();
+        let has_any = self.indexes.fields.is_joined();
+        self.indexes.fields.merge();
         has_any
     }
 
@@ -285,6 +272,12 @@ impl<'s> Keys<'s> {
         self.table.insert_owned(hash, entry);
     }
 
+    /// Changes when a key expires. False if the key has no entry.
+    #[inline]
+    pub(super) fn set_expire(self, hash: u64, key: &[u8], expire: Option<i64>) -> bool {
+        self.table.set_expire(hash, key, expire).map(|old| self.indexes.follow_key(old, expire)).is_some()
+    }
+
     /// Removes a key and returns its entry.
     pub(super) fn remove(self, hash: u64, key: &[u8]) -> Option<OwnedEntry> {
         let entry = self.table.remove(hash, key)?;
@@ -304,16 +297,6 @@ impl<'s> Keys<'s> {
 }
 
 impl<'s> Found<'s> {
-    /// Changes when the key expires.
-    #[inline]
-    pub(super) fn set_expire(&mut self, expire: Option<i64>) {
-        let old = self.entry.read().expire_at();
-        if old != expire {
-            self.indexes.follow_key(self.hash, old, expire);
-            self.entry.set_expire(expire);
-        }
-    }
-
     /// Replaces the value. Returns the old value if it is an object.
     #[inline]
     pub(super) fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
@@ -326,9 +309,7 @@ impl<'s> Found<'s> {
         let old = next_field_expiry(self.entry.read());
         let result = change(&mut self.entry);
         let new = next_field_expiry(self.entry.read());
-        if old != new {
-            follow(&mut self.indexes.fields, self.hash, old, new);
-        }
+        self.indexes.follow_field(self.hash, old, new);
         result
     }
 }
@@ -345,49 +326,30 @@ impl Expiries {
 
 impl Indexes {
     #[inline]
-    fn follow_key(&mut self, hash: u64, old: Option<i64>, new: Option<i64>) {
-        follow(&mut self.keys, hash, old, new);
-        self.keys_at_sum += i128::from(new.unwrap_or(0)) - i128::from(old.unwrap_or(0));
+    fn follow(&mut self, hash: u64, old: Expiries, new: Expiries) {
+        self.follow_key(old.key, new.key);
+        self.follow_field(hash, old.field, new.field);
     }
 
     #[inline]
-    fn follow(&mut self, hash: u64, old: Expiries, new: Expiries) {
-        if old.key != new.key {
-            self.follow_key(hash, old.key, new.key);
-        }
-        if old.field != new.field {
-            follow(&mut self.fields, hash, old.field, new.field);
+    fn follow_key(&mut self, old: Option<i64>, new: Option<i64>) {
+        if old != new {
+            self.expiring = self.expiring + usize::from(new.is_some()) - usize::from(old.is_some());
+            self.keys_at_sum += i128::from(new.unwrap_or(0)) - i128::from(old.unwrap_or(0));
         }
     }
-}
 
-fn follow(index: &mut ExpiryIndex, hash: u64, old: Option<i64>, new: Option<i64>) {
-    let prefix = prefix_of_hash(hash);
-    if let Some(at) = old {
-        index.forget(at, prefix);
-    }
-    if let Some(at) = new {
-        index.insert(at, prefix);
-    }
-}
-
-/// The keys of up to `limit` index records whose time is `at` or earlier. The records stay in the index until their
-/// entries are removed.
-fn find_due(
-    table: &Table,
-    index: &mut ExpiryIndex,
-    at: i64,
-    limit: usize,
-    is_it: impl Fn(EntryRef<'_>, i64) -> bool,
-) -> Vec<Vec<u8>> {
-    let mut due = Vec::new();
-    index.pop_due(at, limit, &mut due);
-    let mut keys = Vec::with_capacity(due.len());
-    for (at, prefix) in due {
-        if let Some(entry) = table.find_by_prefix(prefix, |entry| is_it(entry, at)) {
-            index.insert(at, prefix);
-            keys.push(entry.key().to_vec());
+    #[inline]
+    fn follow_field(&mut self, hash: u64, old: Option<i64>, new: Option<i64>) {
+        if old == new {
+            return;
+        }
+        if let Some(at) = old {
+            let was_there = self.fields.remove(at, prefix_of_hash(hash));
+            debug_assert!(was_there, "a hash with expiring fields is in the index");
+        }
+        if let Some(at) = new {
+            self.fields.insert(at, prefix_of_hash(hash));
         }
     }
-    keys
 }

@@ -149,16 +149,16 @@ impl Node {
         let server = &mut self.server;
         let start = server.host.mono_us();
         loop {
-            let keys = server.keyspace.active_expire_slice(EXPIRE_SLICE_KEYS);
+            let (keys, has_all_keys) = server.keyspace.active_expire_step(EXPIRE_SLICE_KEYS);
             let fields = server.keyspace.active_expire_fields_slice(EXPIRE_SLICE_KEYS);
-            let (removed, stats) = (keys.max(fields), &mut server.ext_mut().stats);
+            let (is_finished, stats) = (has_all_keys && fields < EXPIRE_SLICE_KEYS, &mut server.ext_mut().stats);
             stats.expired_keys_active += keys as u64;
             stats.expired_subkeys_active += fields as u64;
             settle(server);
             let spent = server.host.mono_us() - start;
-            if removed < EXPIRE_SLICE_KEYS || spent >= time_share::slice_us(server, EXPIRE_SLICE_US) {
+            if is_finished || spent >= time_share::slice_us(server, EXPIRE_SLICE_US) {
                 server.keyspace.stats.expire_cycle_cpu_us += spent;
-                server.keyspace.stats.expired_time_cap_reached_count += u64::from(removed >= EXPIRE_SLICE_KEYS);
+                server.keyspace.stats.expired_time_cap_reached_count += u64::from(!is_finished);
                 server.metrics.note_latency(&server.config, server.now, "expire-cycle", spent / 1000);
                 return;
             }

@@ -6,10 +6,9 @@ use std::ops::{Index, IndexMut};
 use crate::storage::prefetch::prefetch_slice;
 
 const GROUP_MAX: usize = 32;
-pub(super) const BATCH_MAX: usize = 8;
 
 /// An expiry time and hash bits.
-pub(super) type Key = (i64, u64);
+type Key = (i64, u64);
 
 #[derive(Debug)]
 pub(super) struct Leaf {
@@ -51,35 +50,7 @@ impl Leaves {
         }
         let group = self.firsts.partition_point(|&first| wide(first) <= wide(key)).checked_sub(1)?;
         prefetch_slice(&self.groups[group]);
-        Some(self.find_in(group, key))
-    }
-
-    /// Like `find`, for up to `BATCH_MAX` keys at once, so that their cache misses overlap. `found` receives the
-    /// records of each leaf found, and can prefetch them.
-    pub(super) fn find_all(&self, keys: &[Key], found: impl Fn(&[u64])) -> [Option<Position>; BATCH_MAX] {
-        // Each step of a binary search depends on the previous load, so the searches are interleaved to overlap their
-        // cache misses.
-        let (mut groups, mut width) = ([0; BATCH_MAX], self.firsts.len());
-        while width > 1 {
-            let half = width / 2;
-            for (group, &key) in groups.iter_mut().zip(keys) {
-                *group += std::hint::select_unpredictable(wide(self.firsts[*group + half]) <= wide(key), half, 0);
-            }
-            width -= half;
-        }
-        groups[..keys.len()].iter().filter_map(|&group| self.groups.get(group)).for_each(|group| prefetch_slice(group));
-        let mut positions = [None; BATCH_MAX];
-        for ((position, group), &key) in positions.iter_mut().zip(groups).zip(keys) {
-            if self.firsts.first().is_some_and(|&first| first <= key) {
-                found(&self[*position.insert(self.find_in(group, key))].records);
-            }
-        }
-        positions
-    }
-
-    #[inline]
-    fn find_in(&self, group: usize, key: Key) -> Position {
-        Position(group, self.groups[group].partition_point(|leaf| wide(leaf.key) <= wide(key)) - 1)
+        Some(Position(group, self.groups[group].partition_point(|leaf| wide(leaf.key) <= wide(key)) - 1))
     }
 
     pub(super) fn after(&self, Position(group, leaf): Position) -> Option<Position> {

@@ -7,7 +7,7 @@ use super::{Directories, Directory, PARITY, Table};
 use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::slot::SLOTS as HASH_SLOTS;
 
-const DEPTH_MAX: u32 = 40;
+pub(super) const DEPTH_MAX: u32 = 40;
 /// The maximum number of entries per segment that `reserve` plans for, and the maximum number of segments that it
 /// creates (2^20 segments take 4 GiB).
 const RESERVE_PER_SEGMENT: usize = 256;
@@ -84,14 +84,16 @@ impl Table {
         let parity = self.rehash_into(hash, old, |_| new);
         mark_parity(new, parity);
         self.directories.replace(hash, depth, new);
+        self.list(new, hash);
         self.bucket_count = self.bucket_count + usize::from(buckets) - usize::from(old.buckets());
         old.free();
     }
 
-    /// Moves every entry of `old` to the segment that `target` returns for its hash. `near` is any hash that belongs to
-    /// `old`. Returns the parity bit of `old`, which is the same in all its buckets, because a snapshot scans whole
-    /// segments.
-    fn rehash_into(&self, near: u64, old: SegmentPtr, mut target: impl FnMut(u64) -> SegmentPtr) -> u8 {
+    /// Moves every entry of `old` to the segment that `target` returns for its hash, which the caller must then `list`.
+    /// `near` is any hash that belongs to `old`. Returns the parity bit of `old`, which is the same in all its buckets,
+    /// because a snapshot scans whole segments.
+    fn rehash_into(&mut self, near: u64, old: SegmentPtr, mut target: impl FnMut(u64) -> SegmentPtr) -> u8 {
+        self.unlist(old, near);
         let mut parity = 0;
         let buckets = usize::from(old.buckets());
         for index in 0..buckets {
@@ -105,12 +107,16 @@ impl Table {
             parity = bucket.meta & PARITY;
             for raw in bucket.slots.iter().flatten() {
                 // SAFETY: entries in slots are live.
-                let hash = self.hasher.hash_near(near, unsafe { EntryRef::from_raw(*raw) }.key());
+                let entry = unsafe { EntryRef::from_raw(*raw) };
+                let hash = self.hasher.hash_near(near, entry.key());
                 let new = target(hash);
                 // SAFETY: the target is a live segment of this table. It is either not in the directory yet, or
                 // exclusively held by the caller.
                 let header = unsafe { new.header().as_mut() };
                 header.count += 1;
+                if let Some(at) = entry.expire_at() {
+                    header.add_expiry(hash, at);
+                }
                 put(new, header.depth, hash, *raw);
             }
         }
@@ -138,6 +144,7 @@ impl Table {
         halves.into_iter().for_each(|half| mark_parity(half, parity));
         for (half, value) in [(0, 0), (1, 1u64 << bit)] {
             self.directories.replace(hash & !(1 << bit) | value, depth + 1, halves[half]);
+            self.list(halves[half], hash & !(1 << bit) | value);
         }
         self.segment_count += 1;
         let new_buckets: usize = halves.iter().map(|half| usize::from(half.buckets())).sum();
@@ -183,10 +190,11 @@ impl Table {
     fn merge(&mut self, hash: u64, a: SegmentPtr, b: SegmentPtr, depth: u32) {
         let new = SegmentPtr::allocate(a.buckets().max(b.buckets()), depth - 1);
         let parity = self.rehash_into(hash, a, |_| new);
-        let other_parity = self.rehash_into(hash, b, |_| new);
+        let other_parity = self.rehash_into(hash ^ (1 << (64 - depth)), b, |_| new);
         debug_assert_eq!(parity, other_parity, "no segments merge during a snapshot, and after it all bits are alike");
         mark_parity(new, parity);
         self.directories.replace(hash, depth - 1, new);
+        self.list(new, hash);
         self.segment_count -= 1;
         self.bucket_count = self.bucket_count + usize::from(new.buckets()) - usize::from(a.buckets() + b.buckets());
         a.free();

@@ -7,6 +7,7 @@ use std::ptr::NonNull;
 
 use super::super::alloc::good_size;
 use super::super::entry::RawEntry;
+use super::expiries::Bounds;
 use crate::base::hash::SLOT_BITS;
 
 pub(super) const SLOTS: usize = 7;
@@ -28,7 +29,10 @@ pub(super) struct Bucket {
 #[repr(C, align(64))]
 pub(super) struct Header {
     pub(super) depth: u32,
-    pub(super) count: u32,
+    pub(super) count: u16,
+    /// The number of entries with an expiry.
+    pub(super) expiring: u16,
+    pub(super) bounds: Bounds,
 }
 
 const _: () = assert!(size_of::<Bucket>() == 64 && size_of::<Header>() == 64);
@@ -60,7 +64,7 @@ impl SegmentPtr {
     pub(super) fn vacant() -> SegmentPtr {
         let segment = SegmentPtr::allocate(SIZES[0], SLOT_BITS);
         // SAFETY: the segment was just allocated, so no other reference to it exists.
-        unsafe { segment.header().as_mut() }.count = segment.capacity() as u32;
+        unsafe { segment.header().as_mut() }.count = segment.capacity() as u16;
         segment
     }
 

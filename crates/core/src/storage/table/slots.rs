@@ -42,6 +42,13 @@ impl Table {
         self.bucket_count += buckets;
         other.segment_count -= segments.len();
         other.bucket_count -= buckets;
+        let mut next = Some(first_hash_of(slot)).filter(|_| keys > 0);
+        while let Some(hash) = next {
+            let (segment, depth) = self.directories.find(hash);
+            other.unlist(segment, hash);
+            self.list(segment, hash);
+            next = next_in_slot(hash, depth);
+        }
         if self.parity != other.parity {
             segments.into_iter().for_each(flip_parity);
         }
@@ -70,7 +77,7 @@ impl Table {
                 }
             }
         }
-        hash_after(hash, depth).filter(|next| next >> (64 - SLOT_BITS) == hash >> (64 - SLOT_BITS))
+        next_in_slot(hash, depth)
     }
 
     /// Visits all entries whose key has exactly this hash. There is almost never more than one.
@@ -83,6 +90,11 @@ impl Table {
             false
         });
     }
+}
+
+/// Like `hash_after`, but None at the end of the slot.
+fn next_in_slot(hash: u64, depth: u32) -> Option<u64> {
+    hash_after(hash, depth).filter(|next| next >> (64 - SLOT_BITS) == hash >> (64 - SLOT_BITS))
 }
 
 fn flip_parity(segment: SegmentPtr) {

@@ -255,8 +255,10 @@ impl Table {
             }
         }
         if before > self.len {
+            self.unlist(segment, hash);
             // SAFETY: as above.
-            unsafe { segment.header().as_mut().count = 0 };
+            let header = unsafe { segment.header().as_mut() };
+            (header.count, header.expiring) = (0, 0);
             if self.directories.count_out(hash, before - self.len) {
                 self.end_slot(hash);
             }
