@@ -42,3 +42,8 @@ pub fn merge_hyperloglog(union: &mut [u8], bytes: &[u8]) -> Result<(), crate::ty
 pub fn set_hyperloglog_registers(bytes: &mut [u8], registers: &[u8]) {
     crate::types::hyperloglog::set_registers(bytes, registers);
 }
+
+/// The number of hash templates, and the bytes of their names.
+pub fn template_totals() -> (usize, usize) {
+    crate::storage::template::totals()
+}

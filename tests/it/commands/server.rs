@@ -597,6 +597,20 @@ fn key_sizes_are_counted_at_once_in_a_small_keyspace_and_by_cron_in_a_large_one(
 }
 
 #[test]
+fn info_measures_pipelines_active_clients_and_expired_keys_that_remain() {
+    let mut node = crate::runner::TestNode::new(&[("enable-debug-command", "yes")]);
+    for request in ["DEBUG SET-ACTIVE-EXPIRE 0", "SET a 1 PX 10", "SET b 1 EX 100", "SET c 1", "RESTORE d 0 x"] {
+        node.ask(request);
+    }
+    assert!(node.ask("INFO stats").contains("expired_stale_perc:0.00"));
+    node.advance_ms(1000);
+    let info = node.ask("INFO");
+    let lines =
+        ["expired_stale_perc:50.00", "active_clients:1", "avg_pipeline_length_sum:6", "payload_sanitizations:1"];
+    assert!(lines.iter().all(|line| info.contains(line)), "{info}");
+}
+
+#[test]
 fn the_cursor_statistics_of_an_index_have_the_four_pairs_that_clients_read_by_position() {
     let mut node = crate::runner::TestNode::new(&[]);
     node.ask("FT.CREATE idx SCHEMA title TEXT");

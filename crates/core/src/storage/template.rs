@@ -125,6 +125,11 @@ impl Template {
     }
 }
 
+/// The number of templates, and the bytes of their names.
+pub(crate) fn totals() -> (usize, usize) {
+    lock().as_ref().map_or((0, 0), |known| (known.templates.len(), known.bytes))
+}
+
 fn lock() -> MutexGuard<'static, Option<Known>> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }

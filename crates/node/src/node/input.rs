@@ -60,6 +60,9 @@ pub(super) struct Batch {
     slice_end_us: u64,
     /// The length of the current client's input when its slice began.
     slice_input_bytes: usize,
+    /// The number of slices and of requests in this turn, for INFO.
+    pub(super) turn_slices: u64,
+    pub(super) turn_requests: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -239,6 +242,7 @@ impl Node {
         self.batch.slice_start_us = now;
         self.batch.slice_end_us = now + SHARE_US;
         self.batch.slice_input_bytes = input_bytes;
+        self.batch.turn_slices += 1;
     }
 
     /// Handles the end of the current client's time slice. `rest` is its input that is still to be executed. Returns
@@ -402,6 +406,7 @@ impl Node {
                 Some(Ok(Status::Inline { consumed, argv })) => {
                     let argv: SmallVec<[&[u8]; 8]> = argv.iter().map(Vec::as_slice).collect();
                     self.server.metrics.slot_stats.inline_bytes = Some(consumed);
+                    self.batch.turn_requests += 1;
                     let flow = execute_request(&mut self.server, index, &argv, &[]);
                     self.server.metrics.slot_stats.inline_bytes = None;
                     parser.reset();
@@ -458,6 +463,7 @@ impl Node {
         start: usize,
         end: usize,
     ) -> Option<Used> {
+        self.batch.turn_requests += 1;
         match execute_request(&mut self.server, index, argv, &[]) {
             Flow::Next => {}
             Flow::Stop => return Some(Used::Stopped(end)),
@@ -668,6 +674,7 @@ impl Node {
                     }
                 }
             }
+            self.batch.turn_requests += 1;
             execute_request(&mut self.server, client_index, &argv, &bigs)
         };
         if flow == Flow::Postpone {

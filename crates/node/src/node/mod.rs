@@ -380,6 +380,12 @@ impl Node {
         let stats = &mut self.server.stats;
         let commands = stats.total_commands_processed.saturating_sub(self.commands_before_turn);
         stats.eventloop_cmd_per_cycle_max = stats.eventloop_cmd_per_cycle_max.max(commands);
+        if self.batch.turn_slices > 0 {
+            let stats = &mut self.server.ext_mut().stats;
+            stats.input_turns += 1;
+            stats.input_slices += std::mem::take(&mut self.batch.turn_slices);
+            stats.input_requests += std::mem::take(&mut self.batch.turn_requests);
+        }
     }
 
     /// Runs synchronous replication, and sends its messages.

@@ -39,6 +39,11 @@ pub struct ExtStats {
     pub repl_output_rate: Rate,
     pub expired_keys_active: u64,
     pub expired_subkeys_active: u64,
+    /// The turns that executed input, the time slices in which clients did so, and the requests in those.
+    pub input_turns: u64,
+    pub input_slices: u64,
+    pub input_requests: u64,
+    pub(crate) aof_write_us: u64,
 }
 
 impl Server {

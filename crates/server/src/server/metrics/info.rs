@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
+use russet_core::internal::template_totals;
+
 use crate::base::account::Account;
 use crate::base::host::ProcessFacts;
 use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
@@ -238,10 +240,13 @@ fn write_tls(server: &Server, out: &mut String) {
 }
 
 fn write_clients(server: &Server, out: &mut String) {
-    let (mut connected, mut blocked, mut subscribed) = (0, 0, 0);
+    /// A client counts as active for this long after its last request.
+    const ACTIVE_US: u64 = 512_000;
+    let (mut connected, mut active, mut blocked, mut subscribed) = (0, 0, 0, 0);
     for client in server.clients.iter() {
         let flags = client.flags;
         connected += usize::from(!flags.has(ClientFlags::CLOSING.or(ClientFlags::REPLICA)));
+        active += usize::from(server.now.mono.since(client.last_interaction) < ACTIVE_US);
         blocked += usize::from(flags.has(ClientFlags::BLOCKED.or(ClientFlags::PAUSED)));
         subscribed += usize::from(flags.has(ClientFlags::PUBSUB));
     }
@@ -259,6 +264,7 @@ fn write_clients(server: &Server, out: &mut String) {
         "tracking_clients": server.tracking.clients;
         "pubsub_clients": subscribed;
         "watching_clients": watching;
+        "active_clients": active;
         "clients_in_timeout_table": server.blocking.deadline_count();
         "total_watched_keys": server.watches.len();
         "total_blocking_keys": server.blocking.key_count();
@@ -379,6 +385,8 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
     let policy = policy.map(|directive| directive.show(&server.config)).unwrap_or_default();
     let human = |bytes: usize| human(bytes as u64);
     let log_bytes = server.mem_total_replication_buffers();
+    let early_bytes = server.replication.master.as_ref().map_or(0, |master| master.early.bytes());
+    let shared_bytes: usize = server.clients.iter().map(|client| client.out.borrowed_bytes()).sum();
     fields! { out;
         "used_memory": memory.used;
         "used_memory_human": human(memory.used);
@@ -411,6 +419,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "used_memory_functions": scripts.functions;
         "used_memory_scripts": scripts.eval + scripts.functions;
         "used_memory_scripts_human": human(scripts.eval + scripts.functions);
+        "used_memory_hash_templates": template_totals().1;
         "maxmemory": maxmemory;
         "maxmemory_human": human(maxmemory as usize);
         "maxmemory_policy": String::from_utf8_lossy(&policy);
@@ -426,8 +435,12 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "client_output_spilled_bytes": server.memory.spill.total_bytes();
         "mem_replication_backlog": server.mem_replication_backlog();
         "mem_total_replication_buffers": log_bytes;
+        "mem_replica_full_sync_buffer": early_bytes;
         "mem_clients_slaves": server.mem_clients_slaves();
         "mem_clients_normal": memory.clients_normal;
+        "mem_clients_normal_shared": shared_bytes;
+        "mem_clients_normal_unshared": server.keyspace.ledger().bytes_of(Account::ClientOutput);
+        "mem_cluster_slot_migration_output_buffer": server.slot_moves.memory_bytes();
         "mem_cluster_links": server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
         "mem_aof_buffer": server.persistence.aof.writer.as_ref().map_or(0, |writer| writer.pending());
         // Does not claim to be `jemalloc`, because tools would then expect jemalloc's on-demand defragmentation of
@@ -557,6 +570,8 @@ fn write_stats(server: &Server, out: &mut String) {
     let cycles = stats.cycle_rate.per_second();
     let exceeded_us = server.eviction.over_since.map_or(0, |since| server.now.mono.since(since));
     let tracked = server.tracking.counts();
+    let calls =
+        |name: &str| server.commands.lookup(name.as_bytes()).map_or(0, |id| server.commands.entry(id).stats.calls);
     let defrag = &server.keyspace.defrag;
     let defrag_us = if defrag.running_percent > 0 { server.now.mono.0.saturating_sub(defrag.since_us) } else { 0 };
     fields! { out;
@@ -579,7 +594,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "expired_subkeys_active": ext.expired_subkeys_active;
         "expired_keys": keyspace.expired_keys;
         "expired_keys_active": ext.expired_keys_active;
-        "expired_stale_perc": "0.00";
+        "expired_stale_perc": format_args!("{:.2}", server.keyspace.expired_share() * 100.0);
         "expired_time_cap_reached_count": keyspace.expired_time_cap_reached_count;
         "expire_cycle_cpu_milliseconds": keyspace.expire_cycle_cpu_us / 1000;
         "evicted_keys": keyspace.evicted_keys;
@@ -625,7 +640,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "tracking_total_prefixes": tracked.2;
         "unexpected_error_replies": stats.unexpected_error_replies;
         "total_error_replies": stats.total_error_replies;
-        "dump_payload_sanitizations": 0;
+        "dump_payload_sanitizations": calls("restore") + calls("restore-asking");
         "total_reads_processed": stats.total_reads_processed;
         "total_writes_processed": stats.total_writes_processed;
         "io_threaded_reads_processed": stats.io_threads.iter().map(|thread| thread.reads).sum::<u64>();
@@ -641,6 +656,12 @@ fn write_stats(server: &Server, out: &mut String) {
         "eventloop_duration_cmd_sum": stats.eventloop_duration_cmd_sum_us;
         "instantaneous_eventloop_cycles_per_sec": cycles;
         "instantaneous_eventloop_duration_usec": stats.cycle_duration_us();
+        "eventloop_cycles_with_clients_processing": ext.input_turns;
+        "total_client_processing_events": ext.input_slices;
+        "avg_pipeline_length_sum": ext.input_requests;
+        "avg_pipeline_length_cnt": ext.input_slices;
+        "avg_pipeline_length": format_args!("{:.2}", ratio(ext.input_requests as usize, ext.input_slices as usize));
+        "hash_templates": template_totals().0;
         "slowlog_commands_count": slow.count;
         "slowlog_commands_time_ms_max": format_args!("{:.2}", slow.max as f64 / 1000.0);
         "slowlog_commands_time_ms_sum": format_args!("{:.2}", slow.sum as f64 / 1000.0);
@@ -778,7 +799,7 @@ fn write_keyspace(server: &Server, out: &mut String) {
 fn write_debug(server: &Server, out: &mut String) {
     let stats = &server.stats;
     fields! { out;
-        "eventloop_duration_aof_sum": 0;
+        "eventloop_duration_aof_sum": server.ext().stats.aof_write_us;
         "eventloop_duration_cron_sum": stats.eventloop_duration_cron_sum_us;
         "eventloop_duration_max": stats.eventloop_duration_max_us;
         "eventloop_cmd_per_cycle_max": stats.eventloop_cmd_per_cycle_max;

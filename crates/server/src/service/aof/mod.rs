@@ -235,15 +235,16 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     }
     let start = server.host.mono_us();
     let result = writer.write();
-    let ms = server.host.mono_us().saturating_sub(start) / 1000;
+    let us = server.host.mono_us().saturating_sub(start);
     let event = match (aof.syncing_since, &server.persistence.running) {
         (Some(_), _) => "aof-write-pending-fsync",
         (None, Some(_)) => "aof-write-active-child",
         (None, None) => "aof-write-alone",
     };
+    server.ext_mut().stats.aof_write_us += us;
     let aof = &mut server.persistence.aof;
-    server.metrics.note_latency(&server.config, server.now, event, ms);
-    server.metrics.note_latency(&server.config, server.now, "aof-write", ms);
+    server.metrics.note_latency(&server.config, server.now, event, us / 1000);
+    server.metrics.note_latency(&server.config, server.now, "aof-write", us / 1000);
     match result {
         Ok(()) => {
             if is_retry {
