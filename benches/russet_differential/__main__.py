@@ -18,7 +18,7 @@ from .search import Search
 from .sweep import cost, sizes, syntax
 from .target import Starter
 
-SWEEPS = {"syntax": syntax.check, "sizes": sizes.check, "cost": cost.check}
+SWEEPS = {"syntax": syntax.check, "sizes": sizes.check, "cost": cost.check, "memory": cost.check_memory}
 
 
 def main() -> None:

@@ -68,10 +68,10 @@ def _sweep(clients: Sequence[Client], is_cluster: bool, totals: Counter[str]) ->
         declared = [table[name] for table in tables if name in table]
         if (declared[0].group == "cluster") != is_cluster:
             continue
-        if not any(name in table for table in tables[1:]):
-            totals["commands that no reference has"] += 1
-        elif samples.reason_not_tried(name):
+        if samples.reason_not_tried(name):
             totals["commands listed as not tried"] += 1
+        elif not any(name in table for table in tables[1:]):
+            yield f"{name}: no reference has this command, and it is not listed as not tried"
         else:
             totals["commands tried"] += 1
             yield from _try_command(clients, name, declared, totals)
