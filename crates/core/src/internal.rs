@@ -30,6 +30,11 @@ pub fn listpack_of<'e>(elements: impl Iterator<Item = crate::storage::listpack::
     crate::storage::listpack::from_elements(elements)
 }
 
+/// A new listpack of the items of a packed hash or set.
+pub fn listpack_of_packed(packed: &[u8]) -> Vec<u8> {
+    crate::storage::listpack::from_packed(packed)
+}
+
 /// Raises each of the registers in `union` to its value in the HyperLogLog `bytes`.
 ///
 /// # Errors

@@ -69,6 +69,9 @@ workspace_methods! {
         fn by_rdb_id(rdb_id: u64) -> Option<(Type, ModuleType)>;
         fn for_type(type_: Type) -> Option<ModuleType>;
     }
+    ObjectMethods for Object {
+        fn prefetch_elements(self: &Self, names: &[&[u8]]);
+    }
     OutputMethods for Output {
         fn borrowed_bytes(self: &Self) -> usize;
     }

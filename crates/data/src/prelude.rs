@@ -50,6 +50,7 @@ russet_core::workspace_methods! {
         fn add_key<'a>(
             self: &'a mut Self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>
         ) -> EntryMut<'a>;
+        fn prefetch_elements(self: &Self, key: &[u8], arguments: &[&[u8]], step: usize);
         fn prefetch_keys(self: &Self, arguments: &[&[u8]], step: usize);
         fn set_key(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);
     }

@@ -513,3 +513,15 @@ impl<S: Segment> Child<S> {
         (total, height.unwrap_or(0) + 1)
     }
 }
+
+/// Keeps, in no order, the entries with the `count` least positions (at least one), and those of equal positions. Returns
+/// the least position that was removed, at which a scan resumes.
+pub(super) fn keep_least<P: Copy + Ord, T>(entries: &mut Vec<(P, T)>, count: usize) -> Option<P> {
+    if entries.len() <= count {
+        return None;
+    }
+    let last = entries.select_nth_unstable_by_key(count - 1, |entry| entry.0).1.0;
+    let next = entries[count..].iter().map(|entry| entry.0).filter(|&position| position > last).min();
+    entries.retain(|entry| entry.0 <= last);
+    next
+}

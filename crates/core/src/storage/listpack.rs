@@ -22,6 +22,7 @@ mod entry;
 
 use super::decimal::parse_canonical;
 use super::malformed::Malformed;
+use super::packed;
 use super::region::ByteRegion;
 use entry::{backlen_bytes, checked_body_bytes, decode, entry_before, skip, write_backlen, write_entry};
 
@@ -409,6 +410,36 @@ pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> 
         write_entry(&mut lp[len..end], element);
         (len, count) = (end, count + 1);
     });
+    finish(lp, len, count)
+}
+
+/// Builds a listpack from the strings and integers of a packed sequence, faster than `from_elements`.
+pub(crate) fn from_packed(items: &[u8]) -> Vec<u8> {
+    /// A copy of constant size needs no `memcpy` call.
+    const BLOCK: usize = 32;
+    let count = packed::count(items);
+    // An entry is at most seven bytes longer than its item.
+    let mut lp = vec![0; HEADER + items.len() + 7 * count + BLOCK];
+    let (mut at, mut len) = (packed::start(items), HEADER);
+    while at < items.len() {
+        // The first byte of a short string's item is its length.
+        if let Some(block) = items[at..].first_chunk::<BLOCK>().filter(|block| usize::from(block[0]) < BLOCK) {
+            let (entry, body) = (&mut lp[len..][..=BLOCK], block[0] + 1);
+            entry[..BLOCK].copy_from_slice(block);
+            (entry[0], entry[usize::from(body)]) = (0x80 | block[0], body);
+            (at, len) = (at + usize::from(body), len + usize::from(body) + 1);
+            continue;
+        }
+        let element = packed::get(items, at).element().unwrap_or(Element::Str(&[]));
+        let end = len + entry_bytes(element);
+        write_entry(&mut lp[len..end], element);
+        (at, len) = (packed::next(items, at), end);
+    }
+    finish(lp, len, count)
+}
+
+/// Completes a listpack whose `count` entries end at the offset `len`.
+fn finish(mut lp: Vec<u8>, len: usize, count: usize) -> Vec<u8> {
     lp[len] = END;
     lp.truncate(len + 1);
     write_total(&mut lp, len + 1);

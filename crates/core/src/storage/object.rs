@@ -29,6 +29,19 @@ pub enum Object {
 }
 
 impl Object {
+    /// Prefetches the fields or members that one command names, so that their cache misses overlap.
+    pub(crate) fn prefetch_elements(&self, names: &[&[u8]]) {
+        /// A smaller collection is likely to be in the CPU's cache.
+        const LEN_MIN: usize = 20_000;
+        match self {
+            Object::Dict(dict) if dict.len() >= LEN_MIN => names.chunks(16).for_each(|names| dict.prefetch(names)),
+            Object::Zset(zset) if zset.len() >= LEN_MIN as u64 => {
+                names.chunks(8).for_each(|names| zset.prefetch(names))
+            }
+            _ => {}
+        }
+    }
+
     /// A clone for serialization, which shares its nodes with this object. The clone of a sorted set supports only
     /// ordered iteration, not lookup by member.
     pub fn clone_for_snapshot(&self) -> Object {

@@ -88,17 +88,34 @@ mod avx2 {
     pub(super) fn count_ones(blocks: &[Block]) -> u64 {
         let (table, low) =
             (load(&std::array::from_fn(|nibble| (nibble % 16).count_ones() as u8)), _mm256_set1_epi8(15));
-        // A block adds at most 8 to each byte.
-        let of_group = |group: &[Block]| {
-            let mut counts = _mm256_setzero_si256();
-            for block in group {
-                let lows = _mm256_shuffle_epi8(table, _mm256_and_si256(load(block), low));
-                let highs = _mm256_shuffle_epi8(table, _mm256_and_si256(_mm256_srli_epi16::<4>(load(block)), low));
-                counts = _mm256_add_epi8(counts, _mm256_add_epi8(lows, highs));
-            }
-            sum(counts)
+        let count = |bits: __m256i| {
+            let lows = _mm256_shuffle_epi8(table, _mm256_and_si256(bits, low));
+            let highs = _mm256_shuffle_epi8(table, _mm256_and_si256(_mm256_srli_epi16::<4>(bits), low));
+            _mm256_add_epi8(lows, highs)
         };
-        blocks.chunks(31).map(of_group).sum()
+        // A carry-save adder (Harley and Seal): adds `a` and `b` to `digit` in each bit position, and returns the carry.
+        let add = |digit: &mut __m256i, a: __m256i, b: __m256i| {
+            let odd = _mm256_xor_si256(a, b);
+            let carry = _mm256_or_si256(_mm256_and_si256(a, b), _mm256_and_si256(odd, *digit));
+            *digit = _mm256_xor_si256(odd, *digit);
+            carry
+        };
+        let [mut ones, mut twos, mut fours] = [_mm256_setzero_si256(); 3];
+        let (octets, rest) = blocks.as_chunks::<8>();
+        let mut total = 0;
+        // An octet adds at most 8 to each byte of `eights`.
+        for group in octets.chunks(31) {
+            let mut eights = _mm256_setzero_si256();
+            for [a, b, c, d, e, f, g, h] in group {
+                let (ab, cd) = (add(&mut ones, load(a), load(b)), add(&mut ones, load(c), load(d)));
+                let (ef, gh) = (add(&mut ones, load(e), load(f)), add(&mut ones, load(g), load(h)));
+                let (first, second) = (add(&mut twos, ab, cd), add(&mut twos, ef, gh));
+                eights = _mm256_add_epi8(eights, count(add(&mut fours, first, second)));
+            }
+            total += 8 * sum(eights);
+        }
+        let rest: u64 = rest.iter().map(|block| sum(count(load(block)))).sum();
+        total + 4 * sum(count(fours)) + 2 * sum(count(twos)) + sum(count(ones)) + rest
     }
 
     /// Returns the number of values that it has handled.

@@ -14,6 +14,7 @@ pub fn combine_bits(operation: Operation, strings: &[impl Deref<Target = [u8]>])
 }
 
 fn combine(operation: Operation, strings: &[&[u8]]) -> Vec<u8> {
+    let operation = if operation == Operation::One && strings.len() == 2 { Operation::Xor } else { operation };
     let len = strings.iter().map(|string| string.len()).max().unwrap_or(0);
     let (mut result, mut scratch) = (Vec::with_capacity(len), Vec::new());
     for start in (0..len).step_by(BLOCK_BYTES) {

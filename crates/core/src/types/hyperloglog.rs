@@ -150,8 +150,12 @@ pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
 
 /// Overwrites the registers of a dense HyperLogLog.
 pub(crate) fn set_registers(bytes: &mut [u8], registers: &[u8]) {
-    for (three, &[a, b, c, d]) in bytes[HEADER..].as_chunks_mut().0.iter_mut().zip(registers.as_chunks().0) {
-        *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+    for (six, eight) in bytes[HEADER..].as_chunks_mut::<6>().0.iter_mut().zip(registers.as_chunks().0) {
+        // Close the gaps within pairs of registers, then within fours, then between the halves.
+        let ones = u64::from_le_bytes(*eight);
+        let pairs = ones & 0x003f_003f_003f_003f | ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
+        let fours = pairs & 0x0000_0fff_0000_0fff | pairs >> 4 & 0x00ff_f000_00ff_f000;
+        six.copy_from_slice(&(fours & 0xff_ffff | fours >> 32 << 24).to_le_bytes()[..6]);
     }
 }
 

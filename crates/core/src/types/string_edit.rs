@@ -56,7 +56,9 @@ pub fn change_ranges<R>(
 /// string gets none.
 fn grow(bytes: &mut Vec<u8>, len: usize) {
     if bytes.capacity() < len {
-        let spare = if bytes.is_empty() || len <= SPARE_FROM { good_size(len) - len } else { len.min(SPARE_MAX) };
+        let fits_class = len <= good_size(bytes.capacity());
+        let spare =
+            if bytes.is_empty() || fits_class || len <= SPARE_FROM { good_size(len) - len } else { len.min(SPARE_MAX) };
         growth::reserve(bytes, len + spare);
     }
     bytes.resize(len, 0);

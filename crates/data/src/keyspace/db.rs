@@ -173,6 +173,20 @@ impl Db<'_> {
         }
     }
 
+    /// Prefetches the fields or members of `key` that one command names. They are every `step`th of `arguments`.
+    #[inline]
+    pub(crate) fn prefetch_elements(&self, key: &[u8], arguments: &[&[u8]], step: usize) {
+        /// Further elements would displace the first ones from the CPU's cache.
+        const ELEMENTS_MAX: usize = 256;
+        if arguments.len() > 3 * step
+            && let Some(Value::Object(object)) = self.view(key).map(EntryRef::value)
+        {
+            let names: smallvec::SmallVec<[_; 32]> =
+                arguments.iter().step_by(step).take(ELEMENTS_MAX).copied().collect();
+            object.prefetch_elements(&names);
+        }
+    }
+
     /// Returns a key's entry even if it has expired, without side effects (for DEBUG).
     pub fn inspect(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         self.keyspace.inspect(self.index, key)

@@ -5,6 +5,7 @@ use std::fmt::{self, Debug};
 use crate::base::glob::{self, Case};
 use crate::base::number;
 use crate::base::rng::Rng;
+use crate::base::texts::Texts;
 use crate::keyspace::lazyfree::{Bin, KeptEntry};
 use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{CommandError, Output, Proto, Reply};
@@ -84,13 +85,11 @@ impl<'a> ScanOptions<'a> {
 }
 
 /// Writes the reply of a scan.
-pub(super) fn reply_scan(reply: &mut Reply<'_>, cursor: u64, elements: &[Vec<u8>]) {
+pub(super) fn reply_scan(reply: &mut Reply<'_>, cursor: u64, elements: &Texts) {
     reply.array(2);
     reply.bulk(number::Decimal::new().u64(cursor));
     reply.array(elements.len());
-    for element in elements {
-        reply.bulk(element);
-    }
+    elements.iter().for_each(|element| reply.bulk(element));
 }
 
 /// How many random elements are wanted.

@@ -1,6 +1,7 @@
 //! Geospatial indexes: sorted sets whose scores are geohashes (`types::geo`), and searches among them.
 
 use russet_core::internal::Polygon;
+use smallvec::SmallVec;
 
 use std::ops::Bound;
 
@@ -370,7 +371,10 @@ fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CommandError>
 /// with ties to even.
 fn reply_distance(cx: &mut DataContext<'_>, distance: f64) {
     let scaled = (distance * 10_000.0).round_ties_even() as u64;
-    cx.reply.bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000).as_bytes());
+    let mut text = SmallVec::<[u8; 32]>::from_slice(itoa::Buffer::new().format(scaled / 10_000).as_bytes());
+    text.push(b'.');
+    text.extend([1000, 100, 10, 1].map(|unit| b'0' + (scaled / unit % 10) as u8));
+    cx.reply.bulk(&text);
 }
 
 fn reply_point(cx: &mut DataContext<'_>, point: Point) {
@@ -500,7 +504,7 @@ struct Search<'a> {
 
 /// A search result.
 struct SearchResult {
-    member: Vec<u8>,
+    member: SmallVec<[u8; 24]>,
     score: f64,
     point: Point,
     /// The distance from the centre, in the unit of the search.
@@ -679,7 +683,7 @@ impl<'a> Search<'a> {
                 if let Some(distance) = shape.distance_within(centre, point)
                     && self.polygon.as_ref().is_none_or(|polygon| polygon.contains(point))
                 {
-                    let member = member.as_bytes(&mut digits).to_vec();
+                    let member = SmallVec::from_slice(member.as_bytes(&mut digits));
                     found.push(SearchResult { member, score, point, distance: distance / self.unit });
                 }
             }

@@ -111,7 +111,7 @@ pub(crate) unsafe fn unpack_field(entry: &[u8]) -> &[u8] {
 ///
 /// # Safety
 /// As for `unpack_field`.
-#[inline]
+#[inline(always)]
 pub(crate) unsafe fn unpack(entry: &[u8]) -> FieldRef<'_> {
     let kind = entry[0] & 3;
     if kind == KIND_LARGE {

@@ -8,7 +8,7 @@
 pub mod entry;
 pub mod segment;
 
-use super::directory::{Directory, Segment, end_of};
+use super::directory::{Directory, Segment, end_of, keep_least};
 use super::mover::{Mover, NodePlace};
 use super::zset::score_tree::ScoreTree;
 use crate::base::hash::HashSeed;
@@ -64,6 +64,13 @@ impl Dict {
         let hash = self.seed.hash(field);
         let segment = self.directory.segment(hash);
         segment.find(hash, field).map(|index| segment.entry(index))
+    }
+
+    /// Prefetches what lookups of these fields read.
+    pub(super) fn prefetch(&self, fields: &[&[u8]]) {
+        let hashes = || fields.iter().map(|field| self.seed.hash(field));
+        hashes().for_each(|hash| self.directory.segment(hash).prefetch_tags());
+        hashes().for_each(|hash| self.directory.segment(hash).prefetch_entry(hash));
     }
 
     /// Is there such a field?
@@ -178,20 +185,17 @@ impl Dict {
         let mut position = cursor & ((1 << DEPTH_MAX) - 1);
         let (mut visited, mut passed) = (0, 0);
         let count = count.max(1);
-        let mut order = Vec::new();
+        let mut order = Vec::with_capacity(segment::ENTRIES_MAX);
         loop {
             let (segment, depth) = self.directory.covering(position << POSITION_SHIFT);
             order.clear();
             let places = segment.iter().enumerate().map(|(i, e)| (self.seed.hash(e.field) >> POSITION_SHIFT, i));
             order.extend(places.filter(|place| place.0 >= position));
-            order.sort_unstable();
-            for (at, &(place, index)) in order.iter().enumerate() {
-                // Fields with the same cursor position must be visited in the same call.
-                if visited >= count && order[at - 1].0 != place {
-                    return place;
-                }
-                visit(segment.entry(index));
-                visited += 1;
+            let first_left = keep_least(&mut order, count - visited);
+            order.iter().for_each(|&(_, index)| visit(segment.entry(index)));
+            visited += order.len();
+            if let Some(position) = first_left {
+                return position;
             }
             let Some(next) = end_of(position << POSITION_SHIFT, depth) else { return 0 };
             position = next >> POSITION_SHIFT;

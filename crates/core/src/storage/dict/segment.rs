@@ -15,6 +15,7 @@ use crate::storage::block::{Block, capacity_for};
 use crate::storage::directory::Segment;
 use crate::storage::large;
 use crate::storage::mover::Mover;
+use crate::storage::prefetch::prefetch_slice;
 use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_end, set_slots, u16_at};
 
 /// The maximum length of a segment's hash prefix, and the width of a scan cursor, in bits. The hash is keyed, so a
@@ -115,7 +116,7 @@ impl DictSegment {
     /// The index of `field`, whose hash is `hash`.
     #[inline]
     pub fn find(&self, hash: u64, field: &[u8]) -> Option<usize> {
-        self.block.prefetch(HEAD + 3 * ENTRIES_MAX);
+        self.prefetch_tags();
         let view = self.view();
         let count = view.count();
         let tag = hash as u8;
@@ -135,6 +136,20 @@ impl DictSegment {
             base += 16;
         }
         None
+    }
+
+    /// Prefetches the tags and the offsets.
+    #[inline]
+    pub(super) fn prefetch_tags(&self) {
+        self.block.prefetch(HEAD + 3 * ENTRIES_MAX);
+    }
+
+    /// Prefetches the first entry that has the tag of `hash`.
+    pub(super) fn prefetch_entry(&self, hash: u64) {
+        let view = self.view();
+        if let Some(index) = memchr::memchr(hash as u8, &view.bytes[HEAD..HEAD + view.count()]) {
+            prefetch_slice(view.entry_bytes(index));
+        }
     }
 
     /// The entry at `index`.
@@ -449,7 +464,7 @@ impl<'a> View<'a> {
     }
 
     /// The entry's byte range within the segment.
-    #[inline]
+    #[inline(always)]
     fn entry_range(self, index: usize) -> std::ops::Range<usize> {
         let (offsets, entries) = (self.offsets_at(), self.entries_at());
         let start = u16_at(self.bytes, offsets + 2 * index);
@@ -457,7 +472,7 @@ impl<'a> View<'a> {
         entries + start..entries + end
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry_bytes(self, index: usize) -> &'a [u8] {
         &self.bytes[self.entry_range(index)]
     }

@@ -192,3 +192,14 @@ fn validate_refuses_or_the_bytes_can_be_walked() {
     assert!(accepted > 0);
     assert!(validate(&[]).is_err());
 }
+
+#[test]
+fn a_packed_sequence_becomes_the_listpack_of_its_elements() {
+    let mut rng = Rng::new(3);
+    for count in 0..if cfg!(miri) { 3 } else { 200 } {
+        let text = |n: usize| if rng.below(2) == 0 { random_text(&mut rng) } else { vec![b'x'; n % 70] };
+        let (texts, mut items) = ((0..count).map(text).collect::<Vec<_>>(), packed::EMPTY.to_vec());
+        texts.iter().for_each(|text| _ = packed::push_back(&mut items, &[packed::Item::from_text(text)]));
+        assert_eq!(from_packed(&items), from_elements(texts.iter().map(|text| Element::from_text(text))));
+    }
+}

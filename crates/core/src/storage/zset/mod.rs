@@ -8,6 +8,7 @@ pub mod score_tree;
 
 use std::ops::{Bound, Range};
 
+use super::directory::keep_least;
 use super::mover::{Mover, NodePlace};
 use crate::base::hash::HashSeed;
 use score_index::ScoreIndex;
@@ -75,6 +76,16 @@ impl Zset {
         self.score_of(self.seed.hash(member), member)
     }
 
+    /// Prefetches what lookups of these members read.
+    pub(super) fn prefetch(&self, members: &[&[u8]]) {
+        members.iter().for_each(|member| self.index.prefetch(self.seed.hash(member)));
+        for member in members {
+            if let Some(score) = self.index.candidates(self.seed.hash(member)).next() {
+                self.tree.prefetch(score, member);
+            }
+        }
+    }
+
     /// The member's zero-based rank and its score.
     pub fn rank(&self, member: &[u8]) -> Option<(u64, f64)> {
         let ranked = |score| self.tree.rank(score, member).map(|rank| (rank, score));
@@ -128,21 +139,24 @@ impl Zset {
     /// from an unscanned group of equal scores to a scanned group.)
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(f64, &[u8])) -> u64 {
         let mut wanted: Vec<(u32, f64)> = Vec::new();
+        let mut ranks: Vec<Range<u64>> = Vec::new();
         let (mut position, mut target) = (Some(cursor as u32), count.max(1));
         while let Some(from) = position {
             position = self.gather(from, target, &mut wanted);
             // Adding zero converts -0 to 0, so that `total_cmp` treats the two as equal.
             wanted.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then(a.0.cmp(&b.0)));
-            let effort: u64 = groups(&wanted).map(|group| self.ranks_of(group[0].1)).map(|r| r.end - r.start).sum();
+            ranks = groups(&wanted).map(|group| self.ranks_of(group[0].1)).collect();
+            let effort: u64 = ranks.iter().map(|ranks| ranks.end - ranks.start).sum();
             target = (effort / SCAN_EFFORT) as usize;
             if wanted.len() >= target {
                 break;
             }
         }
-        for group in groups(&wanted) {
-            for (score, member) in self.tree.range(self.ranks_of(group[0].1)) {
-                let fingerprint = (self.seed.hash(member) >> 32) as u32;
-                if group.binary_search_by_key(&fingerprint, |entry| entry.0).is_ok() {
+        for (group, ranks) in groups(&wanted).zip(ranks) {
+            let is_whole = group.len() as u64 == ranks.end - ranks.start;
+            for (score, member) in self.tree.range(ranks) {
+                let fingerprint = || (self.seed.hash(member) >> 32) as u32;
+                if is_whole || group.binary_search_by_key(&fingerprint(), |entry| entry.0).is_ok() {
                     visit(score, member);
                 }
             }
@@ -157,13 +171,9 @@ impl Zset {
         while wanted.len() < target && passed < target.saturating_add(SCAN_EMPTY_MAX) {
             let (entries, next) = self.index.segment_at(position);
             let mut entries: Vec<(u32, f64)> = entries.filter(|entry| entry.0 >= position).collect();
-            entries.sort_unstable_by_key(|entry| entry.0);
-            let end = match entries.get(target - wanted.len() - 1) {
-                Some(last) => entries.partition_point(|entry| entry.0 <= last.0),
-                None => entries.len(),
-            };
-            wanted.extend_from_slice(&entries[..end]);
-            position = entries.get(end).map(|entry| entry.0).or(next)?;
+            let first_left = keep_least(&mut entries, target - wanted.len());
+            wanted.append(&mut entries);
+            position = first_left.or(next)?;
             passed += 1;
         }
         Some(position)

@@ -74,6 +74,11 @@ impl ScoreIndex {
         })
     }
 
+    /// Prefetches the fingerprints among which `candidates` searches.
+    pub(super) fn prefetch(&self, hash: u64) {
+        self.directory.segment(hash).block.prefetch(HEAD + 4 * ENTRIES_MAX);
+    }
+
     /// Returns the unordered (fingerprint, score) entries of the segment that covers a fingerprint, and the first
     /// fingerprint of the next segment, if any. A fingerprint is the upper half of a hash.
     pub fn segment_at(&self, fingerprint: u32) -> (impl Iterator<Item = (u32, f64)>, Option<u32>) {
@@ -207,18 +212,19 @@ impl IndexSegment {
     #[inline]
     fn find(&self, hash: u64, from: usize) -> Option<usize> {
         self.block.prefetch(HEAD + 4 * ENTRIES_MAX);
-        let wanted = ((hash >> 32) as u32).to_le_bytes();
-        let fingerprints = &self.block.bytes()[HEAD..HEAD + 4 * self.count()];
-        let mut at = from;
-        // Compare sixteen fingerprints at a time without branching, so that the compiler vectorizes the loop.
-        for sixteen in fingerprints.get(4 * from..)?.chunks(64) {
-            let any = sixteen.chunks_exact(4).fold(false, |any, four| any | (four == wanted));
-            if any && let Some(place) = sixteen.chunks_exact(4).position(|four| four == wanted) {
-                return Some(at + place);
-            }
+        let (wanted, count) = ((hash >> 32) as u32, self.count());
+        let is_it = |four: &[u8; 4]| u32::from_le_bytes(*four) == wanted;
+        let (words, mut at) = (self.block.bytes()[HEAD..].as_chunks().0, from);
+        // Compare sixteen words at a time without branching, so that the compiler vectorizes the loop. The last sixteen
+        // may extend beyond the fingerprints.
+        while at < count
+            && words[at..]
+                .first_chunk::<16>()
+                .is_some_and(|words| !words.iter().fold(false, |any, four| any | is_it(four)))
+        {
             at += 16;
         }
-        None
+        words.get(at..count)?.iter().position(is_it).map(|index| at + index)
     }
 
     fn position(&self, hash: u64, score: f64) -> Option<usize> {

@@ -155,26 +155,31 @@ impl ScoreLeaf {
         low
     }
 
+    /// Like `partition_point`, without reading members.
+    #[inline]
+    pub(super) fn score_partition_point(&self, before: impl Fn(f64) -> bool) -> usize {
+        let view = self.view();
+        let scores = &view.bytes[HEAD..HEAD + view.width() * view.count()];
+        match view.width() {
+            4 => scores.as_chunks().0.partition_point(|four| before(f64::from(i32::from_le_bytes(*four)))),
+            _ => scores.as_chunks().0.partition_point(|eight| before(f64::from_le_bytes(*eight))),
+        }
+    }
+
     /// Returns `Ok` with the member's index, or `Err` with the index at which it would be inserted.
     #[inline]
     pub fn search(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
         let view = self.view();
-        let (mut low, mut high) = (0, view.count());
+        // The search among scores has no branches to mispredict. The member is most often the first of its score.
+        let (mut low, mut high) = (self.score_partition_point(|there| there < score), view.count());
+        let mut middle = low;
         while low < high {
-            let middle = low + (high - low) / 2;
-            let there = view.score(middle);
-            let order = if there < score {
-                Ordering::Less
-            } else if there > score {
-                Ordering::Greater
-            } else {
-                view.member(middle).cmp(member)
-            };
-            match order {
+            match if view.score(middle) > score { Ordering::Greater } else { view.member(middle).cmp(member) } {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return Ok(middle),
                 Ordering::Greater => high = middle,
             }
+            middle = low + (high - low) / 2;
         }
         Err(low)
     }
@@ -420,7 +425,7 @@ impl<'a> View<'a> {
         HEAD + (self.width() + 2) * self.slots()
     }
 
-    #[inline]
+    #[inline(always)]
     fn score(self, index: usize) -> f64 {
         let width = self.width();
         score_at(self.bytes, HEAD + width * index, width)
@@ -437,18 +442,19 @@ impl<'a> View<'a> {
     }
 
     /// The byte range of the packed members with these indexes.
+    #[inline(always)]
     fn span(self, range: &Range<usize>) -> Range<usize> {
         let place = |index| if index < self.count() { self.offset(index) } else { self.end() };
         self.members_at() + place(range.start)..self.members_at() + place(range.end)
     }
 
     /// The stored bytes of a member: the member itself if it is inline, or else its pointer.
-    #[inline]
+    #[inline(always)]
     fn packed(self, index: usize) -> &'a [u8] {
         &self.bytes[self.span(&(index..index + 1))]
     }
 
-    #[inline]
+    #[inline(always)]
     fn member(self, index: usize) -> &'a [u8] {
         if self.is_large(index) {
             // SAFETY: a member out of line has its pointer there.

@@ -187,22 +187,18 @@ impl ScoreTree {
     /// How many members come before the first for which `before(score, member)` is false. `before` must be true up to
     /// some point in the order and false from there on, also for keys that no member has.
     pub fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> u64 {
-        let (mut node, mut rank) = (&self.root, 0);
-        loop {
-            match node {
-                Node::Leaf(leaf) => return rank + leaf.partition_point(&before) as u64,
-                Node::Inner(inner) => {
-                    let child = inner.partition_point(&before);
-                    rank += inner.counts[..child].iter().sum::<u64>();
-                    node = inner.descend(child);
-                }
-            }
-        }
+        self.rank_by(|inner| inner.partition_point(&before), |leaf| leaf.partition_point(&before))
     }
 
     /// The ranks of the members whose scores lie between the bounds; empty when the bounds are crossed.
     pub fn score_range(&self, min: Bound<f64>, max: Bound<f64>) -> Range<u64> {
-        self.ranks_between(min, max, |score, _, bound| score < bound, |score, _, bound| score <= bound)
+        self.ranks_between(min, max, |bound, or_equal| {
+            let before = |score: f64| (score < bound) | (or_equal & (score == bound));
+            self.rank_by(
+                |inner| inner.scores.partition_point(|&score| before(score)),
+                |leaf| leaf.score_partition_point(before),
+            )
+        })
     }
 
     /// The ranks of the members between the bounds in byte order; empty when the bounds are crossed. The result is
@@ -210,27 +206,48 @@ impl ScoreTree {
     pub fn lex_range(&self, min: Bound<&[u8]>, max: Bound<&[u8]>) -> Range<u64> {
         // A separator omits the member only where scores differ. With equal scores, separators are prefixes of members,
         // and compare as members do.
-        self.ranks_between(min, max, |_, member, bound| member < bound, |_, member, bound| member <= bound)
+        self.ranks_between(min, max, |bound, or_equal| {
+            self.partition_point(|_, member| if or_equal { member <= bound } else { member < bound })
+        })
     }
 
-    fn ranks_between<B: Copy>(
-        &self,
-        min: Bound<B>,
-        max: Bound<B>,
-        is_less: impl Fn(f64, &[u8], B) -> bool,
-        is_not_greater: impl Fn(f64, &[u8], B) -> bool,
-    ) -> Range<u64> {
+    /// `count` returns the number of members that are less than a bound, and with `true` also of those that equal it.
+    fn ranks_between<B>(&self, min: Bound<B>, max: Bound<B>, count: impl Fn(B, bool) -> u64) -> Range<u64> {
         let start = match min {
             Bound::Unbounded => 0,
-            Bound::Included(min) => self.partition_point(|score, member| is_less(score, member, min)),
-            Bound::Excluded(min) => self.partition_point(|score, member| is_not_greater(score, member, min)),
+            Bound::Included(min) => count(min, false),
+            Bound::Excluded(min) => count(min, true),
         };
         let end = match max {
             Bound::Unbounded => self.len,
-            Bound::Included(max) => self.partition_point(|score, member| is_not_greater(score, member, max)),
-            Bound::Excluded(max) => self.partition_point(|score, member| is_less(score, member, max)),
+            Bound::Included(max) => count(max, true),
+            Bound::Excluded(max) => count(max, false),
         };
         start..end.max(start)
+    }
+
+    /// The rank that is reached by choosing a child of each inner node, and an index in the leaf.
+    #[inline]
+    fn rank_by(&self, in_inner: impl Fn(&Inner) -> usize, in_leaf: impl Fn(&ScoreLeaf) -> usize) -> u64 {
+        let (mut node, mut rank) = (&self.root, 0);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return rank + in_leaf(leaf) as u64,
+                Node::Inner(inner) => {
+                    let child = in_inner(inner);
+                    rank += inner.counts[..child].iter().sum::<u64>();
+                    node = inner.descend(child);
+                }
+            }
+        }
+    }
+
+    /// Prefetches the leaf in which `contains` searches.
+    pub(super) fn prefetch(&self, score: f64, member: &[u8]) {
+        let mut node = &self.root;
+        while let Node::Inner(inner) = node {
+            node = inner.descend(inner.child_of(score, member));
+        }
     }
 
     /// The members of these ranks in order, from both ends.
@@ -502,17 +519,12 @@ impl Inner {
     /// The index of the child whose range covers this score and member.
     #[inline]
     fn child_of(&self, score: f64, member: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.scores.len());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let there = self.scores[middle];
-            if there < score || (there == score && *self.members[middle] <= *member) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
+        let low = self.scores.partition_point(|&there| there < score);
+        if self.scores.get(low) != Some(&score) {
+            return low;
         }
-        low
+        let high = self.scores.partition_point(|&there| there <= score);
+        low + self.members[low..high].partition_point(|there| **there <= *member)
     }
 
     /// The index of the child that contains the first member for which `before` is false.

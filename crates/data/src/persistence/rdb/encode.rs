@@ -1,6 +1,8 @@
 //! Encodes values as RDB bytes, using the oldest RDB type that can represent each value.
 
-use russet_core::internal::{DISPUTED_BYTES_MIN, LentString, is_disputed, listpack_of};
+use std::cell::RefCell;
+
+use russet_core::internal::{DISPUTED_BYTES_MIN, LentString, is_disputed, listpack_of, listpack_of_packed};
 
 use crate::base::{crc, lzf};
 use crate::prelude::*;
@@ -101,6 +103,12 @@ impl Out for Vec<u8> {
     fn spill(&mut self) {}
 
     fn compressed(&mut self, bytes: &[u8]) -> bool {
+        /// Up to this length, clearing the table of a new compressor takes a notable part of the time.
+        const SHORT_MAX: usize = 4096;
+        thread_local!(static COMPRESSOR: RefCell<lzf::Compressor> = RefCell::default());
+        if bytes.len() <= SHORT_MAX {
+            return COMPRESSOR.with_borrow_mut(|lzf| compress_to(self, lzf, bytes));
+        }
         compress_to(self, &mut lzf::Compressor::default(), bytes)
     }
 }
@@ -395,9 +403,7 @@ impl<O: Out> Writer<'_, O> {
     fn set(&mut self, entry: EntryRef<'_>, kind: u8) {
         match SetRef::of(entry) {
             Some(SetRef::Intset(bytes)) => self.blob(bytes),
-            Some(SetRef::Packed(bytes)) if kind == code::SET_LISTPACK => {
-                self.blob(&listpack_of(packed::iter(bytes).filter_map(|item| item.element())));
-            }
+            Some(SetRef::Packed(bytes)) if kind == code::SET_LISTPACK => self.blob(&listpack_of_packed(bytes)),
             Some(SetRef::Packed(bytes)) => {
                 self.len(packed::iter(bytes).filter_map(|item| item.element()).count() as u64);
                 packed::iter(bytes).filter_map(|item| item.element()).for_each(|member| self.element(member));
@@ -429,7 +435,10 @@ impl<O: Out> Writer<'_, O> {
         let Some(hash) = HashRef::of(entry) else { return self.len(0) };
         let soonest = next_field_expiry(entry).unwrap_or(0);
         match kind {
-            code::HASH_LISTPACK => self.blob(&listpack_of(hash.iter().flat_map(|field| [field.name, field.value]))),
+            code::HASH_LISTPACK => match (entry.encoding(), entry.value()) {
+                (Encoding::Packed, Value::Bytes(bytes)) => self.blob(&listpack_of_packed(bytes)),
+                _ => self.blob(&listpack_of(hash.iter().flat_map(|field| [field.name, field.value]))),
+            },
             code::HASH_LISTPACK_EX => {
                 self.out.buffer().extend_from_slice(&soonest.to_le_bytes());
                 let mut fields: Vec<_> = hash.iter().collect();

@@ -473,6 +473,7 @@ impl Operation<'_> {
 
 impl Number {
     /// Parses an element as a number, if it is one.
+    #[inline(always)]
     fn of(item: Item<'_>) -> Option<Number> {
         match item {
             Item::Int(number) => Some(Number::Int(number)),
@@ -496,6 +497,7 @@ impl Number {
         }
     }
 
+    #[inline(always)]
     fn reduce(self, other: Number, reduction: Reduction) -> Number {
         if let (Number::Int(a), Number::Int(b)) = (self, other) {
             let reduced = match reduction {
@@ -532,18 +534,12 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
     let (start, end) = (index(cx.argv[2])?, index(cx.argv[3])?);
     let operation = Operation::parse(&cx.argv[4..])?;
     let (array, reply) = (lookup(&mut cx.db, cx.argv[1])?, &mut cx.reply);
-    let visit = |show: &mut dyn FnMut(Item<'_>)| {
-        let Some(array) = array else { return };
-        array.visit(range(start, end).0, Order::Forward, |_, item| {
-            show(item);
-            ControlFlow::Continue(())
-        });
-    };
+    let indexes = range(start, end).0;
     let mut count = 0;
     match operation {
         Operation::Numbers(reduction) => {
             let mut result: Option<Number> = None;
-            visit(&mut |item| {
+            for_each_item(array, indexes, |item| {
                 if let Some(number) = Number::of(item) {
                     result = Some(result.map_or(number, |result| result.reduce(number, reduction)));
                 }
@@ -555,7 +551,7 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
         }
         Operation::Integers(reduce) => {
             let mut result: Option<i64> = None;
-            visit(&mut |item| {
+            for_each_item(array, indexes, |item| {
                 if let Some(number) = Number::of(item).and_then(Number::integer_part) {
                     result = Some(result.map_or(number, |result| reduce(result, number)));
                 }
@@ -567,13 +563,21 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
         }
         Operation::Match(value) => {
             let mut digits = itoa::Buffer::new();
-            visit(&mut |item| count += i64::from(*item.text_in(&mut digits) == *value));
+            for_each_item(array, indexes, |item| count += i64::from(*item.text_in(&mut digits) == *value));
             reply.int(count);
         }
         Operation::Used => {
-            visit(&mut |_| count += 1);
+            for_each_item(array, indexes, |_| count += 1);
             reply.int(count);
         }
     }
     Ok(Outcome::Done)
+}
+
+fn for_each_item(array: Option<&Array>, indexes: RangeInclusive<u64>, mut visit: impl FnMut(Item<'_>)) {
+    let Some(array) = array else { return };
+    array.visit(indexes, Order::Forward, |_, item| {
+        visit(item);
+        ControlFlow::Continue(())
+    });
 }

@@ -1,10 +1,13 @@
 //! SORT: orders elements by their own value or by external keys (BY), and can return external values (GET).
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::ops::Range;
 
-use crate::base::number::parse_f64;
+use crate::base::number::{parse_f64, parse_i64};
 use crate::base::partial_sort::sort_range;
 use crate::base::slot::Slot;
+use crate::base::texts::Texts;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify, lru};
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
@@ -14,12 +17,11 @@ use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
-use crate::storage::listpack::Element;
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;
 use crate::types::set::SetRef;
 use crate::types::string;
-use crate::types::zset::{Direction, ZsetRef};
+use crate::types::zset::ZsetRef;
 
 pub(super) const SORT: Command = Command {
     info: CommandInfo {
@@ -150,37 +152,19 @@ impl<'a> Options<'a> {
     }
 }
 
-fn bytes_of(element: Element<'_>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    element.write_to(&mut bytes);
-    bytes
-}
-
 /// The elements of a list, set or sorted set, in its own order.
-fn elements_of(
-    cx: &mut DataContext<'_>,
-    key: &[u8],
-    direction: Direction,
-) -> Result<(Option<Type>, Vec<Vec<u8>>), CommandError> {
-    let Some(entry) = cx.db.lookup_read(key) else { return Ok((None, Vec::new())) };
-    let type_ = entry.value_type();
-    let elements = match type_ {
-        Type::List => {
-            let Some(list) = ListRef::of(entry) else { return Ok((Some(type_), Vec::new())) };
-            let mut elements = Vec::with_capacity(list.len());
-            list.for_range(0, list.len(), |entry| elements.push(entry.as_bytes(&mut itoa::Buffer::new()).to_vec()));
-            if direction == Direction::Backward {
-                elements.reverse();
-            }
-            elements
-        }
-        Type::Set => SetRef::of(entry).map(|set| set.iter().map(bytes_of).collect()).unwrap_or_default(),
-        Type::Zset => ZsetRef::of(entry)
-            .map(|zset| zset.range(0..zset.len(), direction).map(|(member, _)| bytes_of(member)).collect())
-            .unwrap_or_default(),
-        _ => return Err(CommandError::WrongType),
-    };
-    Ok((Some(type_), elements))
+fn elements_of(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(Option<Type>, Texts), CommandError> {
+    let (mut elements, mut digits) = (Texts::default(), itoa::Buffer::new());
+    let Some(entry) = cx.db.lookup_read(key) else { return Ok((None, elements)) };
+    if let Some(list) = ListRef::of(entry) {
+        list.for_range(0, list.len(), |element| elements.push(element.as_bytes(&mut digits)));
+    } else if let Some(set) = SetRef::of(entry) {
+        set.iter().for_each(|member| elements.push(member.as_bytes(&mut digits)));
+    } else {
+        let zset = ZsetRef::of(entry).ok_or(CommandError::WrongType)?;
+        zset.iter().for_each(|(member, _)| elements.push(member.as_bytes(&mut digits)));
+    }
+    Ok((Some(entry.value_type()), elements))
 }
 
 /// Resolves a pattern for one element: `#` is the element, `a*b` a string key, `a*b->f` a field of a hash.
@@ -198,26 +182,58 @@ fn lookup_by_pattern(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -
     let entry = cx.db.lookup_read(&key)?;
     match field {
         None if entry.value_type() == Type::String => Some(string::bytes(entry).into_owned()),
-        Some(field) => HashRef::of(entry)?.get(field).map(|field| bytes_of(field.value)),
+        Some(field) => {
+            HashRef::of(entry)?.get(field).map(|field| field.value.as_bytes(&mut itoa::Buffer::new()).to_vec())
+        }
         None => None,
     }
 }
 
-/// The sort key of an element.
-enum Weight {
-    Number(f64),
-    Text(Option<Vec<u8>>),
+/// Sorts `elements` far enough that the indexes in `wanted` are in their final order.
+fn sort_elements(
+    cx: &mut DataContext<'_>,
+    options: &Options<'_>,
+    elements: &mut [&[u8]],
+    wanted: Range<usize>,
+) -> Result<(), CommandError> {
+    let directed = |order: Ordering| if options.descending { order.reverse() } else { order };
+    match (options.alpha, options.by) {
+        (true, None) => elements.sort_unstable_by(|a, b| directed(a.cmp(b))),
+        (true, Some(pattern)) => {
+            let mut rows: Vec<_> = elements.iter().map(|&text| (lookup_by_pattern(cx, pattern, text), text)).collect();
+            // Matches Redis in the order and selection of elements that compare equal.
+            if wanted.len() < rows.len() {
+                sort_range(&mut rows, wanted, |a, b| directed(a.0.cmp(&b.0)));
+            } else {
+                rows.sort_by(|a, b| directed(a.0.cmp(&b.0)));
+            }
+            elements.iter_mut().zip(rows).for_each(|(element, row)| *element = row.1);
+        }
+        (false, by) => {
+            let mut rows = Vec::with_capacity(elements.len());
+            for &element in &*elements {
+                let weight = by.map(|pattern| lookup_by_pattern(cx, pattern, element).unwrap_or_default());
+                rows.push((parse_weight(weight.as_deref().unwrap_or(element))?, element));
+            }
+            // Equal weights are ordered by their elements, so that the result is deterministic.
+            let order = |a: &(i64, &[u8]), b: &(i64, &[u8])| directed(a.cmp(b));
+            if wanted.end < rows.len() {
+                rows.select_nth_unstable_by(wanted.end, order);
+            }
+            rows[..wanted.end].sort_unstable_by(order);
+            elements.iter_mut().zip(rows).for_each(|(element, row)| *element = row.1);
+        }
+    }
+    Ok(())
 }
 
-fn compare(a: &(Weight, Vec<u8>), b: &(Weight, Vec<u8>), is_by: bool) -> Ordering {
-    match (&a.0, &b.0) {
-        (Weight::Number(x), Weight::Number(y)) => {
-            // Equal weights are ordered by their elements, so that the result is deterministic.
-            x.partial_cmp(y).unwrap_or(Ordering::Equal).then_with(|| a.1.cmp(&b.1))
-        }
-        (Weight::Text(x), Weight::Text(y)) if is_by => x.cmp(y),
-        _ => a.1.cmp(&b.1),
-    }
+/// Parses a number, and returns an integer with the same order. As with strtod, an empty string is zero.
+fn parse_weight(text: &[u8]) -> Result<i64, CommandError> {
+    let number =
+        if text.is_empty() { Some(0.0) } else { parse_i64(text).map(|n| n as f64).or_else(|| parse_f64(text)) };
+    let number = number.ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
+    let magnitude = number.abs().to_bits() as i64;
+    Ok(if number < 0.0 { -magnitude } else { magnitude })
 }
 
 fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
@@ -227,9 +243,11 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
         options.check_slots(argv[1])?;
     }
     let mut is_sorted = options.by.is_none_or(|pattern| pattern.contains(&b'*'));
-    let is_reversed = options.descending && !is_sorted;
-    let direction = if is_reversed { Direction::Backward } else { Direction::Forward };
-    let (type_, elements) = elements_of(cx, argv[1], direction)?;
+    let (type_, texts) = elements_of(cx, argv[1])?;
+    let mut elements: Vec<&[u8]> = texts.iter().collect();
+    if options.descending && !is_sorted && type_ != Some(Type::Set) {
+        elements.reverse();
+    }
     // A set is unordered, but a result that is stored or passed to a script must be deterministic.
     if (options.store.is_some() || cx.db.keyspace().for_script) && type_ == Some(Type::Set) && !is_sorted {
         (is_sorted, options.alpha, options.by) = (true, true, None);
@@ -242,50 +260,16 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
             (start, if many < 0 { count } else { start.saturating_add(many).min(count) })
         }
     };
-    let mut rows: Vec<(Weight, Vec<u8>)> = Vec::with_capacity(elements.len());
-    for element in elements {
-        let weight = match (is_sorted, options.by) {
-            (false, _) => Weight::Text(None),
-            (true, None) if options.alpha => Weight::Text(None),
-            (true, by) => {
-                let text = match by {
-                    Some(pattern) => lookup_by_pattern(cx, pattern, &element),
-                    None => Some(element.clone()),
-                };
-                if options.alpha {
-                    Weight::Text(text)
-                } else {
-                    // As with strtod, an empty string is zero.
-                    let number = text
-                        .filter(|text| !text.is_empty())
-                        .map_or(Some(0.0), |text| parse_f64(&text))
-                        .filter(|number| !number.is_nan());
-                    let refusal = || CommandError::err("One or more scores can't be converted into double");
-                    Weight::Number(number.ok_or_else(refusal)?)
-                }
-            }
-        };
-        rows.push((weight, element));
-    }
+    let wanted = start as usize..end.max(start) as usize;
     if is_sorted {
-        let is_by = options.by.is_some();
-        let order = |a: &_, b: &_| if options.descending { compare(b, a, is_by) } else { compare(a, b, is_by) };
-        // Matches Redis in the order and selection of elements that compare equal.
-        if is_by && (start, end) != (0, count) {
-            sort_range(&mut rows, start as usize..end.max(start) as usize, order);
-        } else {
-            rows.sort_by(order);
-        }
+        sort_elements(cx, &options, &mut elements, wanted.clone())?;
     }
-    let chosen = &rows[start as usize..end.max(start) as usize];
-    let mut results: Vec<Option<Vec<u8>>> = Vec::with_capacity(chosen.len() * options.get.len().max(1));
-    for (_, element) in chosen {
+    let mut results: Vec<Option<Cow<'_, [u8]>>> = Vec::with_capacity(wanted.len() * options.get.len().max(1));
+    for &element in &elements[wanted] {
         if options.get.is_empty() {
-            results.push(Some(element.clone()));
+            results.push(Some(Cow::Borrowed(element)));
         }
-        for pattern in &options.get {
-            results.push(lookup_by_pattern(cx, pattern, element));
-        }
+        results.extend(options.get.iter().map(|pattern| lookup_by_pattern(cx, pattern, element).map(Cow::Owned)));
     }
     match options.store {
         Some(destination) => {
@@ -309,7 +293,7 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-fn propagate_list(cx: &mut DataContext<'_>, destination: &[u8], elements: &[Option<Vec<u8>>]) {
+fn propagate_list(cx: &mut DataContext<'_>, destination: &[u8], elements: &[Option<Cow<'_, [u8]>>]) {
     const ELEMENTS_PER_COMMAND: usize = 1024;
     cx.propagate_as(&[b"DEL", destination]);
     for chunk in elements.chunks(ELEMENTS_PER_COMMAND) {
@@ -319,7 +303,7 @@ fn propagate_list(cx: &mut DataContext<'_>, destination: &[u8], elements: &[Opti
     }
 }
 
-fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Vec<u8>>>) {
+fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Cow<'_, [u8]>>>) {
     let count = results.len();
     if count == 0 {
         store_empty_result(cx, destination);

@@ -218,12 +218,14 @@ fn set_pairs(cx: &mut DataContext<'_>, name: &'static str) -> Result<usize, Comm
 }
 
 fn hset(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 2);
     let created = set_pairs(cx, "hset")?;
     cx.reply.int(created as i64);
     Ok(Outcome::Done)
 }
 
 fn hmset(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 2);
     set_pairs(cx, "hmset")?;
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -251,6 +253,7 @@ fn hsetnx(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hdel(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let (key, names) = (cx.argv[1], &cx.argv[2..]);
     let mut removed = Vec::new();
     let wants_names = cx.db.wants_subkeys(Notify::HASH);

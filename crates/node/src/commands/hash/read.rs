@@ -2,11 +2,13 @@
 
 use russet_core::internal::spill_excess_reply;
 
+use crate::base::texts::Texts;
 use crate::base::time::UnixMillis;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_missing_key, reply_scan, scan_cursor,
 };
 use crate::keyspace::Db;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -258,6 +260,7 @@ fn hstrlen(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hmget(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let (key, names) = (cx.argv[1], &cx.argv[2..]);
     reply_values(cx, key, names, lookup)?;
     Ok(Outcome::Done)
@@ -455,19 +458,19 @@ fn hscan(cx: &mut DataContext<'_>) -> CommandResult {
     let cursor = scan_cursor(cx.argv[2])?;
     let clock = cx.db.field_clock();
     let Some(hash) = lookup(&mut cx.db, cx.argv[1])? else {
-        reply_scan(&mut cx.reply, 0, &[]);
+        reply_scan(&mut cx.reply, 0, &Texts::default());
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(cx.argv, Group::Hash)?;
-    let mut elements = Vec::new();
+    let mut elements = Texts::default();
     let mut digits = itoa::Buffer::new();
     let mut visit = |field: Field<'_>| {
         if is_expired(&field, clock) || !options.matches_pattern(field.name.as_bytes(&mut digits)) {
             return;
         }
-        elements.push(field.name.as_bytes(&mut digits).to_vec());
+        elements.push(field.name.as_bytes(&mut digits));
         if !options.names_only {
-            elements.push(field.value.as_bytes(&mut digits).to_vec());
+            elements.push(field.value.as_bytes(&mut digits));
         }
     };
     let next = match hash {

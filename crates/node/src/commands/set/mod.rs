@@ -2,6 +2,7 @@
 
 mod algebra;
 
+use crate::base::texts::Texts;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_scan, scan_cursor,
 };
@@ -289,6 +290,7 @@ fn remove_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Re
 }
 
 fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
     let added = add_members(cx, key, &cx.argv[2..])?;
     if added > 0 {
@@ -300,6 +302,7 @@ fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn srem(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
     let removed = remove_members(cx, key, &cx.argv[2..])?;
     if removed > 0 {
@@ -341,6 +344,7 @@ fn sismember(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn smismember(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let set = lookup(&mut cx.db, cx.argv[1])?;
     cx.reply.array(cx.argv.len() - 2);
     for member in &cx.argv[2..] {
@@ -497,14 +501,14 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
 fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
     let cursor = scan_cursor(cx.argv[2])?;
     let Some(set) = lookup(&mut cx.db, cx.argv[1])? else {
-        reply_scan(&mut cx.reply, 0, &[]);
+        reply_scan(&mut cx.reply, 0, &Texts::default());
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(cx.argv, Group::Set)?;
-    let mut members = Vec::new();
+    let mut members = Texts::default();
     let mut visit = |text: &[u8]| {
         if options.matches_pattern(text) {
-            members.push(text.to_vec());
+            members.push(text);
         }
     };
     let next = match set {

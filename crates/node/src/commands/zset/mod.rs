@@ -8,6 +8,7 @@ pub(super) mod range;
 
 use crate::base::hash::HashSeed;
 use crate::base::number;
+use crate::base::texts::Texts;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_options, reply_double, reply_element, reply_missing_key, reply_scan,
     scan_cursor,
@@ -441,6 +442,7 @@ fn zincrby(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn zrem(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let (key, members) = (cx.argv[1], &cx.argv[2..]);
     let removed = match cx.db.lookup_write(key) {
         None => 0,
@@ -471,6 +473,7 @@ fn zscore(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn zmscore(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let zset = lookup(&mut cx.db, cx.argv[1])?;
     cx.reply.array(cx.argv.len() - 2);
     for member in &cx.argv[2..] {
@@ -563,16 +566,16 @@ fn zrandmember(cx: &mut DataContext<'_>) -> CommandResult {
 fn zscan(cx: &mut DataContext<'_>) -> CommandResult {
     let cursor = scan_cursor(cx.argv[2])?;
     let Some(zset) = lookup(&mut cx.db, cx.argv[1])? else {
-        reply_scan(&mut cx.reply, 0, &[]);
+        reply_scan(&mut cx.reply, 0, &Texts::default());
         return Ok(Outcome::Done);
     };
     let options = ScanOptions::parse(cx.argv, Group::SortedSet)?;
-    let mut elements = Vec::new();
+    let mut elements = Texts::default();
     let mut visit = |member: &[u8], score: String| {
         if options.matches_pattern(member) {
-            elements.push(member.to_vec());
+            elements.push(member);
             if !options.names_only {
-                elements.push(score.into_bytes());
+                elements.push(score.as_bytes());
             }
         }
     };
