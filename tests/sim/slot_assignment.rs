@@ -240,3 +240,16 @@ fn a_full_sync_drops_an_assignment_whose_revocation_it_skips() {
         assert_kept_through_failover(&mut world, SOURCE);
     }
 }
+
+#[test]
+fn no_client_sees_the_state_between_two_pipelined_slot_commands() {
+    let mut world = crate::episodes::Setup::of(crate::episodes::Files::None).start(1);
+    world.slow_disk(0, 100_000);
+    let admin = world.connect(0).expect("a connection");
+    let pipeline = ["DELSLOTS", "ADDSLOTS"].map(|verb| crate::request(&["CLUSTER", verb, "7"]));
+    world.send(admin, &pipeline.concat());
+    world.run_for(10);
+    assert!(ask(&mut world, 0, &["CLUSTER", "INFO"]).expect("a reply").contains("cluster_slots_assigned:16384"));
+    assert_eq!(world.inboxes[&admin], b"+OK\r\n", "the last command waits for nodes.conf");
+    assert!(world.run_until(5000, |world| world.inboxes[&admin] == b"+OK\r\n+OK\r\n"));
+}

@@ -7,7 +7,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
 use crate::prelude::*;
 use crate::server::client::wake;
-use crate::server::{Action, PauseCause, Server, slot_transfer};
+use crate::server::{Action, ClientIndex, PauseCause, Server, slot_transfer};
 use crate::service::cluster::{handle_event, readiness};
 use crate::service::replication::replica;
 use crate::service::sync_replication::{SyncContext, voting};
@@ -151,6 +151,21 @@ impl Node {
             file.pauses_writes = false;
             self.server.end_pause_of(PauseCause::Promotion);
         }
+    }
+
+    /// Ends a client's new wait for nodes.conf if `rest`, its unexecuted input, begins with another CLUSTER command.
+    /// Redis executes such a pipeline at once, so other clients never see a slot between DELSLOTS and ADDSLOTS.
+    #[cold]
+    pub(super) fn skip_nodes_conf_wait(&mut self, index: ClientIndex, rest: &[u8]) -> bool {
+        /// The offsets at which the name of a command can end, inline or in RESP.
+        const NAME_END_MAX: usize = b"*16384\r\n$7\r\nCLUSTER".len();
+        let is_next = rest[..rest.len().min(NAME_END_MAX)].windows(7).any(|word| word.eq_ignore_ascii_case(b"cluster"));
+        let Some(id) = self.server.clients.at(index).map(|client| client.id).filter(|_| is_next) else { return false };
+        let is_waiting = self.server.awaiting_nodes_conf.pop_back_if(|waiting| *waiting == (None, id)).is_some();
+        if is_waiting {
+            wake::wake_nodes_saved(&mut self.server, id, None);
+        }
+        is_waiting
     }
 
     /// Replies to the clients that wait for their cluster changes to be written to nodes.conf.

@@ -412,6 +412,7 @@ impl Node {
                     parser.reset();
                     match flow {
                         Flow::Next if !self.must_stop_for_output(index) => pos += consumed,
+                        Flow::Stop if self.skip_nodes_conf_wait(index, &buf[pos + consumed..]) => pos += consumed,
                         Flow::Next | Flow::Stop => return Used::Stopped(pos + consumed),
                         Flow::Postpone => {
                             self.mark_paused(index);
@@ -466,6 +467,7 @@ impl Node {
         self.batch.turn_requests += 1;
         match execute_request(&mut self.server, index, argv, &[]) {
             Flow::Next => {}
+            Flow::Stop if self.skip_nodes_conf_wait(index, &buf[end..]) => {}
             Flow::Stop => return Some(Used::Stopped(end)),
             Flow::Postpone => {
                 self.mark_paused(index);

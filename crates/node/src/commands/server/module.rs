@@ -124,7 +124,7 @@ const MODULE_LOADEX: Command = Command {
 };
 fn module_load(cx: &mut ServerContext<'_>) -> CommandResult {
     log::warning(&format!("Cannot load module {}: modules are not supported", quoted(cx.argv[2])));
-    Err(CommandError::err("Error loading the extension. This server has no modules."))
+    Err(CommandError::err("Error loading the extension. Please check the server logs."))
 }
 
 const MODULE_UNLOAD: Command = Command {
