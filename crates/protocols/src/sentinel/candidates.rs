@@ -17,12 +17,14 @@ impl Sentinel {
     /// The replica to promote: the lowest priority above 0, then the highest offset, then the smallest run id.
     ///
     /// A demoted or empty server that has not synced with this master is the last resort. It is chosen only on an operator's
-    /// request, or after the master has had `failover-timeout` to return with its data. If the master has an in-sync set, only its
-    /// members are chosen.
+    /// request, after the master has had `failover-timeout` to return with its data, or if it has exited without files. If
+    /// the master has an in-sync set, only its members are chosen.
     pub(super) fn best_replica(&self, name: &str, reason: Reason) -> Option<Address> {
         let master = self.masters.get(name)?;
         let down_us = master.sdown.map_or(0, |since| self.now.mono.since(since));
-        let allows_unsynced = reason != Reason::Down || down_us > master.failover_timeout_us();
+        let has_lost_all =
+            self.instances.get(&master.instance).is_some_and(|old| old.is_refusing && old.info.has_no_files());
+        let allows_unsynced = reason != Reason::Down || down_us > master.failover_timeout_us() || has_lost_all;
         let refusing: Vec<&Instance> = self.refusing_replicas(master).collect();
         let candidates = self.responsive_replicas(master).filter_map(|(address, replica, instance)| {
             let info = &instance.info;

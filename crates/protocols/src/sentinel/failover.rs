@@ -110,9 +110,12 @@ impl Sentinel {
         let pause_us = master.failover_timeout_us().saturating_mul(2);
         let is_free =
             master.last_failover.is_none_or(|last| now.since(last) > pause_us) && now >= master.election_not_before;
-        // Without an in-sync member to promote, an attempt would fail, and delay the next attempt by twice the failover
-        // timeout.
-        let has_candidate = || self.in_sync_shard(master).is_none() || self.best_replica(name, Reason::Down).is_some();
+        // A failed attempt delays the next by twice the failover timeout. So none starts without an in-sync member to
+        // promote, or while a replica of last resort waits for the master.
+        let has_candidate = || {
+            self.best_replica(name, Reason::Down).is_some()
+                || self.in_sync_shard(master).is_none() && self.best_replica(name, Reason::Forced).is_none()
+        };
         if master.failover.is_none() && master.odown.is_some() && is_free && has_candidate() {
             self.start_failover(name, Reason::Down);
             self.ask_other_sentinels(name, true);
@@ -541,7 +544,7 @@ impl Sentinel {
         let Some(name) = instance.master.clone() else { return };
         let previous_info_at = instance.info_at.replace(now);
         let old = std::mem::replace(&mut instance.info, info.clone());
-        instance.info_text = text.to_vec();
+        (instance.info_text, instance.is_refusing) = (text.to_vec(), false);
         let is_reboot = !instance.run_id.is_empty() && instance.run_id != info.run_id;
         // Restarts in quick succession count as one outage, so keep the time from before the first restart.
         if is_reboot && (instance.previous_run_seen.is_none() || old.uptime_seconds > RECENT_START_SECONDS) {

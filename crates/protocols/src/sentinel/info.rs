@@ -19,6 +19,9 @@ impl Role {
     }
 }
 
+/// A server has no data files if all these fields are 0. Only Russet reports the first.
+const FILE_FIELDS: [&str; 4] = ["rdb_save_points", "rdb_saves", "rdb_last_load_keys_loaded", "aof_enabled"];
+
 /// The INFO fields that a sentinel uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServerInfo {
@@ -36,6 +39,8 @@ pub(super) struct ServerInfo {
     pub(super) is_sync_refused: bool,
     pub(super) replid: String,
     pub(super) has_keys: bool,
+    /// The number of fields in `FILE_FIELDS` that are reported as 0.
+    absent_files: usize,
     pub(super) uptime_seconds: u64,
     pub(super) priority: u64,
     pub(super) repl_offset: u64,
@@ -76,12 +81,18 @@ impl ServerInfo {
                 "sync_replication_member" => info.is_in_sync = value == "1",
                 "sync_replication_shard" => value.clone_into(&mut info.sync_shard),
                 "master_failover_state" => info.knows_failover = true,
+                _ if value == "0" && FILE_FIELDS.contains(&name) => info.absent_files += 1,
                 _ if is_replica_line(name) => info.replicas.extend(replica_address(value)),
                 _ => info.has_keys |= name.starts_with("db") && value.starts_with("keys="),
             }
         }
         info.master = master_host.zip(master_port).map(|(host, port)| Address { host, port });
         info
+    }
+
+    /// Is the server known to start without data?
+    pub(super) fn has_no_files(&self) -> bool {
+        self.absent_files == FILE_FIELDS.len()
     }
 
     /// Is this a replica with neither keys nor replication history? Redis reports offset 1 for that.

@@ -98,6 +98,8 @@ pub(super) struct Instance {
     pub(super) loading_since: Option<MonoTime>,
     /// Was SCRIPT KILL sent to the busy server?
     pub(super) is_script_killed: bool,
+    /// Was the last connection for commands refused, with no INFO since?
+    pub(super) is_refusing: bool,
 }
 
 impl Instance {
@@ -125,6 +127,7 @@ impl Instance {
             role_since: now,
             loading_since: None,
             is_script_killed: false,
+            is_refusing: false,
         }
     }
 
@@ -356,6 +359,7 @@ impl Sentinel {
         if channel == Channel::Command {
             // A link can fail while its server is healthy, so the timeout starts now, not at the last reply.
             instance.ping_unanswered_since.get_or_insert(now.mono);
+            instance.is_refusing = end == LinkEnd::Refused;
         }
         self.finish_call();
     }

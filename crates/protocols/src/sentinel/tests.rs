@@ -753,6 +753,26 @@ fn an_empty_replica_is_the_last_resort() {
 }
 
 #[test]
+fn an_empty_replica_waits_only_for_a_master_that_can_have_data() {
+    for (save_points, has_exited, expected) in [(0, true, 2), (3, true, 1), (0, false, 1)] {
+        let mut world = World::new(23, 1, 1, 1);
+        let files = format!("rdb_save_points:{save_points} rdb_saves:0 rdb_last_load_keys_loaded:0 aof_enabled:0");
+        world.restart(1, &files);
+        world.run(4000);
+        if has_exited {
+            world.kill(1);
+        } else {
+            world.servers.get_mut(&1).expect("the master").is_stopped = true;
+        }
+        world.restart(2, "master_link_down_since_seconds:-1 slave_repl_offset:1");
+        world.run(4000);
+        assert_eq!(world.masters(), [expected], "{save_points}, {has_exited}");
+        world.run(6000);
+        assert_eq!(world.masters(), [2]);
+    }
+}
+
+#[test]
 fn a_demoted_master_is_a_candidate_once_it_has_synced() {
     for (time_to_sync_ms, expected) in [(0, 2), (30_000, 1)] {
         let mut world = World::new(24, 1, 1, 1);

@@ -496,6 +496,7 @@ fn write_persistence(server: &Server, out: &mut String) {
         "rdb_last_bgsave_status": if persistence.last_bgsave_ok { "ok" } else { "err" };
         "rdb_last_bgsave_time_sec": persistence.last_bgsave_seconds;
         "rdb_current_bgsave_time_sec": seconds;
+        "rdb_save_points": server.config.save.0.len();
         "rdb_saves": persistence.saves;
         "rdb_saves_consecutive_failures": persistence.consecutive_failures;
         "rdb_last_cow_size": persistence.last_copied;
