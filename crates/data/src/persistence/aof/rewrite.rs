@@ -1,6 +1,7 @@
 //! Writes an AOF base file as commands (`aof-use-rdb-preamble no`): the fewest commands that recreate the keys of a
 //! snapshot.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -306,7 +307,16 @@ impl CommandSink {
 
     fn stream(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(stream) = stream::read(entry) else { return Ok(()) };
+        // Only an existing message can become pending, so a placeholder stands for each one that is gone.
+        let pending = stream.groups().flat_map(|(_, group)| group.pending().iter().map(|(id, _)| *id));
+        let gone: BTreeSet<StreamId> =
+            pending.filter(|id| *id <= stream.last_id && stream.get(*id).is_none()).collect();
+        let (mut placeholders, mut first) = (gone.iter().peekable(), None);
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
+            first.get_or_insert(entry.id);
+            while let Some(id) = placeholders.next_if(|id| **id < entry.id) {
+                self.placeholder(key, *id)?;
+            }
             self.head(3 + 2 * entry.field_count);
             self.arg(b"XADD");
             self.arg(key);
@@ -317,17 +327,35 @@ impl CommandSink {
             }
             self.spill()?;
         }
-        if stream.is_empty() {
+        placeholders.try_for_each(|id| self.placeholder(key, *id))?;
+        if stream.is_empty() && gone.is_empty() {
             self.command(&[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"]);
         }
-        let (last, deleted) = (stream.last_id.to_string(), stream.max_deleted_id.to_string());
-        let added = stream.entries_added.to_string();
-        let (last, added, deleted) = (last.as_bytes(), added.as_bytes(), deleted.as_bytes());
-        self.command(&[b"XSETID", key, last, b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]);
+        self.stream_ids(key, stream, stream.entries_added.max(stream.len() + gone.len() as u64));
         for (name, group) in stream.groups() {
             self.group(key, name.bytes(), group)?;
         }
+        if !gone.is_empty() {
+            // XDEL would raise the greatest deleted ID, so the placeholders before the first message are trimmed.
+            for id in gone.iter().filter(|id| first.is_some_and(|first| **id > first)) {
+                self.command(&[b"XDEL", key, id.to_string().as_bytes()]);
+                self.spill()?;
+            }
+            self.command(&[b"XTRIM", key, b"MAXLEN", stream.len().to_string().as_bytes()]);
+            self.stream_ids(key, stream, stream.entries_added);
+        }
         self.additions(key, stream)
+    }
+
+    fn placeholder(&mut self, key: &[u8], id: StreamId) -> io::Result<()> {
+        self.command(&[b"XADD", key, id.to_string().as_bytes(), b"x", b"y"]);
+        self.spill()
+    }
+
+    fn stream_ids(&mut self, key: &[u8], stream: &Stream, added: u64) {
+        let [last, added, deleted] = [stream.last_id.to_string(), added.to_string(), stream.max_deleted_id.to_string()];
+        let (last, added, deleted) = (last.as_bytes(), added.as_bytes(), deleted.as_bytes());
+        self.command(&[b"XSETID", key, last, b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]);
     }
 
     fn group(&mut self, key: &[u8], name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
