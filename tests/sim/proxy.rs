@@ -335,6 +335,17 @@ fn a_message_behind_a_forwarded_request_does_not_wait_for_the_next_timer() {
 }
 
 #[test]
+fn wait_is_not_affected_by_the_closed_links_of_another_user() {
+    let world = &mut cluster(&[]);
+    (0..6).for_each(|node| drop(ask(world, node, &["ACL", "SETUSER", "other", "on", ">pw", "~*", "+@all"])));
+    let (client, other) = (connect(world), connect(world));
+    assert_eq!(call(world, other, "AUTH other pw; SET b 0"), "+OK +OK");
+    assert_eq!(call(world, client, "SET b 1"), "+OK");
+    (0..6).for_each(|node| drop(ask(world, node, &["ACL", "DELUSER", "other"])));
+    assert_eq!(call(world, client, "WAIT 1 0"), ":1");
+}
+
+#[test]
 fn wait_confirms_writes_across_a_graceful_failover_only() {
     for (options, reply) in [(&[][..], ":2 :1"), (&["FORCE"], ":2 -ERR Earlier writes")] {
         let world = &mut cluster(&[]);

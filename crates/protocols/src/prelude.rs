@@ -8,7 +8,8 @@ pub use russet_core::prelude::*;
 use crate::base::job::Wake;
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
-use crate::cluster::node::NodeId;
+use crate::cluster::node::{Node, NodeId};
+use crate::cluster::wire::RunId;
 use crate::replication::Replication;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Replica;
@@ -27,6 +28,9 @@ russet_core::workspace_methods! {
     MasterMethods for Master {
         fn has_pinning_conflict(self: &Self) -> bool;
         fn set_loads_directly(self: &mut Self, loads_directly: bool);
+    }
+    NodeMethods for Node {
+        fn run_id(self: &Self) -> Option<RunId>;
     }
     ReplicaMethods for Replica {
         fn rdb_no_compress(self: &Self) -> bool;

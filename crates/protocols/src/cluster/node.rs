@@ -6,6 +6,7 @@ use std::fmt;
 use super::process::Process;
 use super::slots::SlotSet;
 use super::vote::OpenVote;
+use super::wire::RunId;
 use crate::base::rng::Rng;
 use crate::base::slot::{SLOTS, Slot};
 use crate::base::time::{MonoTime, Now};
@@ -304,6 +305,11 @@ impl Node {
     /// Whether the node is a master, with or without slots.
     pub fn is_master(&self) -> bool {
         self.flags.has(NodeFlags::MASTER)
+    }
+
+    /// The ID of the node's process, if it runs Russet and has been heard.
+    pub(crate) fn run_id(&self) -> Option<RunId> {
+        self.process.status.run
     }
 
     /// Is its IP address known?

@@ -82,7 +82,12 @@ pub fn has_left_cluster(server: &Server) -> bool {
 
 /// Handles a link that has broken, or could not be opened.
 pub fn handle_link_end(proxy: &mut Proxy, view: View<'_>, number: u64, end: LinkEnd) {
-    proxy.fail_link(view, number, if end == LinkEnd::Refused { Failure::Absent } else { Failure::Lost });
+    let failure = match end {
+        LinkEnd::Refused => Failure::Absent,
+        LinkEnd::Eof => Failure::Closed,
+        LinkEnd::Full | LinkEnd::Lost => Failure::Lost,
+    };
+    proxy.fail_link(view, number, failure);
 }
 
 /// Sends this master's function libraries to masters that have just received their first slots, possibly without a

@@ -93,6 +93,8 @@ pub(super) enum Answer<'a> {
 
 /// Why a link cannot be used any more.
 pub(super) enum Failure {
+    /// The master closed the link cleanly.
+    Closed,
     Lost,
     /// The node is not running at its address.
     Absent,

@@ -329,7 +329,7 @@ impl Proxy {
     /// Records that the client has executed a write on this node, for a later WAIT.
     pub fn note_local_write(&mut self, view: View<'_>, index: ClientIndex) {
         if let Some(session) = self.sessions.at(index) {
-            session.writes.add(view.nodes, &self.backend.failures, view.now, MYSELF);
+            session.writes.add(view.nodes, &self.backend.failures, &session.identity.user, view.now, MYSELF);
         }
     }
 
@@ -431,7 +431,7 @@ impl Proxy {
             }
             let Some(session) = self.sessions.wake_holder(ticket) else { return outbox.handle_orphan(ticket) };
             if matches!(answer, Answer::Reply(_)) && session.is_write(ticket.part) {
-                session.writes.add(view.nodes, failures, view.now, node);
+                session.writes.add(view.nodes, failures, &session.identity.user, view.now, node);
             }
             freed = session.handle_answer(view, origin, ticket.part, answer);
             if outbox.holds_any() {
@@ -594,10 +594,11 @@ impl Proxy {
     fn fail_link(&mut self, view: View<'_>, number: u64, failure: Failure) {
         let Some(link) = self.backend.pool.close(number) else { return };
         let has_no_subscribers = match &failure {
-            Failure::Lost => view.nodes.get(link.node).is_none_or(Node::is_suspect),
+            Failure::Lost | Failure::Closed => view.nodes.get(link.node).is_none_or(Node::is_suspect),
             Failure::Absent => true,
             Failure::Rejected(why) => why == link::LACKS_PROXY,
         };
+        let is_closed = matches!(failure, Failure::Closed);
         let error = match (failure, view.nodes.get(link.node)) {
             (Failure::Rejected(why), Some(Node { address, .. })) => {
                 let port = if address.port == 0 { address.tls_port } else { address.port };
@@ -607,6 +608,8 @@ impl Proxy {
         };
         if let Some(relay) = link.subscriber.and_then(|index| self.sessions.relay(index)) {
             (relay.is_incomplete, relay.rejection) = (true, error.clone());
+        } else if link.is_ready && is_closed {
+            self.backend.failures.note_closed(view.nodes, link.node, &link.identity.user, view.now);
         } else if link.is_ready {
             self.backend.failures.note(view.nodes, link.node, view.now);
         }

@@ -260,7 +260,7 @@ impl Planner<'_> {
 
     fn wait(&self, argv: &[&[u8]]) -> Result<Plan, CommandError> {
         let nodes = self.view.nodes;
-        let witnesses = self.session.writes.witnesses(nodes, &self.backend.failures);
+        let witnesses = self.session.writes.witnesses(nodes, &self.backend.failures, &self.session.identity.user);
         let mut witnesses = witnesses.ok_or_else(|| CommandError::coded(UNCONFIRMED[1..].trim_end()))?;
         if witnesses.is_empty() {
             let is_used = |node: &Node| self.session.identity.pinned.is_none_or(|slot| node.slots.has(slot));

@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeKey, Nodes};
+use crate::cluster::wire::RunId;
+use crate::prelude::*;
+
+/// With more users in `Failures::closed`, a closed link counts against all of them.
+const USERS_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Failures {
@@ -11,6 +16,10 @@ pub(super) struct Failures {
     latest: BTreeMap<NodeKey, MonoTime>,
     /// Like `latest`, but only up to the node's replacement by another node of its shard.
     before_replacement: BTreeMap<NodeKey, MonoTime>,
+    /// When each master last closed a link of each user. It may have exited, or only have deleted or killed that user.
+    closed: BTreeMap<NodeKey, BTreeMap<Vec<u8>, MonoTime>>,
+    /// The process of each node, as last observed.
+    runs: BTreeMap<NodeKey, RunId>,
 }
 
 #[derive(Default)]
@@ -23,9 +32,9 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    pub fn add(&mut self, nodes: &Nodes, failures: &Failures, now: MonoTime, master: NodeKey) {
+    pub fn add(&mut self, nodes: &Nodes, failures: &Failures, user: &[u8], now: MonoTime, master: NodeKey) {
         if std::mem::take(&mut self.is_reported) {
-            self.masters.retain_mut(|write| match failures.witness(nodes, *write) {
+            self.masters.retain_mut(|write| match failures.witness(nodes, user, *write) {
                 Some(node) if node != write.0 => {
                     *write = (node, now);
                     true
@@ -42,8 +51,8 @@ impl Writes {
 
     /// Pairs each master that the client has written to with the node that can confirm those writes (see `witness`).
     /// None if some of the writes may be lost.
-    pub fn witnesses(&self, nodes: &Nodes, failures: &Failures) -> Option<Vec<(NodeKey, NodeKey)>> {
-        self.masters.iter().map(|&write| Some((write.0, failures.witness(nodes, write)?))).collect()
+    pub fn witnesses(&self, nodes: &Nodes, failures: &Failures, user: &[u8]) -> Option<Vec<(NodeKey, NodeKey)>> {
+        self.masters.iter().map(|&write| Some((write.0, failures.witness(nodes, user, write)?))).collect()
     }
 }
 
@@ -55,9 +64,24 @@ impl Failures {
         }
     }
 
+    /// Records that a node has closed a link of this user. If the node has exited, each other user's links show that too.
+    pub fn note_closed(&mut self, nodes: &Nodes, key: NodeKey, user: &[u8], now: MonoTime) {
+        let users = self.closed.entry(key).or_default();
+        if nodes.get(key).is_none_or(|node| node.slot_count == 0) {
+            return self.note(nodes, key, now);
+        }
+        users.insert(user.to_vec(), now);
+        if users.len() > USERS_MAX {
+            users.clear();
+            self.note(nodes, key, now);
+        }
+    }
+
     pub fn observe(&mut self, nodes: &Nodes, now: MonoTime) {
         for (key, node) in nodes.iter() {
-            if !node.is_master() || node.is_suspect() {
+            let has_restarted =
+                node.run_id().is_some_and(|run| self.runs.insert(key, run).is_some_and(|old| old != run));
+            if !node.is_master() || node.is_suspect() || has_restarted {
                 self.latest.insert(key, now);
             }
             if let Some(&at) = self.latest.get(&key).filter(|_| node.slot_count > 0) {
@@ -68,8 +92,9 @@ impl Failures {
 
     /// The node that can confirm the writes to a master: the master itself, or its successor, which must still confirm
     /// that the failover was graceful.
-    fn witness(&self, nodes: &Nodes, (key, since): (NodeKey, MonoTime)) -> Option<NodeKey> {
-        let master = nodes.get(key)?;
+    fn witness(&self, nodes: &Nodes, user: &[u8], (key, since): (NodeKey, MonoTime)) -> Option<NodeKey> {
+        let closed_at = self.closed.get(&key).and_then(|users| users.get(user));
+        let master = nodes.get(key).filter(|_| closed_at.is_none_or(|&at| at < since))?;
         let is_intact = |failures: &BTreeMap<NodeKey, MonoTime>| failures.get(&key).is_none_or(|&at| at < since);
         if master.slot_count == 0
             && let Some((successor, _)) =
