@@ -61,11 +61,11 @@ pub(super) fn form_shards(nodes: &[Node], replicas: u16) -> Result<Vec<usize>> {
 
 /// Like `form_shards`, but forms `shard_count` shards. `shard_count` must not exceed the number of nodes.
 pub(in crate::cli) fn spread(nodes: &[Node], shard_count: usize) -> Vec<usize> {
-    let location = |node: &Node| Location {
-        host: node.member.address.host.clone(),
-        zone: node.info.text("availability_zone").to_owned(),
-    };
     place(&nodes.iter().map(location).collect::<Vec<_>>(), shard_count)
+}
+
+pub(super) fn location(node: &Node) -> Location {
+    Location { host: node.member.address.host.clone(), zone: node.info.text("availability_zone").to_owned() }
 }
 
 pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {

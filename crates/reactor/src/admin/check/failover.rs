@@ -27,17 +27,24 @@ impl Checker<'_> {
         }
     }
 
-    /// Warns if one host runs so many masters that its loss would leave no majority for an election.
+    /// Reports a host or zone with so many masters that its loss would leave no majority for an election.
     fn quorum(&mut self) {
-        let (mut hosts, total) = (BTreeMap::<&str, usize>::new(), self.survey.owners().count());
-        for master in self.survey.owners().filter(|master| !master.address.is_loopback()) {
-            *hosts.entry(&master.address.host).or_default() += 1;
-        }
-        for (host, count) in hosts.into_iter().filter(|(_, count)| total >= 3 && 2 * count >= total) {
+        let (survey, total) = (self.survey, self.survey.owners().count());
+        let crowded = |domain_of: fn(&Node) -> &str| {
+            let mut counts = BTreeMap::<&str, usize>::new();
+            survey.owners().for_each(|master| *counts.entry(domain_of(master)).or_default() += 1);
+            counts.into_iter().filter(|(name, count)| !name.is_empty() && total >= 3 && 2 * count >= total)
+        };
+        let remedy = "Spread the masters over at least three, with `russet cluster spread ADDR`.";
+        for (host, count) in crowded(|node| if node.address.is_loopback() { "" } else { &node.address.host }) {
             let message =
                 format!("{count} of {total} masters run on {host}; without that host, no replica can be elected");
-            let remedy = "Spread the masters over at least three hosts, for example with `russet cluster failover`.";
             self.add(Warning, "single-host", message, remedy);
+        }
+        for (zone, count) in crowded(|node| node.info.text("availability_zone")) {
+            let message =
+                format!("{count} of {total} masters run in {zone:?}; without that zone, no replica can be elected");
+            self.add(Notice, "single-host", message, remedy);
         }
     }
 
