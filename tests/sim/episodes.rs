@@ -333,7 +333,7 @@ fn run(seed: u64) -> u64 {
     let setup = Setup {
         files: [Files::None, Files::Rdb, Files::Aof, Files::Rdb, Files::Aof][seed as usize % 5],
         replicas: if seed.is_multiple_of(4) { 2 } else { 1 },
-        timeout_ms: if seed.is_multiple_of(3) { 4000 } else { 15_000 },
+        timeout_ms: [4000, 15_000, 15_000, 2000, 15_000, 15_000][seed as usize % 6],
         sync_delay_s: if seed % 7 < 3 { 0 } else { 5 },
         has_hostnames: seed % 11 < 4,
     };
@@ -347,7 +347,7 @@ fn run(seed: u64) -> u64 {
     let faults = pick(world, &[FAULTS, FAULTS, FAULTS, RESTARTS, LAG_AND_KILLS]);
     for left in (0..2 + world.rng.below(4)).rev() {
         episode.inject_random(world, faults, focus);
-        let longest_ms = pick(world, &[50, 600, 3000, 3000]);
+        let longest_ms = pick(world, &[50, 50, 600, 600, 3000, 3000, 3000, 16_000]);
         let pause_ms = if left == 0 { 0 } else { world.rng.below(longest_ms) };
         history.run_until(world, pause_ms, |world| {
             episode.repair(world);
@@ -364,7 +364,8 @@ fn run(seed: u64) -> u64 {
     };
     assert!(history.run_until(world, 90_000, is_stable), "stuck: {story}\n{}", describe(world));
     let healed_us = world.now_us;
-    history.run_for(world, 500);
+    // Some episodes last until the failback.
+    history.run_for(world, if seed % 6 == 1 { 14_000 } else { 500 });
     assert!(world.run_until(90_000, is_in_sync), "not in sync: {story}\n{}", describe(world));
     for shard in 0..3 {
         let promise = episode.promise(shard, duration_ms);

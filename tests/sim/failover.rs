@@ -5,85 +5,11 @@ use std::path::Path;
 use russet::base::disk::{Disk, read_all};
 use russet::config::file::Role;
 
-use crate::episodes::{BUS_PORT, Files, Setup, is_in_sync, is_master, isolate};
-use crate::history::{History, KEYS};
+use crate::episodes::{BUS_PORT, Files, Setup, is_master, isolate};
+use crate::history::KEYS;
 use crate::network::{Rule, Verdict};
-use crate::world::{PORT, World};
-use crate::{ask, check_copies, describe, is_whole};
-
-const A: usize = 0;
-const B: usize = 3;
-const ALL_FILES: [Files; 3] = [Files::None, Files::Rdb, Files::Aof];
-
-/// A cluster with default settings under load.
-struct Scene {
-    world: World,
-    history: History,
-}
-
-impl Scene {
-    fn new(files: Files) -> Scene {
-        Scene::of(Setup::of(files), 1)
-    }
-
-    fn of(setup: Setup, seed: u64) -> Scene {
-        let mut scene = Scene { world: setup.start(seed), history: History::new() };
-        scene.run(1000);
-        scene
-    }
-
-    fn run(&mut self, ms: u64) {
-        self.history.run_for(&mut self.world, ms);
-    }
-
-    #[track_caller]
-    fn wait(&mut self, ms: u64, is_so: impl FnMut(&mut World) -> bool) {
-        assert!(self.history.run_until(&mut self.world, ms, is_so), "{}", describe(&mut self.world));
-    }
-
-    fn ask(&mut self, node: usize, line: &str) -> String {
-        ask(&mut self.world, node, &line.split(' ').collect::<Vec<_>>()).expect("a reply")
-    }
-
-    fn terminate(&mut self, nodes: &[usize]) {
-        for &node in nodes {
-            self.world.terminate(node);
-            self.run(20);
-        }
-        self.wait(15_000, |world| nodes.iter().all(|node| world.node(*node).is_none()));
-    }
-
-    fn kill_for(&mut self, node: usize, ms: u64) {
-        self.world.kill(node);
-        self.run(ms);
-        self.world.start(node);
-    }
-
-    #[track_caller]
-    fn settle(&mut self) {
-        self.world.heal();
-        self.run(3000);
-        self.wait(40_000, is_whole);
-        self.world.run_for(100);
-        assert!(self.world.run_until(10_000, is_in_sync));
-        check_copies(&mut self.world, 0);
-    }
-
-    #[track_caller]
-    fn assert_nothing_lost_and_master_is(&mut self, node: usize) {
-        self.settle();
-        self.history.assert_nothing_lost(&mut self.world);
-        assert!(is_master(&self.world, node));
-    }
-
-    fn file(&self, node: usize, name: &str) -> Vec<u8> {
-        read_all(&self.world.disk(node), Path::new(name)).expect("the file")
-    }
-}
-
-fn serves(world: &World, node: usize) -> bool {
-    is_master(world, node) && world.cluster(node).is_some_and(|cluster| cluster.is_ok())
-}
+use crate::scene::{A, ALL_FILES, B, Scene, serves};
+use crate::world::PORT;
 
 #[test]
 fn a_killed_master_is_replaced_or_back_within_a_second_and_nothing_is_lost() {
@@ -535,4 +461,93 @@ fn a_successor_that_crashed_before_its_first_save_keeps_waiting_for_its_killed_m
         scene.settle();
         assert_eq!(scene.ask(A, "GET {b}saved"), "1");
     }
+}
+
+#[test]
+fn a_stall_just_below_the_timeout_ends_without_a_further_wait() {
+    for (timeout_ms, stall_ms) in [(15_000, 14_000), (15_000, 14_900), (2000, 1900), (2000, 1500)] {
+        let mut scene = Scene::of(Setup { timeout_ms, ..Setup::of(Files::Aof) }, stall_ms);
+        let since_us = scene.world.now_us;
+        scene.world.pause(A, stall_ms);
+        scene.run(stall_ms + 6000);
+        let gap_ms = scene.history.longest_gap_ms(&scene.world, 0, since_us);
+        assert!(gap_ms < stall_ms + 400, "{gap_ms} ms for a stall of {stall_ms}");
+        scene.assert_nothing_lost_and_master_is(A);
+    }
+}
+
+#[test]
+fn a_vanished_master_is_replaced_within_four_seconds_at_the_recommended_timeout() {
+    for seed in 0..8 {
+        let mut scene = Scene::of(Setup { timeout_ms: 2000, ..Setup::of(Files::Aof) }, seed);
+        scene.run(seed * 170);
+        isolate(&mut scene.world, A, Verdict::Drop, None);
+        scene.wait(3500, |world| serves(world, B));
+        assert!(!serves(&scene.world, A));
+    }
+}
+
+#[test]
+fn a_spare_replica_moves_to_a_promoted_master() {
+    let mut scene = Scene::of(Setup { replicas: 2, ..Setup::of(Files::Aof) }, 1);
+    scene.world.kill(6);
+    scene.run(1000);
+    scene.world.kill(A);
+    let successor = scene.world.cluster(B).unwrap().nodes().myself().id;
+    scene.wait(30_000, |world| {
+        let nodes = |node| world.cluster(node).unwrap().nodes();
+        let master_of = |node| Some(nodes(node).get(nodes(node).myself().master?)?.id);
+        [4, 5, 7, 8].into_iter().any(|node| master_of(node) == Some(successor))
+    });
+}
+
+#[test]
+fn slots_migrate_to_a_master_whose_replica_has_failed() {
+    let mut scene = Scene::of(Setup { timeout_ms: 2000, ..Setup::of(Files::Aof) }, 1);
+    scene.world.pause(B, 30_000);
+    scene.run(5000);
+    let target = scene.ask(A, "CLUSTER MYID");
+    scene.ask(2, "SET {6ZJ} moved");
+    assert_eq!(scene.ask(2, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 16383 16383 NODE {target}")), "+OK");
+    scene.run(2000);
+    assert_eq!(scene.ask(A, "GET {6ZJ}"), "moved");
+}
+
+#[test]
+fn a_migrated_stream_keeps_the_pending_entries_of_trimmed_and_deleted_messages() {
+    let mut scene = Scene::new(Files::Aof);
+    for (key, removals) in
+        [("{6ZJ}some", &["XTRIM _ MAXLEN 3", "XDEL _ 3-0 4-0"][..]), ("{6ZJ}all", &["XTRIM _ MAXLEN 0"])]
+    {
+        (1..=4).for_each(|id| drop(scene.ask(2, &format!("XADD {key} {id}-0 f v"))));
+        for line in ["XGROUP CREATE _ g 0", "XREADGROUP GROUP g c STREAMS _ >"].iter().chain(removals) {
+            scene.ask(2, &line.replace('_', key));
+        }
+    }
+    let lines = ["XPENDING _ g", "XRANGE _ - +", "XINFO GROUPS _", "XLEN _"];
+    let lines: Vec<String> =
+        ["{6ZJ}some", "{6ZJ}all"].iter().flat_map(|key| lines.map(|line| line.replace('_', key))).collect();
+    let before: Vec<String> = lines.iter().map(|line| scene.ask(2, line)).collect();
+    let target = scene.ask(A, "CLUSTER MYID");
+    assert_eq!(scene.ask(2, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 16383 16383 NODE {target}")), "+OK");
+    scene.run(2000);
+    assert_eq!(lines.iter().map(|line| scene.ask(A, line)).collect::<Vec<_>>(), before);
+    assert!(before[0].contains(":4"));
+}
+
+#[test]
+fn without_a_majority_a_shutdown_is_prompt_and_a_manual_failover_pauses_five_seconds() {
+    let mut scene = Scene::new(Files::Aof);
+    let since_us = scene.world.now_us;
+    [1, 2].into_iter().for_each(|node| scene.world.pause(node, 12_000));
+    assert_eq!(scene.ask(B, "CLUSTER FAILOVER"), "+OK");
+    scene.run(7000);
+    let gap_ms = scene.history.longest_gap_ms(&scene.world, 0, since_us);
+    assert!((4500..5800).contains(&gap_ms), "{gap_ms}");
+    scene.world.terminate(A);
+    scene.wait(1500, |world| world.node(A).is_none());
+    scene.world.start(A);
+    scene.run(5000);
+    scene.settle();
+    scene.history.assert_nothing_lost(&mut scene.world);
 }

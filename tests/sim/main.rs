@@ -1,6 +1,7 @@
 //! Whole servers in one process. Here: three masters and three replicas under writes, while machines crash and the network breaks.
 //! `RUSSET_SIM_SEEDS` sets the number of histories, and `RUSSET_SIM_SEED` the first seed.
 
+mod access_hints;
 mod cache_stats;
 mod checks;
 mod cluster_bus;
@@ -8,6 +9,7 @@ mod empty_master;
 #[path = "../support/environment.rs"]
 mod environment;
 mod episodes;
+mod failback;
 mod failover;
 mod full_cache;
 mod handover;
@@ -22,6 +24,7 @@ mod proxy;
 mod proxy_departures;
 mod purge;
 mod replicas;
+mod scene;
 mod search;
 mod sentinels;
 mod shutdown;

@@ -1,5 +1,6 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
+pub use crate::keyspace::access_hints::{AccessScan, apply_access_hints};
 pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits};
 pub use crate::keyspace::size_histograms::SizeHistograms;
 pub use crate::persistence::workers::Workers;

@@ -7,20 +7,28 @@ pub use russet_core::prelude::*;
 
 use crate::base::job::Wake;
 use crate::base::slot::Slot;
+use crate::base::time::Now;
 use crate::cluster::Cluster;
 use crate::cluster::node::{Node, NodeId};
 use crate::cluster::wire::RunId;
 use crate::replication::Replication;
+use crate::replication::ack_link::AckLink;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Replica;
 use crate::replication::temp_file::{DiskQueue, DiskWorker};
 
 russet_core::workspace_methods! {
+    AckLinkMethods for AckLink {
+        fn take_access_hints(self: &mut Self) -> Vec<Vec<u8>>;
+    }
     ClusterMethods for Cluster {
         fn awaits_release(self: &Self, slot: Slot) -> bool;
+        fn failback_target(self: &Self) -> Option<NodeId>;
+        fn forgo_failback(self: &mut Self);
         fn has_output(self: &Self) -> bool;
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
+        fn step_failback(self: &mut Self, now: Now, is_enabled: bool, is_target_ready: bool);
     }
     DiskQueueMethods for DiskQueue {
         fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker);
@@ -33,6 +41,8 @@ russet_core::workspace_methods! {
         fn run_id(self: &Self) -> Option<RunId>;
     }
     ReplicaMethods for Replica {
+        fn capa_access_hints(self: &Self) -> bool;
+        fn set_capa_access_hints(self: &mut Self);
         fn rdb_no_compress(self: &Self) -> bool;
         fn set_rdb_no_compress(self: &mut Self, rdb_no_compress: bool);
     }

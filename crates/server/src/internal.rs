@@ -15,6 +15,11 @@ pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> boo
         && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
 }
 
+/// Whether `cluster-failback` is enabled, and whether the server's state allows a failback now.
+pub fn failback_facts(server: &Server) -> (bool, bool) {
+    (server.settings().cluster_failback, crate::service::cluster::is_ready_for_failback(server))
+}
+
 /// Continues the scan of `INFO keysizes`, if one is running.
 pub fn advance_size_histograms(server: &mut Server) {
     server.with_size_histograms(russet_data::internal::SizeHistograms::advance);
@@ -23,6 +28,11 @@ pub fn advance_size_histograms(server: &mut Server) {
 /// Finds where each reply from another node ends.
 pub mod frame {
     pub use crate::server::peer::frame::{Malformed, Scanner, elements, text};
+}
+
+/// The access bits that a master sends to its replicas.
+pub mod access_hints {
+    pub use crate::service::replication::access_hints::{cron, handle_ack};
 }
 
 /// CACHE.STATS.

@@ -447,6 +447,10 @@ directives! {
         "propagation-error-behavior" => propagation_error_behavior: PropagationErrorBehavior = PropagationErrorBehavior::Ignore, MODIFIABLE;
         /// Maximum number of keys tracked for client-side caching (0 is no limit).
         "tracking-table-max-keys" => tracking_table_max_keys: u64 = 1_000_000, MODIFIABLE, int(0, LONG_MAX);
+        settings {
+            /// Send Russet replicas the access times and frequencies that eviction uses.
+            "repl-access-hints" => repl_access_hints: bool = true, MODIFIABLE;
+        }
     }
     section "Shutdown" {
         /// Seconds to wait for lagging replicas at shutdown.
@@ -555,6 +559,10 @@ directives! {
         "cluster-slot-migration-log-max-len" => cluster_slot_migration_log_max_len: i64 = 1000, MODIFIABLE, int(0, LONG_MAX);
         /// Lag at which a slot migration pauses writes to transfer ownership (-1 is no limit).
         "slot-migration-max-failover-repl-bytes" => slot_migration_max_failover_repl_bytes: i64 = 0, MODIFIABLE, memory(-1, LONG_MAX);
+        settings {
+            /// After a restart that was covered by a fast or graceful failover, return the role to the former master.
+            "cluster-failback" => cluster_failback: bool = true, MODIFIABLE;
+        }
     }
     section "Scripting and monitoring" {
         /// Milliseconds that a script may run before other clients receive BUSY.

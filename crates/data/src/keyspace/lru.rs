@@ -50,7 +50,7 @@ pub fn lru_of_idle(idle_seconds: u64, now: UnixMillis) -> u32 {
     lru_clock(now).wrapping_sub(idle_seconds.min(u64::from(IDLE_SECONDS_MAX)) as u32) & CLOCK_MAX
 }
 
-fn minutes(now: UnixMillis) -> u32 {
+pub(super) fn minutes(now: UnixMillis) -> u32 {
     (now.0 / 60_000) as u32 & MINUTES_MAX
 }
 

@@ -9,6 +9,7 @@
 //! Deliberately absent: what values mean (`types`), commands, clients. Called by `commands` and `dispatch`.
 
 mod access;
+pub(crate) mod access_hints;
 pub(crate) mod adaptive;
 pub(crate) mod cache_stats;
 pub mod compression;

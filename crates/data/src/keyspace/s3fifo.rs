@@ -102,6 +102,17 @@ impl Queues {
         if policy.access == AccessPolicy::Queues { self.enter(hash) } else { lru::initial(policy, now) }
     }
 
+    /// The clocks of the small and of the main queue.
+    pub(super) fn ticks(&self) -> [u32; 2] {
+        [self.small.tick, self.main.tick]
+    }
+
+    /// Sets the clocks to those of the master. They then stand still until this server evicts a key itself.
+    pub(super) fn adopt_ticks(&mut self, ticks: [u32; 2]) {
+        [self.small, self.main] = ticks.map(|tick| Clock { tick: tick & TICKS, entered: 0 });
+        self.tick_keys = usize::MAX;
+    }
+
     /// Enqueues a new key, and returns its access bits. The key enters the main queue if it is in the ghost queue, and
     /// the small queue otherwise.
     fn enter(&mut self, hash: u64) -> u32 {

@@ -236,6 +236,10 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
                 ) => {}
             b"sync-vote" => return Err(CommandError::err("Malformed vote")),
             b"sync-shard" => sync_replication::master::check_shard(cx.server, cx.client, value)?,
+            b"access-ack" if is_replica => {
+                russet_server::internal::access_hints::handle_ack(cx.server, cx.client);
+                return Ok(Outcome::Done);
+            }
             b"getack" => return Ok(Outcome::Done),
             b"cluster-master" => in_sync::check_node_id(cx.server, value)?,
             b"ack-for"
@@ -306,6 +310,7 @@ fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Resul
             b"rdb-channel-repl" => replica.capa_rdb_channel = true,
             b"dual-channel" => replica.capa_dual_channel = true,
             b"russet" => replica.capa_russet = true,
+            b"access-hints" => replica.set_capa_access_hints(),
             b"keep-data" => replica.offers.keeps_data = true,
             b"replace-empty" => replica.offers.replaces_empty = true,
             b"replace-stale" => replica.offers.replaces_stale = true,

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use russet_server::internal::failback_facts;
+
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
 use crate::prelude::*;
@@ -70,6 +72,13 @@ impl Node {
             cluster.handle_timeout(now);
         }
         self.apply_cluster_outputs();
+    }
+
+    pub(super) fn failback_cron(&mut self) {
+        let (now, (is_enabled, is_target_ready)) = (self.server.now, failback_facts(&self.server));
+        self.refreshed_cluster()
+            .into_iter()
+            .for_each(|cluster| cluster.step_failback(now, is_enabled, is_target_ready));
     }
 
     /// The cluster's state machine, updated with the current state of this server.

@@ -263,6 +263,8 @@ impl Node {
         );
         replica::cron(&mut self.server);
         master::cron(&mut self.server);
+        russet_server::internal::access_hints::cron(&mut self.server);
+        self.failback_cron();
         migrate::cron(&mut self.server);
         repair::cron(&mut self.server);
         export::cron(&mut self.server);

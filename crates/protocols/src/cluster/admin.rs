@@ -357,6 +357,7 @@ impl Cluster {
             // promoted the replica by then, in an early failover, so report success.
             let is_recent = |at| now.mono.since(at) < self.settings.node_timeout_us();
             if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
+                self.cancel_failback();
                 return Ok(());
             }
             return Err(CommandError::err("You should send CLUSTER FAILOVER to a replica"));

@@ -22,6 +22,13 @@ impl Cluster {
         voters >= self.nodes.quorum()
     }
 
+    /// Has a majority of the voters sent a pong since this time?
+    pub(super) fn has_majority_answered(&self, since: MonoTime) -> bool {
+        let answered =
+            |key: NodeKey, node: &Node| key == MYSELF || node.pong_received.is_some_and(|at| at.mono >= since);
+        self.nodes.iter().filter(|(key, node)| node.is_voter() && answered(*key, node)).count() >= self.nodes.quorum()
+    }
+
     /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved.
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
         self.now = now;
@@ -56,10 +63,7 @@ impl Cluster {
     /// because other nodes may already serve the slots.
     pub fn take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
         self.now = now;
-        let answered =
-            |key: NodeKey, node: &Node| key == MYSELF || node.pong_received.is_some_and(|at| at.mono >= asked);
-        let answers = self.nodes.iter().filter(|(key, node)| node.is_voter() && answered(*key, node)).count();
-        if answers < self.nodes.quorum() {
+        if !self.has_majority_answered(asked) {
             return false;
         }
         // The other master can have claimed the slots with at most the next epoch, so skip that epoch.

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::candidacy::Reason;
+use super::failback::Departure;
 use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
@@ -234,7 +235,17 @@ impl Cluster {
             let is_shutdown =
                 self.master_node().is_some_and(|master| master.process.status.has(StatusFlags::SHUTTING_DOWN));
             let is_early = self.election.is_early() || is_shutdown;
+            let departure = match self.election.reason {
+                Some(Reason::Manual) => (is_shutdown && self.manual.is_requested()).then_some(Departure::Shutdown),
+                Some(Reason::Exited) if is_shutdown => Some(Departure::Shutdown),
+                Some(Reason::Exited | Reason::Yielded | Reason::Excluded) => Some(Departure::Crash),
+                Some(Reason::Failed) | None => None,
+            };
+            let master = self.nodes.myself().master;
             self.take_over(epoch);
+            if let Some((master, departure)) = master.zip(departure) {
+                self.stand_in_for(master, departure);
+            }
             self.election.won_early_at = is_early.then_some(self.now.mono);
         }
     }
@@ -282,6 +293,7 @@ impl Cluster {
         let Some(shard_id) = self.nodes.get(master).map(|master| master.shard_id) else { return };
         let was_master = self.nodes.myself().is_master();
         if was_master {
+            self.cancel_failback();
             self.nodes.disown(MYSELF);
             self.candidacy.demote();
         }

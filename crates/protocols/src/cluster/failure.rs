@@ -10,7 +10,7 @@ use super::wire::{Body, Kind};
 use super::{Cluster, Event, SaveNeed};
 use crate::base::log;
 
-/// The number of masters that are notified immediately when a node's process is gone. Each of them can then collect a
+/// The number of masters that are notified immediately when a node is suspected. Each of them can then collect a
 /// majority of failure reports.
 const COLLECTORS: usize = 3;
 /// If a failed master has restarted and still owns its slots, its `FAIL` flag may be cleared this many microseconds
@@ -44,9 +44,14 @@ impl Cluster {
     }
 
     fn suspect(&mut self, key: NodeKey) {
-        if let Some(node) = self.nodes.get_mut(key) {
-            node.flags = node.flags.or(NodeFlags::PFAIL);
-            self.touch(SaveNeed::Lazy);
+        let Some(node) = self.nodes.get_mut(key) else { return };
+        node.flags = node.flags.or(NodeFlags::PFAIL);
+        self.touch(SaveNeed::Lazy);
+        if self.nodes.myself().is_voter() {
+            let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
+            let mut masters: Vec<(NodeId, NodeKey)> = voters.map(|(key, node)| (node.id, key)).collect();
+            masters.sort_unstable();
+            masters.into_iter().take(COLLECTORS).for_each(|(_, key)| self.send_heartbeat(key, Kind::Pong));
         }
     }
 
@@ -68,12 +73,6 @@ impl Cluster {
             return;
         }
         self.suspect(key);
-        if self.nodes.myself().is_voter() {
-            let mut masters: Vec<(NodeId, NodeKey)> =
-                self.nodes.iter().filter(|(_, node)| node.is_voter()).map(|(key, node)| (node.id, key)).collect();
-            masters.sort_unstable();
-            masters.into_iter().take(COLLECTORS).for_each(|(_, key)| self.send_heartbeat(key, Kind::Pong));
-        }
         self.fail_if_majority(key);
     }
 

@@ -301,6 +301,7 @@ impl Cluster {
             }
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.handle_update(&node, config_epoch, &slots),
             (Body::MfStart, Some(sender)) => self.handle_mfstart(link, sender),
+            (Body::Module { id: super::failback::KEEP, .. }, Some(sender)) => self.handle_keep(sender),
             (Body::Module { id, payload, .. }, Some(_)) => self.handle_module_message(header.sender, id, payload),
             (_, None) => {}
         }
@@ -364,7 +365,7 @@ impl Cluster {
         let Some(sender) = sender else { return };
         self.note_status(link, sender, header.status);
         if kind == Kind::Pong && own_target.is_some() {
-            self.handle_pong(sender);
+            self.handle_pong(sender, header);
             self.note_confirmation(sender, header.status);
         }
         if kind == Kind::Ping && own_target.is_none() {
@@ -465,11 +466,14 @@ impl Cluster {
         None
     }
 
-    fn handle_pong(&mut self, key: NodeKey) {
+    fn handle_pong(&mut self, key: NodeKey, header: &Header) {
         let now = self.now;
+        if let Some(ping) = self.nodes.get_mut(key).and_then(|node| node.ping_sent.take()) {
+            self.note_rejoin_answer(key, ping.mono, header);
+            self.note_candidate_answer(key, ping.mono, header);
+        }
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.pong_received = Some(now);
-        node.ping_sent = None;
         node.refusals = 0;
         node.misses = 0;
         if std::mem::take(&mut node.has_moved) {
@@ -587,7 +591,9 @@ impl Cluster {
     /// Notes that another node is a master.
     fn set_master(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get_mut(key) else { return };
-        node.flags = node.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER);
+        // A promoted replica may have no replica of its own yet, but its shard has had one.
+        let migrate_to = if node.master.is_some() { NodeFlags::MIGRATE_TO } else { NodeFlags::default() };
+        node.flags = node.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(migrate_to);
         (node.master, node.promoted_at) = (None, Some(self.now.mono));
         log::notice(&format!("Node {} is now a master", node.shown_at()));
         self.touch(SaveNeed::Lazy);

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::wire::{Body, Durability, Kind, RunId, Status, StatusFlags};
+use super::wire::{Body, Durability, Header, Kind, RunId, Status, StatusFlags};
 use super::{Cluster, Event};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
@@ -43,10 +43,14 @@ struct Replica {
     /// The offset at which the master has paused.
     master_offset: Option<u64>,
     can_start: bool,
+    /// Did the master, and not an operator, ask for this failover?
+    is_requested: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Master {
+    /// When the replica gives up. The pause lasts twice as long, `until`, unless the replica reports that it has lost.
+    replica_until: MonoTime,
     until: MonoTime,
     replica: NodeKey,
     /// The link on which the replica requested the failover.
@@ -63,6 +67,9 @@ struct ShutdownFailover {
     last: Option<NodeKey>,
     /// The deadline for the last replica asked to start its failover.
     until: MonoTime,
+    began: MonoTime,
+    /// Does the successor keep its role when this node returns?
+    is_final: bool,
 }
 
 /// This node's side of a manual failover.
@@ -91,6 +98,11 @@ impl ManualFailover {
         self.as_replica.is_some_and(|replica| replica.master_offset.is_some_and(|last| last <= offset))
     }
 
+    /// Did this replica's master ask it to take over?
+    pub(super) fn is_requested(&self) -> bool {
+        self.as_replica.is_some_and(|replica| replica.is_requested)
+    }
+
     /// Has this master paused writes for a replica?
     pub(super) fn is_master_paused(&self) -> bool {
         self.as_master.is_some()
@@ -111,7 +123,8 @@ impl Cluster {
     pub(super) fn begin_manual_failover(&mut self, master: NodeKey, is_forced: bool) {
         let until = self.now.mono.plus_us(self.settings.manual_failover_timeout_ms.saturating_mul(1000));
         let master_run = self.master_node().and_then(|master| master.process.status.run);
-        self.manual.as_replica = Some(Replica { until, master_run, master_offset: None, can_start: is_forced });
+        self.manual.as_replica =
+            Some(Replica { until, master_run, master_offset: None, can_start: is_forced, is_requested: false });
         self.wake_at(until);
         if !is_forced {
             self.send_to(master, Body::MfStart);
@@ -132,11 +145,20 @@ impl Cluster {
         let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));
         let asked: BTreeSet<NodeKey> = weaker.map(|(key, _)| key).collect();
         if self.nodes.myself().is_voter() && self.has_linked_majority() && self.best_successor(&asked).is_some() {
-            self.manual.shutdown_failover =
-                Some(ShutdownFailover { asked, last: None, until: now.mono.plus_us(JOINT_STOP_US) });
+            let (began, until) = (now.mono, now.mono.plus_us(JOINT_STOP_US));
+            self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: None, until, began, is_final: false });
+            // An open link does not show that its node still runs.
+            let voters: Vec<NodeKey> =
+                self.nodes.iter().filter(|(_, node)| node.is_voter()).map(|(key, _)| key).collect();
+            voters.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
             self.wake_at(now.mono);
         }
         self.is_handing_over()
+    }
+
+    /// Makes the failover that `hand_over` has started permanent: no failback follows.
+    pub(crate) fn forgo_failback(&mut self) {
+        self.manual.shutdown_failover.iter_mut().for_each(|failover| failover.is_final = true);
     }
 
     /// Is this master paused for a failover? Its slots must not change meanwhile, because the replica claims the slots
@@ -158,24 +180,30 @@ impl Cluster {
         }
     }
 
-    /// The replica with the highest replication offset among those that have not been asked to take over yet.
+    /// Among the replicas that have not been asked to take over yet, the former master if it is in sync, or else the one
+    /// with the highest replication offset.
     fn best_successor(&self, asked: &BTreeSet<NodeKey>) -> Option<(NodeKey, &Node)> {
         let replicas = self.nodes.replicas_of(MYSELF);
         let candidates =
             replicas.filter(|(key, node)| can_take_over(node) && !asked.contains(key) && self.is_available(*key, node));
-        candidates.max_by_key(|(_, node)| (node.repl_offset, Reverse(node.id)))
+        candidates.max_by_key(|(key, node)| {
+            (self.is_failback_target(*key) && node.process.is_in_sync, node.repl_offset, Reverse(node.id))
+        })
     }
 
     fn is_available(&self, key: NodeKey, node: &Node) -> bool {
         self.open_link_to(key).is_some() && !node.process.status.has(StatusFlags::SHUTTING_DOWN)
     }
 
-    fn ask_successor(&mut self, mut asked: BTreeSet<NodeKey>) -> bool {
-        let Some((key, node)) = self.best_successor(&asked) else { return false };
+    fn ask_successor(&mut self, mut failover: ShutdownFailover) -> bool {
+        let Some((key, node)) = self.best_successor(&failover.asked) else { return false };
         log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_at()));
-        asked.insert(key);
+        if failover.is_final || self.is_failback_target(key) {
+            self.send_keep(key);
+        }
+        failover.asked.insert(key);
         let until = self.now.mono.plus_us(ANSWER_US);
-        self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: Some(key), until });
+        self.manual.shutdown_failover = Some(ShutdownFailover { last: Some(key), until, ..failover });
         self.send_to(key, Body::MfStart);
         self.wake_at(self.now.mono);
         true
@@ -194,28 +222,33 @@ impl Cluster {
         if self.nodes.myself().is_replica() {
             return log::notice("Graceful failover completed.");
         }
-        if !self.has_linked_majority() {
+        let began = shutdown_failover.began;
+        let has_answers = self.has_majority_answered(began);
+        if !self.has_linked_majority() || !has_answers && self.now.mono.since(began) >= ANSWER_US {
             log::notice("Graceful failover aborted: a majority of masters is not reachable.");
             return self.end_manual_failover();
         }
         let is_there = shutdown_failover.last.is_none_or(|last| self.open_link_to(last).is_some());
-        if is_there && (self.manual.as_master.is_some() || self.now.mono < shutdown_failover.until) {
+        if !has_answers || is_there && (self.manual.as_master.is_some() || self.now.mono < shutdown_failover.until) {
             self.wake_at(shutdown_failover.until.max(self.now.mono.plus_us(POLL_US)));
             self.manual.shutdown_failover = Some(shutdown_failover);
             return;
         }
         self.end_manual_failover();
-        if !self.ask_successor(shutdown_failover.asked) {
+        if !self.ask_successor(shutdown_failover) {
             log::notice("Graceful failover failed: no replica was promoted.");
         }
     }
 
-    /// Handles a request to take over from this replica's master, which is shutting down.
+    /// Handles a request to take over from this replica's master, which is shutting down or failing back.
     fn handle_takeover_request(&mut self, master: NodeKey) {
         let is_fit = self.local.is_master_link_up && self.allows_automatic_failover() && !self.readiness.is_not_durable;
         if is_fit && self.manual.as_replica.is_none() {
-            log::notice("The master is shutting down; starting a graceful failover.");
+            let is_leaving = self.master_node().is_some_and(|node| node.process.status.has(StatusFlags::SHUTTING_DOWN));
+            let why = if is_leaving { "is shutting down" } else { "returns its role to this node" };
+            log::notice(&format!("The master {why}; starting a graceful failover."));
             self.begin_manual_failover(master, false);
+            self.manual.as_replica.iter_mut().for_each(|replica| replica.is_requested = true);
         }
     }
 
@@ -230,10 +263,24 @@ impl Cluster {
             return;
         }
         log::warning(&format!("Manual failover requested by replica {}.", node.shown_at()));
-        let pause_us = self.settings.manual_failover_timeout_ms.saturating_mul(2000);
-        let until = self.now.mono.plus_us(pause_us);
-        self.manual.as_master = Some(Master { until, replica: sender, link, has_sent_offset: false });
+        let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
+        let replica_until = self.now.mono.plus_us(timeout_us);
+        let until = replica_until.plus_us(timeout_us);
+        self.manual.as_master = Some(Master { replica_until, until, replica: sender, link, has_sent_offset: false });
         self.emit_event(Event::PauseWrites { until });
+    }
+
+    /// Handles a node's answer to the ping that was sent at `asked`. A candidate that is still a replica after its
+    /// deadline can no longer win, so writes resume.
+    pub(super) fn note_candidate_answer(&mut self, key: NodeKey, asked: MonoTime, header: &Header) {
+        let has_lost = header.master.is_some() && !header.status.has(StatusFlags::ELECTING);
+        if let Some(master) = &mut self.manual.as_master
+            && master.replica == key
+            && asked >= master.replica_until
+            && has_lost
+        {
+            master.until = self.now.mono;
+        }
     }
 
     /// Records the offset at which this replica's master has paused.
@@ -278,6 +325,8 @@ impl Cluster {
             if now >= master.until {
                 log::warning("Manual failover timed out.");
                 self.end_manual_failover();
+                // A second attempt would use up the time that a shutdown has for its final save.
+                self.manual.shutdown_failover.take_if(|failover| failover.last == Some(master.replica));
             } else if !self.local.is_paused {
                 self.wake_at(now.plus_us(POLL_US));
             } else if !master.has_sent_offset {

@@ -11,6 +11,7 @@ mod candidacy;
 mod claim;
 mod confirmation;
 mod election;
+mod failback;
 mod failure;
 mod gossip;
 mod links;
@@ -228,6 +229,7 @@ pub struct Cluster {
     links: links::Links,
     election: election::Election,
     manual: manual::ManualFailover,
+    failback: failback::Failback,
     state: state::State,
     sent: MessageCounts,
     received: MessageCounts,
@@ -329,6 +331,7 @@ impl Cluster {
             links: links::Links::default(),
             election: election::Election::default(),
             manual: manual::ManualFailover::default(),
+            failback: failback::Failback::default(),
             state: state::State::default(),
             sent: MessageCounts::default(),
             received: MessageCounts::default(),

@@ -38,7 +38,9 @@ pub(super) struct Process {
     /// successor.
     pub(super) replaced_early: Option<(MonoTime, NodeKey)>,
     /// True if the node is a replica of this server, and its replication link is in sync.
-    is_in_sync: bool,
+    pub(super) is_in_sync: bool,
+    /// When this server sent the last ping that the node has answered, and whether the answer confirmed its slots.
+    pub(super) answered_ping: Option<(MonoTime, bool)>,
     /// The last process that appeared with this node ID while another process was still connected, and when it
     /// appeared.
     contender: Option<(Option<RunId>, MonoTime)>,
@@ -148,7 +150,7 @@ impl Cluster {
     pub(super) fn own_status(&self) -> Status {
         let flags = StatusFlags::of(self.readiness.durability)
             .or_if(StatusFlags::LOADING, self.readiness.is_loading_files)
-            .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation())
+            .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation() || self.is_rejoining())
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
             .or_if(StatusFlags::SYNC_REPLICATION, true)

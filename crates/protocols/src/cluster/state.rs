@@ -1,6 +1,7 @@
 //! Computes the cluster state (`ok` or `fail`) from this node's point of view.
 
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
+use super::wire::{Header, Kind, StatusFlags};
 use super::{Cluster, Event};
 use crate::base::log;
 use crate::base::slot::SLOTS;
@@ -9,7 +10,7 @@ use crate::base::time::{MonoTime, Now};
 /// How long a newly started master waits to learn of configuration changes made while it was down.
 pub(super) const START_US: u64 = 2_000_000;
 /// The bounds on how long a master waits, after a partition from the majority ends, to learn of configuration changes.
-/// Within them, it waits for the node timeout.
+/// Within them, it waits for the node timeout, or until a majority has confirmed its slots.
 const REJOIN_US: std::ops::RangeInclusive<u64> = 500_000..=5_000_000;
 
 /// The state of the cluster.
@@ -46,6 +47,40 @@ impl Cluster {
             && self.state.minority_at.is_none_or(|minority| now.mono.since(minority) >= self.rejoin_us())
     }
 
+    /// Is this a master that was in a minority so recently that it may have been replaced?
+    pub(super) fn is_rejoining(&self) -> bool {
+        let is_recent = |minority| self.now.mono.since(minority) < self.rejoin_us();
+        self.nodes.myself().is_voter() && self.state.minority_at.is_some_and(is_recent)
+    }
+
+    /// Records a node's answer to the ping that was sent at `asked`.
+    pub(super) fn note_rejoin_answer(&mut self, key: NodeKey, asked: MonoTime, header: &Header) {
+        let is_confirmed = header.status.has(StatusFlags::CONFIRMED);
+        // A node that refuses to confirm is asked again by cron, and not at once.
+        self.has_changed |= self.is_rejoining() && (is_confirmed || self.state.minority_at >= Some(asked));
+        if let Some(node) = self.nodes.get_mut(key) {
+            node.process.answered_ping = Some((asked, is_confirmed));
+        }
+    }
+
+    /// Ends the wait after a partition if a majority has since confirmed this master's slots, or else asks for that.
+    /// As after a restart, such a majority excludes an election. Redis and Valkey confirm nothing.
+    fn confirm_rejoin(&mut self) {
+        let since = self.state.minority_at;
+        let has_confirmed = |key: NodeKey, node: &Node| {
+            key == MYSELF || node.process.answered_ping.is_some_and(|(at, confirms)| confirms && Some(at) >= since)
+        };
+        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter());
+        let (confirmed, others): (Vec<_>, Vec<_>) = voters.partition(|(key, node)| has_confirmed(*key, node));
+        let can_confirm = |node: &Node| node.ping_sent.is_none() && node.process.status.run.is_some();
+        let due: Vec<NodeKey> = others.into_iter().filter(|(_, node)| can_confirm(node)).map(|(key, _)| key).collect();
+        if confirmed.len() >= self.nodes.quorum() && !self.awaits_election(MYSELF) {
+            self.state.minority_at = None;
+        } else {
+            due.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+        }
+    }
+
     pub(super) fn update_state(&mut self) {
         let now = self.now.mono;
         let is_master = self.nodes.myself().is_master();
@@ -62,6 +97,8 @@ impl Cluster {
         let has_majority = reachable >= self.nodes.quorum() && !self.has_lost_majority();
         if !has_majority {
             self.state.minority_at = Some(now);
+        } else if self.is_rejoining() && !self.is_unconfirmed() {
+            self.confirm_rejoin();
         }
         let is_ok = has_majority && !self.is_unconfirmed() && (is_whole || !self.settings.require_full_coverage);
         let is_early = self.state.minority_at.is_some_and(|minority| now.since(minority) < self.rejoin_us());

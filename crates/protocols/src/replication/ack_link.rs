@@ -1,11 +1,12 @@
-//! A replica's second connection to its master, which carries its acknowledgements, and the master's heartbeats under
-//! `sync-replication`. A cluster replica always opens it; any other replica does so at its master's request.
+//! A replica's second connection to its master, which carries its acknowledgements, the master's access hints, and its
+//! heartbeats under `sync-replication`. A cluster replica always opens it; any other does so at its master's request.
 //!
 //! A socket that is closed with unread input sends a reset and discards its unsent output. An acknowledgement on the replication
 //! link would thus destroy the clean EOF by which a replica knows that it has the last writes of a dead master. Without this link,
 //! acknowledgements use the replication link, and a failover may have to wait for the node timeout.
 
 use crate::base::link::LinkId;
+use crate::base::number::parse_u64;
 use crate::base::time::MonoTime;
 
 use super::master_link::{Greeting, login, write_request};
@@ -20,8 +21,9 @@ pub struct AckLink {
     pub link: Option<LinkId>,
     /// The number of outstanding handshake replies; None before the handshake is sent.
     replies_left: Option<usize>,
-    /// The buffered start of an incomplete line.
+    /// The buffered start of an incomplete message.
     received: Vec<u8>,
+    access_hints: Vec<Vec<u8>>,
     /// Has the master asked for this link?
     pub is_requested: bool,
     quiet_until: MonoTime,
@@ -43,22 +45,35 @@ impl AckLink {
         out
     }
 
-    /// Parses the heartbeats in the received bytes. None if the master has sent anything other than heartbeats and
-    /// `+OK` replies.
+    /// Parses the heartbeats in the received bytes. None if the master has sent anything other than heartbeats, `+OK`
+    /// replies and the bulk strings of access hints.
     pub fn handle_received(&mut self, bytes: &[u8]) -> Option<Vec<Heartbeat>> {
-        let (mut heartbeats, mut start) = (Vec::new(), 0);
-        let known = self.received.len();
+        let mut heartbeats = Vec::new();
+        // An incomplete line is not searched again for each of its fragments.
+        let may_be_complete = self.received.first() == Some(&b'$') || bytes.contains(&b'\n');
         self.received.extend_from_slice(bytes);
-        for end in memchr::memchr_iter(b'\n', bytes).map(|end| known + end) {
-            match (self.received[start..end].trim_ascii_end(), self.replies_left?) {
+        let mut rest = &self.received[..];
+        while may_be_complete && let Some(end) = memchr::memchr(b'\n', rest) {
+            let mut after = &rest[end + 1..];
+            match (rest[..end].trim_ascii_end(), self.replies_left?) {
+                ([b'$', len @ ..], 0) => {
+                    let len = usize::try_from(parse_u64(len)?).ok().filter(|&len| len < MESSAGE_BYTES_MAX)?;
+                    let Some(batch) = after.split_off(..len + 2) else { break };
+                    self.access_hints.push(batch[..len].to_vec());
+                }
                 (line, 0) => heartbeats.push(Heartbeat::parse(line)?),
                 (b"+OK", left) => self.replies_left = Some(left - 1),
                 _ => return None,
             }
-            start = end + 1;
+            rest = after;
         }
-        self.received.drain(..start);
+        self.received.drain(..self.received.len() - rest.len());
         (self.received.len() <= MESSAGE_BYTES_MAX).then_some(heartbeats)
+    }
+
+    /// The batches of access hints that `handle_received` has found.
+    pub(crate) fn take_access_hints(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.access_hints)
     }
 
     pub fn handle_closed(&mut self, now: MonoTime) {

@@ -92,6 +92,7 @@ pub struct Replica {
     pub rdb_only: bool,
     /// Whether the replica has asked for an uncompressed snapshot.
     pub(crate) rdb_no_compress: bool,
+    capa_access_hints: bool,
     /// Whether the replica's snapshot should include the functions, and whether it should include the keys.
     pub wants: (bool, bool),
     /// The next offset of the stream to send to the replica.
@@ -151,6 +152,7 @@ impl Replica {
             uses_sync: false,
             rdb_only: false,
             rdb_no_compress: false,
+            capa_access_hints: false,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
             log_end_seen: ReplOffset::MAX,
@@ -172,6 +174,15 @@ impl Replica {
             told_record: None,
             acknowledged_copy: None,
         }
+    }
+
+    /// Does the replica accept access hints on its acknowledgement link?
+    pub(crate) fn capa_access_hints(&self) -> bool {
+        self.capa_access_hints
+    }
+
+    pub(crate) fn set_capa_access_hints(&mut self) {
+        self.capa_access_hints = true;
     }
 
     /// Has the replica asked for an uncompressed snapshot?

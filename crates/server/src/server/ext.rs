@@ -1,14 +1,19 @@
 //! The part of a server's state that is not part of the library. New server state, including INFO counters, goes here.
 
+use std::collections::BTreeMap;
+
 use russet_core::internal::Settings;
 use russet_data::internal::SizeHistograms;
 
 use super::Server;
+use super::access_feed::AccessFeed;
 use super::metrics::process_sample::ProcessSample;
 use super::metrics::stats::Rate;
 use crate::base::account::Charge;
 use crate::base::time::MonoTime;
+use crate::cluster::node::{NodeFlags, NodeId};
 use crate::keyspace::Keyspace;
+use crate::replication::replicas::Replica;
 use crate::storage::Shared;
 use crate::time_share::Overrun;
 
@@ -26,6 +31,8 @@ pub struct ServerExt {
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
     pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
     pub stats: ExtStats,
+    /// By the client ID of the replica.
+    pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
     pub(crate) size_histograms: SizeHistograms,
     /// The Unix time in seconds at which `Stats::peak_memory` last rose.
     pub(crate) peak_memory_time: i64,
@@ -51,6 +58,19 @@ impl Server {
     pub(crate) fn reset_ext_stats(&mut self) {
         self.ext_mut().stats = ExtStats::default();
         self.metrics.commandlog.slow.totals = Default::default();
+    }
+
+    /// The online replicas, except those that the cluster has flagged as failed. The link of a frozen or vanished
+    /// replica stays open until `repl-timeout`.
+    pub(crate) fn working_replicas(&self) -> impl Iterator<Item = &Replica> {
+        let node_of = |replica: &Replica| {
+            let nodes = self.cluster.as_ref()?.nodes();
+            nodes.get(nodes.find(&NodeId::parse(&replica.node_id)?)?)
+        };
+        let replicas = self.replication.replicas.iter().map(|(_, replica)| replica);
+        replicas.filter(move |replica| {
+            replica.is_online() && node_of(replica).is_none_or(|node| !node.flags.has(NodeFlags::FAIL))
+        })
     }
 
     /// Runs a step of `INFO keysizes`.

@@ -3,6 +3,7 @@
 //! modules and by `node`.
 
 mod absent;
+pub(crate) mod access_feed;
 pub mod apply;
 mod buffer_memory;
 pub mod certificates;

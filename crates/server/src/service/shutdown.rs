@@ -85,7 +85,13 @@ fn try_start_failover(server: &mut Server, request: ShutdownRequest) -> bool {
     wants_failover(server, request)
         && has_successor
         && match &mut server.cluster {
-            Some(cluster) => cluster.hand_over_keeping(now, kept),
+            Some(cluster) => {
+                let has_started = cluster.hand_over_keeping(now, kept);
+                if request.failover {
+                    cluster.forgo_failback();
+                }
+                has_started
+            }
             None => sync_replication::voting::ask_for_failover(&mut SyncContext::of(server)),
         }
 }

@@ -63,6 +63,20 @@ impl Adaptive {
         self.model.undated(0)
     }
 
+    /// The clock, as the access bits hold it.
+    pub(super) fn tick(&self) -> u16 {
+        (self.model.refreshed(0) >> 8) as u16
+    }
+
+    /// Advances the clock to that of the master. A clock that is slightly ahead stays, because the keys that it has
+    /// stamped would otherwise appear to be the oldest.
+    pub(super) fn adopt_tick(&mut self, tick: u16) {
+        const AHEAD_MAX: u16 = 64;
+        if self.tick().wrapping_sub(tick) > AHEAD_MAX {
+            self.model.skip_ticks(tick.wrapping_sub(self.tick()));
+        }
+    }
+
     /// Replaces the model with an untrained one, and returns the old model. The clock keeps running, because keys that
     /// were loaded into staging databases carry its timestamps.
     pub(super) fn take_model(&mut self) -> Box<Model> {

@@ -227,6 +227,10 @@ impl Model {
         }
     }
 
+    pub(super) fn skip_ticks(&mut self, ticks: u16) {
+        self.tick += u64::from(ticks);
+    }
+
     pub(super) fn tick(&mut self) {
         self.tick += 1;
     }

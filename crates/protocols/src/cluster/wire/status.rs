@@ -38,7 +38,7 @@ pub struct StatusFlags(u16);
 impl StatusFlags {
     /// The sender has just started and is loading its files.
     pub(crate) const LOADING: StatusFlags = StatusFlags(1);
-    /// The sender is a master that serves nothing until a majority has confirmed its slots.
+    /// The sender is a master that asks for the confirmation of its slots, after a restart or a partition.
     pub(crate) const UNCONFIRMED: StatusFlags = StatusFlags(1 << 1);
     /// The sender is a restarted master that wants a replica with more data to be elected.
     pub(crate) const YIELDING: StatusFlags = StatusFlags(1 << 2);

@@ -155,8 +155,7 @@ pub fn wake(server: &mut Server) {
     if server.waiters.slot_changes.is_empty() {
         return;
     }
-    let online = server.replication.replicas.iter().filter(|(_, replica)| replica.is_online());
-    let told = online.map(|(_, replica): (_, &Replica)| replica.ack_offset).min().unwrap_or(ReplOffset::MAX);
+    let told = server.working_replicas().map(|replica: &Replica| replica.ack_offset).min().unwrap_or(ReplOffset::MAX);
     let is_told = |server: &Server, change: &SlotChange| {
         server.replication.offset_of(change.offset) <= told && server.is_committed_past(change.epoch)
     };

@@ -1,6 +1,7 @@
 //! Replication applied to a `Server`, on the master's and the replica's side. Deliberately absent: the log and the
 //! handshake's state machine (`crate::replication`). Called by `commands`, `node` and the other services.
 
+pub(crate) mod access_hints;
 mod context;
 pub mod dual_channel;
 pub mod failover;

@@ -306,9 +306,8 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
 /// Whether the replicas have acknowledged the propagation offset `offset`. The acknowledgement was requested at
 /// `since`.
 fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
-    let replicas = &server.replication.replicas;
-    let online = replicas.iter().filter(|(_, replica)| replica.is_online()).count();
-    let have_all = replicas.count_acknowledged(server.replication.offset_of(offset));
+    let (online, offset) = (server.working_replicas().count(), server.replication.offset_of(offset));
+    let have_all = server.working_replicas().filter(|replica| replica.ack_offset >= offset).count();
     if online == 0 {
         return !has_electable_replica(server);
     }
@@ -331,7 +330,7 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
     let due = server.slot_moves.imports.iter().filter(|(_, import)| import.loaded.is_some_and(is_due));
     for number in due.map(|(number, _)| *number).collect::<Vec<_>>() {
         let replicas = &server.replication.replicas;
-        if !replicas.iter().any(|(_, replica)| replica.is_online()) && has_electable_replica(server) {
+        if server.working_replicas().next().is_none() && has_electable_replica(server) {
             // Wait for a full sync in progress; the source still serves writes.
             if replicas.attached().next().is_none() {
                 abort(&mut MigrationContext::of(server), number, NO_REPLICA);

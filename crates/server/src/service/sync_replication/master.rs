@@ -32,6 +32,8 @@ const GRACE_US: u64 = 2_000_000;
 const DISCOVERY_US: u64 = 3_000_000;
 /// The interval at which replicas without an acknowledgement link are asked for one.
 const LINK_REQUEST_US: u64 = 1_000_000;
+/// A link with more unsent bytes gets no heartbeat. A batch of access hints is smaller.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     if !server.persistence.has_started {
@@ -260,7 +262,7 @@ fn write_heartbeats(
             continue;
         };
         let is_news = replica.told_record != Some(record.version);
-        if (is_due || is_news) && link.out.is_empty() {
+        if (is_due || is_news) && link.out.len() < UNSENT_BYTES_MAX {
             replica.told_record = Some(record.version);
             let register = Register { promised: record.version.term, record: is_news.then(|| record.clone()) };
             Heartbeat { stamp: now.0, copy: sync.stored.copy, shard: sync.stored.shard.clone(), register }
@@ -281,10 +283,13 @@ fn write_heartbeats(
 
 /// Whether the committed in-sync record lists a running replica that may be promoted.
 pub(crate) fn has_successor(sync: Option<&SyncReplication>, replication: &Replication, now: MonoTime) -> bool {
-    let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
-    let is_listed = |copy| sync.proposer.committed().is_some_and(|record| record.has_member(copy));
-    let mut copies = eligible_replicas(replication).filter_map(|replica| replica.acknowledged_copy);
-    copies.any(|copy| is_listed(copy) && sync.members.is_present(now, copy))
+    eligible_replicas(replication).any(|replica| is_successor(sync, replica, now))
+}
+
+/// Whether the committed in-sync record lists this replica, and the replica is running.
+pub(crate) fn is_successor(sync: Option<&SyncReplication>, replica: &Replica, now: MonoTime) -> bool {
+    let Some((sync, copy)) = sync.filter(|sync| sync.is_leading).zip(replica.acknowledged_copy) else { return false };
+    sync.proposer.committed().is_some_and(|record| record.has_member(copy)) && sync.members.is_present(now, copy)
 }
 
 /// Is there no successor yet, but a replica that can become one?

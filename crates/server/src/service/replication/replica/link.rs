@@ -10,7 +10,9 @@ use crate::replication::Replication;
 use crate::replication::incoming::Incoming;
 use crate::replication::master_link::{self, Greeting, Master, Phase, Step};
 use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
-use crate::service::replication::{ReplicationContext, failover, full_sync, lost_data, master, safety_copy};
+use crate::service::replication::{
+    ReplicationContext, access_hints, failover, full_sync, lost_data, master, safety_copy,
+};
 use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
 
@@ -155,6 +157,7 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
             acks.handle_closed(now);
             return server.actions.push(Action::CloseLink { link, flush: false });
         };
+        acks.take_access_hints().iter().for_each(|batch| access_hints::receive(server, link, batch));
         return heartbeats.into_iter().for_each(|heartbeat| {
             sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat)
         });

@@ -1,0 +1,106 @@
+//! Sends a master's access bits to its Russet replicas, so that a promoted replica evicts what the master would have.
+//!
+//! The batches travel as bulk strings on the acknowledgement link, outside the stream and its offsets. Each cron run
+//! sends at most one, to a replica that keeps up and has answered the previous one with `REPLCONF access-ack`.
+
+use std::collections::BTreeMap;
+
+use russet_data::internal::{AccessScan, apply_access_hints};
+
+use crate::base::link::LinkId;
+use crate::dispatch::memory::eviction_policy;
+use crate::keyspace::evict::VictimOrder;
+use crate::prelude::*;
+use crate::replication::master_link::write_request;
+use crate::replication::replicas::Replica;
+use crate::replication::sync_replication::wire::LINK_REQUEST;
+use crate::resp::{Proto, Reply};
+use crate::server::access_feed::AccessFeed;
+use crate::server::client::messages::note_output;
+use crate::server::{Action, ClientId, Server};
+
+/// A replica that is further behind the stream than this gets no hints.
+const LAG_BYTES_MAX: u64 = 1 << 20;
+/// The interval between two requests for an acknowledgement link.
+const LINK_REQUEST_US: u64 = 60_000_000;
+
+/// Sends the next batch to the replica that has waited longest.
+pub fn cron(server: &mut Server) {
+    let (now, end) = (server.now.mono, server.replication.log.end());
+    let mut feeds = std::mem::take(&mut server.ext_mut().access_feeds);
+    if !is_wanted(server) {
+        return;
+    }
+    let mut due = BTreeMap::new();
+    feeds.retain(|id, _| server.replication.replicas.get(*id).is_some());
+    for (id, replica) in server.replication.replicas.iter().filter(|(_, replica)| takes_hints(replica)) {
+        let feed = feeds.entry(id).or_default();
+        if feed.link != replica.ack_link {
+            // The last batch may be lost with the former link.
+            *feed = AccessFeed { link: replica.ack_link, ..AccessFeed::default() };
+        }
+        match feed.link {
+            // A replica in a cluster opens the link unasked.
+            None if replica.node_id.is_empty() && now >= feed.request_link_at => {
+                feed.request_link_at = now.plus_us(LINK_REQUEST_US);
+                server.propagation.tell_replicas(&[b"PING", LINK_REQUEST]);
+            }
+            Some(link) if !feed.awaits_ack && end.bytes_since(replica.cursor) <= LAG_BYTES_MAX => {
+                due.insert((feed.served_at, id), ClientId(link));
+            }
+            _ => {}
+        }
+    }
+    if let Some(((_, id), link)) = due.pop_first()
+        && let Some(feed) = feeds.get_mut(&id)
+    {
+        feed.served_at = now;
+        feed.awaits_ack = send_batch(server, &mut feed.scan, link);
+    }
+    server.ext_mut().access_feeds = feeds;
+}
+
+/// Handles `REPLCONF access-ack` on the acknowledgement link `link`.
+pub fn handle_ack(server: &mut Server, link: ClientId) {
+    let feeds = server.ext_mut().access_feeds.values_mut();
+    feeds.filter(|feed| feed.link == Some(link.0)).for_each(|feed| feed.awaits_ack = false);
+}
+
+/// Has the replica with this client ID received the access bits of all keys, if it is to get any?
+pub fn have_arrived(server: &Server, id: u64, replica: &Replica) -> bool {
+    let has_all = || server.ext().access_feeds.get(&id).is_some_and(|feed| feed.scan.has_sent_all());
+    !is_wanted(server) || !takes_hints(replica) || has_all()
+}
+
+/// Applies a batch that this replica has received on `link`.
+pub(super) fn receive(server: &mut Server, link: LinkId, batch: &[u8]) {
+    server.keyspace.now = server.now.unix();
+    // A batch that does not fit this server's policy is acknowledged too.
+    let _ = apply_access_hints(&mut server.keyspace, batch);
+    let mut bytes = Vec::new();
+    write_request(&mut bytes, &[b"REPLCONF", b"access-ack", b"1"]);
+    server.actions.push(Action::Send { link, bytes });
+}
+
+/// Is this a master that evicts by access bits?
+fn is_wanted(server: &Server) -> bool {
+    let reads_bits = |order| !matches!(order, VictimOrder::Random | VictimOrder::Ttl);
+    !server.is_replica()
+        && server.config.maxmemory > 0
+        && server.settings().repl_access_hints
+        && eviction_policy(server).is_some_and(|policy| reads_bits(policy.order))
+}
+
+fn takes_hints(replica: &Replica) -> bool {
+    replica.is_online() && replica.capa_access_hints()
+}
+
+/// Returns whether there was anything to send.
+fn send_batch(server: &mut Server, scan: &mut AccessScan, link: ClientId) -> bool {
+    let Some((batch, client)) = scan.next_batch(&server.keyspace).zip(server.clients.get_mut(link)) else {
+        return false;
+    };
+    Reply::new(&mut client.out, Proto::Resp2).bulk(&batch);
+    note_output(server, link);
+    true
+}
