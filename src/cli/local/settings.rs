@@ -36,6 +36,9 @@ const PER_NODE: [&str; 12] = [
     "cluster-announce-bus-port",
 ];
 
+/// The directives of a new cluster. The node timeout is the recommended one (docs/cluster.md).
+const NEW_CLUSTER: &[u8] = b"appendonly yes\ncluster-node-timeout 2000\ncluster-replica-validity-factor 75\n";
+
 /// The configuration of the last start, or the defaults, with the credentials that the servers have rewritten since.
 pub(super) fn stored(deployment: &Deployment) -> Result<Loaded> {
     let path = deployment.config_path();
@@ -67,7 +70,7 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     let (previous, default, layout) = (stored(deployment)?.config, Config::default(), &deployment.layout);
     let base = match &options.config {
         None if deployment.config_path().exists() => render(&stored(deployment)?, &|name| !is_given(name)),
-        None if layout.is_cluster() => b"appendonly yes\n".to_vec(),
+        None if layout.is_cluster() => NEW_CLUSTER.to_vec(),
         _ => Vec::new(),
     };
     let mut loaded = config_file::load(options.config.as_deref(), &[base, line.options].concat(), Role::Server)?;
