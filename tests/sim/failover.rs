@@ -9,7 +9,7 @@ use crate::episodes::{BUS_PORT, Files, Setup, is_master, isolate};
 use crate::history::KEYS;
 use crate::network::{Rule, Verdict};
 use crate::scene::{A, ALL_FILES, B, Scene, serves};
-use crate::world::PORT;
+use crate::world::{PORT, World};
 
 #[test]
 fn a_killed_master_is_replaced_or_back_within_a_second_and_nothing_is_lost() {
@@ -492,13 +492,15 @@ fn a_spare_replica_moves_to_a_promoted_master() {
     let mut scene = Scene::of(Setup { replicas: 2, ..Setup::of(Files::Aof) }, 1);
     scene.world.kill(6);
     scene.run(1000);
-    scene.world.kill(A);
     let successor = scene.world.cluster(B).unwrap().nodes().myself().id;
-    scene.wait(30_000, |world| {
+    let has_moved = |world: &mut World| {
         let nodes = |node| world.cluster(node).unwrap().nodes();
         let master_of = |node| Some(nodes(node).get(nodes(node).myself().master?)?.id);
         [4, 5, 7, 8].into_iter().any(|node| master_of(node) == Some(successor))
-    });
+    };
+    scene.world.kill(A);
+    assert!(!scene.history.run_until(&mut scene.world, 6000, has_moved), "the former master may still return");
+    scene.wait(11_000, has_moved);
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl Cluster {
         if is_quiet && former.quiet.is_none() {
             former.quiet = Some((state, now.mono.plus_us(QUIET_US + self.rng.below(JITTER_US))));
         }
-        if now.mono >= former.next_keep && self.send_keep(former.key) {
+        if now.mono >= former.next_keep && self.send_signal(former.key, KEEP) {
             former.next_keep = now.mono.plus_us(KEEP_INTERVAL_US);
         }
         match former.quiet.map(|(_, until)| until).filter(|until| now.mono >= *until) {
@@ -115,16 +115,6 @@ impl Cluster {
         self.failback.former.is_some_and(|former| former.key == key)
     }
 
-    /// Returns false if the node cannot receive the message.
-    pub(super) fn send_keep(&mut self, key: NodeKey) -> bool {
-        let is_russet = self.nodes.get(key).is_some_and(|node| node.process.status.run.is_some());
-        let can_receive = is_russet && self.open_link_to(key).is_some();
-        if can_receive {
-            self.send_to(key, Body::Module { id: KEEP, kind: 0, payload: Vec::new() });
-        }
-        can_receive
-    }
-
     pub(super) fn handle_keep(&mut self, sender: NodeKey) {
         if self.is_failback_target(sender) {
             return self.cancel_failback();
@@ -132,7 +122,7 @@ impl Cluster {
         if self.nodes.myself().master == Some(sender) {
             self.failback.keep = Some((sender, self.now.mono));
             if self.failback.is_disabled {
-                self.send_keep(sender);
+                self.send_signal(sender, KEEP);
             }
         }
     }

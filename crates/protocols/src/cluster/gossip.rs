@@ -302,6 +302,7 @@ impl Cluster {
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.handle_update(&node, config_epoch, &slots),
             (Body::MfStart, Some(sender)) => self.handle_mfstart(link, sender),
             (Body::Module { id: super::failback::KEEP, .. }, Some(sender)) => self.handle_keep(sender),
+            (Body::Module { id: super::manual::GAVE_UP, .. }, Some(sender)) => self.handle_gave_up(link, sender),
             (Body::Module { id, payload, .. }, Some(_)) => self.handle_module_message(header.sender, id, payload),
             (_, None) => {}
         }
@@ -470,7 +471,6 @@ impl Cluster {
         let now = self.now;
         if let Some(ping) = self.nodes.get_mut(key).and_then(|node| node.ping_sent.take()) {
             self.note_rejoin_answer(key, ping.mono, header);
-            self.note_candidate_answer(key, ping.mono, header);
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.pong_received = Some(now);

@@ -449,6 +449,13 @@ impl Cluster {
         }
     }
 
+    /// Sends a module message without a payload to a Russet node. Returns false if the node cannot receive it.
+    pub(super) fn send_signal(&mut self, key: NodeKey, id: [u8; 8]) -> bool {
+        let is_russet = self.nodes.get(key).is_some_and(|node| node.process.status.run.is_some());
+        let link = self.open_link_to(key).filter(|_| is_russet);
+        link.inspect(|&link| self.send_on(link, Body::Module { id, kind: 0, payload: Vec::new() })).is_some()
+    }
+
     /// Like `send_to`, but holds the message until the current nodes.conf is on disk.
     pub(super) fn send_saved(&mut self, key: NodeKey, header: Header, body: Body) {
         self.save_first();

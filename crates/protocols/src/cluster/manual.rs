@@ -9,13 +9,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::failback::KEEP;
 use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::wire::{Body, Durability, Header, Kind, RunId, Status, StatusFlags};
+use super::wire::{Body, Durability, Kind, RunId, Status, StatusFlags};
 use super::{Cluster, Event};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
+/// The module ID of the message by which a replica tells its master that it will not win its manual failover.
+pub(super) const GAVE_UP: [u8; 8] = *b"russetGU";
 /// The polling interval while waiting for the server to pause writes.
 const POLL_US: u64 = 1000;
 /// How long a replica has to start the requested failover before the master asks the next replica.
@@ -49,8 +52,7 @@ struct Replica {
 
 #[derive(Clone, Copy, Debug)]
 struct Master {
-    /// When the replica gives up. The pause lasts twice as long, `until`, unless the replica reports that it has lost.
-    replica_until: MonoTime,
+    /// The end of the pause: twice the replica's timeout, unless it sends `GAVE_UP`.
     until: MonoTime,
     replica: NodeKey,
     /// The link on which the replica requested the failover.
@@ -199,7 +201,7 @@ impl Cluster {
         let Some((key, node)) = self.best_successor(&failover.asked) else { return false };
         log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_at()));
         if failover.is_final || self.is_failback_target(key) {
-            self.send_keep(key);
+            self.send_signal(key, KEEP);
         }
         failover.asked.insert(key);
         let until = self.now.mono.plus_us(ANSWER_US);
@@ -263,24 +265,17 @@ impl Cluster {
             return;
         }
         log::warning(&format!("Manual failover requested by replica {}.", node.shown_at()));
-        let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
-        let replica_until = self.now.mono.plus_us(timeout_us);
-        let until = replica_until.plus_us(timeout_us);
-        self.manual.as_master = Some(Master { replica_until, until, replica: sender, link, has_sent_offset: false });
+        let pause_us = self.settings.manual_failover_timeout_ms.saturating_mul(2000);
+        let until = self.now.mono.plus_us(pause_us);
+        self.manual.as_master = Some(Master { until, replica: sender, link, has_sent_offset: false });
         self.emit_event(Event::PauseWrites { until });
     }
 
-    /// Handles a node's answer to the ping that was sent at `asked`. A candidate that is still a replica after its
-    /// deadline can no longer win, so writes resume.
-    pub(super) fn note_candidate_answer(&mut self, key: NodeKey, asked: MonoTime, header: &Header) {
-        let has_lost = header.master.is_some() && !header.status.has(StatusFlags::ELECTING);
-        if let Some(master) = &mut self.manual.as_master
-            && master.replica == key
-            && asked >= master.replica_until
-            && has_lost
-        {
-            master.until = self.now.mono;
-        }
+    /// Handles `GAVE_UP`. Only the link of the request orders it with a further request.
+    pub(super) fn handle_gave_up(&mut self, link: u64, sender: NodeKey) {
+        let pause = self.manual.as_master.as_mut().filter(|master| (master.replica, master.link) == (sender, link));
+        pause.into_iter().for_each(|master| master.until = self.now.mono);
+        self.wake_at(self.now.mono);
     }
 
     /// Records the offset at which this replica's master has paused.
@@ -306,6 +301,7 @@ impl Cluster {
             if now >= replica.until {
                 log::warning("Manual failover timed out.");
                 self.manual.as_replica = None;
+                self.nodes.myself().master.into_iter().for_each(|master| _ = self.send_signal(master, GAVE_UP));
             } else if replica.master_offset.is_some() && replica.master_run != master_run {
                 log::warning("Manual failover aborted: the master has restarted.");
                 self.manual.as_replica = None;

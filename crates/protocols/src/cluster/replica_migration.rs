@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Cluster;
 use super::node::{MYSELF, NodeFlags, NodeKey};
 use crate::base::log;
+use crate::base::time::Now;
 
 /// How long a master must be without replicas. A replica that merely restarts is back by then.
 const ORPHANED_US: u64 = 5_000_000;
@@ -30,7 +31,8 @@ impl Cluster {
                 node.orphaned_since = None;
             }
         }
-        let Some(orphan) = orphan.filter(|_| self.state.is_ok && self.settings.allow_replica_migration) else { return };
+        let may_move = |orphan: &NodeKey| self.state.is_ok && !self.expects_former_master(*orphan);
+        let Some(orphan) = orphan.filter(|_| self.settings.allow_replica_migration).filter(may_move) else { return };
         let Some(master) = self.nodes.myself().master else { return };
         let (most, mine) = (replicas.values().copied().max().unwrap_or(0), replicas.get(&master).copied().unwrap_or(0));
         if mine < most || mine < 2 || mine <= self.settings.migration_barrier {
@@ -45,5 +47,17 @@ impl Cluster {
             }
             self.replicate_node(orphan);
         }
+    }
+
+    /// Was this master's predecessor replaced before its node timeout, which has still not passed?
+    fn expects_former_master(&self, master: NodeKey) -> bool {
+        let shard_id = self.nodes.get(master).map(|master| master.shard_id);
+        let is_recent = |pong: Now| self.now.mono.since(pong.mono) < self.settings.node_timeout_us();
+        self.nodes.iter().any(|(key, node)| {
+            key != master
+                && node.is_master()
+                && Some(node.shard_id) == shard_id
+                && node.pong_received.is_some_and(is_recent)
+        })
     }
 }

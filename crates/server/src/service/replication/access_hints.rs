@@ -31,6 +31,7 @@ pub fn cron(server: &mut Server) {
     if !is_wanted(server) {
         return;
     }
+    let may_propagate = server.pause.until.is_none() && server.scripting.parked.is_none();
     let mut due = BTreeMap::new();
     feeds.retain(|id, _| server.replication.replicas.get(*id).is_some());
     for (id, replica) in server.replication.replicas.iter().filter(|(_, replica)| takes_hints(replica)) {
@@ -41,7 +42,7 @@ pub fn cron(server: &mut Server) {
         }
         match feed.link {
             // A replica in a cluster opens the link unasked.
-            None if replica.node_id.is_empty() && now >= feed.request_link_at => {
+            None if replica.node_id.is_empty() && may_propagate && now >= feed.request_link_at => {
                 feed.request_link_at = now.plus_us(LINK_REQUEST_US);
                 server.propagation.tell_replicas(&[b"PING", LINK_REQUEST]);
             }

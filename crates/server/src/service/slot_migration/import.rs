@@ -332,7 +332,7 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
         let replicas = &server.replication.replicas;
         if server.working_replicas().next().is_none() && has_electable_replica(server) {
             // Wait for a full sync in progress; the source still serves writes.
-            if replicas.attached().next().is_none() {
+            if replicas.attached().all(|(_, replica)| replica.is_online()) {
                 abort(&mut MigrationContext::of(server), number, NO_REPLICA);
             }
             continue;
