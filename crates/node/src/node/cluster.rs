@@ -162,14 +162,15 @@ impl Node {
         }
     }
 
-    /// Ends a client's new wait for nodes.conf if `rest`, its unexecuted input, begins with another CLUSTER command.
-    /// Redis executes such a pipeline at once, so other clients never see a slot between DELSLOTS and ADDSLOTS.
+    /// Ends the wait of CLUSTER DELSLOTS for nodes.conf if `rest`, the client's unexecuted input, begins with ADDSLOTS.
+    /// Redis executes such a pipeline at once, so other clients never see the slot unassigned.
     #[cold]
     pub(super) fn skip_nodes_conf_wait(&mut self, index: ClientIndex, rest: &[u8]) -> bool {
-        /// The offsets at which the name of a command can end, inline or in RESP.
-        const NAME_END_MAX: usize = b"*16384\r\n$7\r\nCLUSTER".len();
-        let is_next = rest[..rest.len().min(NAME_END_MAX)].windows(7).any(|word| word.eq_ignore_ascii_case(b"cluster"));
-        let Some(id) = self.server.clients.at(index).map(|client| client.id).filter(|_| is_next) else { return false };
+        const NAME_END_MAX: usize = b"*16384\r\n$7\r\nCLUSTER\r\n$13\r\nADDSLOTS".len();
+        let adds = rest[..rest.len().min(NAME_END_MAX)].windows(8).any(|word| word.eq_ignore_ascii_case(b"addslots"));
+        let deletes = |command| self.server.commands.entry(command).full_name.starts_with("cluster|delslots");
+        let client = self.server.clients.at(index).filter(|client| adds && client.last_command.is_some_and(deletes));
+        let Some(id) = client.map(|client| client.id) else { return false };
         let is_waiting = self.server.awaiting_nodes_conf.pop_back_if(|waiting| *waiting == (None, id)).is_some();
         if is_waiting {
             wake::wake_nodes_saved(&mut self.server, id, None);
