@@ -288,6 +288,8 @@ fn options_of_tracking_exclude_one_another() {
          (error) ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.
          > CLIENT CACHING YES
          OK
+         > CLIENT TRACKING ON OPTIN
+         OK
          > CLIENT TRACKINGINFO
          [flags [on optin caching-yes] redirect (int) 0 prefixes []]
          > CLIENT TRACKING ON BCAST

@@ -159,7 +159,9 @@ fn moved_and_repeated_options_are_propagated_in_the_form_that_older_releases_acc
         HSETEX h NX FIELDS 1 a 2 ->
         HSETEX h XX FIELDS 1 a 2 -> HSETEX h FIELDS 1 a 2
         HEXPIRE h 100 FIELDS 2 a NX NX -> HPEXPIREAT h 1700000100000 NX FIELDS 1 a
+        HEXPIRE h 200 XX GT FIELDS 1 a -> HPEXPIREAT h 1700000200000 XX FIELDS 1 a
         HGETEX h FIELDS 1 a PERSIST -> HPERSIST h FIELDS 1 a
+        HEXPIRE h 50 LT XX FIELDS 1 a ->
         ZADD g 5 a -> ZADD g 5 a
         GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m -> DEL d; ZADD d 5 a
         XADD s 1-1 f v -> XADD s 1-1 f v

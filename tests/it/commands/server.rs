@@ -594,6 +594,17 @@ fn key_sizes_are_counted_at_once_in_a_small_keyspace_and_by_cron_in_a_large_one(
     assert!(!node.ask("INFO keysizes").contains("32="));
     node.advance_ms(2000);
     assert!(node.ask("INFO keysizes").contains("db0_distrib_strings_sizes:0=1,32=30000,2K=1"));
+    for request in ["FLUSHALL", "DEBUG POPULATE 30000 key 5"] {
+        node.ask(request);
+    }
+    assert!(!node.ask("INFO keysizes").contains("32="), "flushed keys are not reported");
+}
+
+#[test]
+fn getkeys_reports_neither_channels_nor_unresolved_flags() {
+    let mut node = crate::runner::TestNode::new(&[]);
+    assert!(node.ask("COMMAND GETKEYS SPUBLISH a b").contains("no key arguments"));
+    assert!(!node.ask("COMMAND GETKEYSANDFLAGS DELEX a IFEQ b").contains("variable_flags"));
 }
 
 #[test]

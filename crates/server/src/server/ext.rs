@@ -33,7 +33,8 @@ pub struct ServerExt {
     pub stats: ExtStats,
     /// By the client ID of the replica.
     pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
-    pub(crate) size_histograms: SizeHistograms,
+    /// With the number of flushes before they were counted.
+    pub(crate) size_histograms: (u64, SizeHistograms),
     /// The Unix time in seconds at which `Stats::peak_memory` last rose.
     pub(crate) peak_memory_time: i64,
     pub(crate) process_sample: Option<ProcessSample>,
@@ -75,9 +76,10 @@ impl Server {
 
     /// Runs a step of `INFO keysizes`.
     pub(crate) fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
-        let mut histograms = std::mem::take(&mut self.ext_mut().size_histograms);
+        let (flushes, known) = std::mem::take(&mut self.ext_mut().size_histograms);
+        let mut histograms = if flushes == self.keyspace.flushes() { known } else { SizeHistograms::default() };
         step(&mut histograms, &self.keyspace);
-        self.ext_mut().size_histograms = histograms;
+        self.ext_mut().size_histograms = (self.keyspace.flushes(), histograms);
     }
 
     /// Raises the peak of the memory usage to `used`.

@@ -336,6 +336,8 @@ enum Condition {
     Xx,
     Gt,
     Lt,
+    /// Valkey's `XX LT`.
+    XxLt,
 }
 
 impl Condition {
@@ -343,6 +345,17 @@ impl Condition {
         let words: [(&[u8], Condition); 4] =
             [(b"NX", Condition::Nx), (b"XX", Condition::Xx), (b"GT", Condition::Gt), (b"LT", Condition::Lt)];
         words.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, condition)| condition)
+    }
+
+    /// The condition of both words together. None if they conflict.
+    fn and(self, other: Condition) -> Option<Condition> {
+        use Condition::{Always, Gt, Lt, Xx, XxLt};
+        match (self, other) {
+            (Always, _) => Some(other),
+            (Xx, Gt) | (Gt, Xx) => Some(Gt),
+            (Xx | XxLt, Lt) | (Lt | XxLt, Xx) => Some(XxLt),
+            _ => (self == other).then_some(self),
+        }
     }
 
     /// No expiry counts as an infinite TTL.
@@ -353,6 +366,7 @@ impl Condition {
             Condition::Xx => old.is_some(),
             Condition::Gt => old.is_some_and(|old| new > old),
             Condition::Lt => old.is_none_or(|old| new < old),
+            Condition::XxLt => old.is_some_and(|old| new < old),
         }
     }
 }
@@ -437,9 +451,10 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
     let (argv, key) = (&*with_fields_last(cx.argv, 1), cx.argv[1]);
     lookup_before_write(&mut cx.db, key)?;
     let at = unit.parse(cx, argv[2], name)?;
-    let condition = Condition::parse(argv[3]);
-    let fields_at =
-        3 + argv[3..].iter().take_while(|word| condition.is_some() && Condition::parse(word) == condition).count();
+    let (mut condition, mut fields_at) = (Condition::Always, 3);
+    while let Some(both) = argv.get(fields_at).and_then(|word| condition.and(Condition::parse(word)?)) {
+        (condition, fields_at) = (both, fields_at + 1);
+    }
     let not_positive = "Parameter `numFields` should be greater than 0";
     let names = parse_fields(argv, fields_at, i64::from(i32::MAX), not_positive)?;
     cx.db.expire_fields(key, names.iter().copied());
@@ -458,7 +473,7 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
                 None => -2,
                 // The field is named twice, and its first occurrence deleted it.
                 Some(_) if past && changed.contains(&name) => -2,
-                Some(old) if !condition.unwrap_or(Condition::Always).allows(old, at) => 0,
+                Some(old) if !condition.allows(old, at) => 0,
                 Some(_) => {
                     changed.push(name);
                     if past {
@@ -481,7 +496,7 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
         remove_fields(cx, key, &changed);
         delete_if_empty(cx, key);
     } else {
-        propagate_expiry(cx, key, at, condition.map(|_| argv[3]), &changed);
+        propagate_expiry(cx, key, at, (fields_at > 3).then_some(argv[3]), &changed);
         cx.db.notify_subkeys(Notify::HASH, "hexpire", key, || changed.iter().map(|name| name.to_vec()).collect());
     }
     Ok(Outcome::Done)

@@ -160,7 +160,7 @@ fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandErro
         id = table.lookup_sub(id, sub).ok_or(CommandError::err("Invalid command specified"))?;
     }
     let info = table.entry(id).info();
-    if info.keys.is_empty() {
+    if info.keys.iter().all(|spec| spec.flags.has(KeyFlags::NOT_KEY)) {
         return Err(CommandError::err("The command has no key arguments"));
     }
     if !info.arity.allows(request.len()) {
@@ -170,7 +170,7 @@ fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandErro
     if keys.is_empty() && !info.flags.has(Flags::NO_MANDATORY_KEYS) {
         return Err(CommandError::err("Invalid arguments specified for command"));
     }
-    Ok(keys)
+    Ok(keys.into_iter().map(|(at, flags)| (at, KeyFlags(flags.0 & !KeyFlags::VARIABLE_FLAGS.0))).collect())
 }
 
 const COMMAND_HELP: Command = Command {

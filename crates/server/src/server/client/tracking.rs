@@ -51,7 +51,7 @@ pub fn enable(server: &mut Server, id: ClientId, mut options: TrackingOptions, p
         client.flags = client.flags.or(ClientFlags::TRACKING_BCAST);
     }
     if let Some(old) = client.tracking.take() {
-        (options.prefixes, options.prefix_bytes) = (old.prefixes, old.prefix_bytes);
+        (options.prefixes, options.prefix_bytes, options.caching) = (old.prefixes, old.prefix_bytes, old.caching);
     }
     for prefix in prefixes {
         server.tracking.add_prefix(&prefix, id.0);

@@ -120,7 +120,7 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
             }
             Writer::KeySizes => {
                 server.with_size_histograms(russet_data::internal::SizeHistograms::request);
-                text.push_str(&server.ext().size_histograms.text());
+                text.push_str(&server.ext().size_histograms.1.text());
             }
             Writer::Hotkeys => hotkeys::write(&mut server.metrics, &server.config, server.now.mono, &mut text),
         }
