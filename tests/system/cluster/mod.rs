@@ -58,6 +58,18 @@ fn clients_go_on_while_a_slot_moves_and_a_master_is_killed_and_comes_back() {
     }
 }
 
+#[test]
+fn quiet_ioredis_clients_with_the_documented_settings_leave_a_frozen_master() {
+    let mut six = Six::start_with(&["--cluster-node-timeout", "2000"]);
+    let command = scripts::node("system/cluster/quiet.cjs", "RUSSET_TEST_NODE_DIR");
+    let mut script = Script::start("ioredis", command, &six.ports());
+    script.await_writing();
+    six.signal(0, "STOP");
+    six.until("a replica takes over", |six| six.is_master(3));
+    script.tell();
+    script.finish();
+}
+
 /// A client in another language. It writes `writing` when each master has taken values, reads a line once the cluster has
 /// changed, and ends when each master has taken values after that, with a count of its checks.
 struct Script {
