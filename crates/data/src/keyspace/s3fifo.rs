@@ -26,9 +26,7 @@ const TICKS_PER_TURNOVER: usize = 1024;
 const SMALL_SHARE: u32 = 65_536 / 10;
 /// The window of the moving average in `Queues::small_share`, in samples.
 const WEIGHT: u32 = 256;
-/// The maximum number of keys that are reinserted instead of evicted during one eviction. The next key is evicted
-/// regardless of its use count.
-pub(super) const GRANTS_MAX: usize = 20;
+/// The maximum number of candidates for one eviction. If all of them are in use, a random key is evicted.
 const ROUNDS_MAX: usize = 64;
 
 /// The clock of a queue.
@@ -196,7 +194,6 @@ impl Queues {
 impl Keyspace {
     /// Evicts one key; false if there is none.
     pub(super) fn evict_from_queues(&mut self, samples: usize) -> bool {
-        let mut grants = 0;
         for _ in 0..ROUNDS_MAX {
             let keys = self.occupied.evictable_keys(&self.dbs, &self.exempt);
             if keys == 0 {
@@ -208,10 +205,9 @@ impl Keyspace {
             let state = &mut self.dbs[usize::from(db.0)];
             let Some(entry) = state.table().get_by_hash(hash) else { continue };
             self.evict_pool.hold_key(entry.key());
-            match self.queues.verdict_for(oldest, entry.lru(), grants < GRANTS_MAX, keys) {
+            match self.queues.verdict_for(oldest, entry.lru(), true, keys) {
                 Verdict::Outdated => {}
                 Verdict::Keep(bits) => {
-                    grants += 1;
                     if let Some(mut found) = state.get_mut(hash, self.evict_pool.held_key()) {
                         found.entry.set_lru(bits);
                     }

@@ -6,7 +6,7 @@ use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
 use crate::keyspace::adaptive::Model;
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
-use crate::keyspace::s3fifo::{self, Queues, Verdict};
+use crate::keyspace::s3fifo::{Queues, Verdict};
 use crate::keyspace::{DbIndex, KeyspacePolicy, footprint, lru};
 
 /// The expiry time of a key without a TTL.
@@ -16,6 +16,8 @@ const SWEPT_KEYS: usize = 16;
 /// Limits on the work that one simulated write performs. Later writes evict any excess.
 const EVICTIONS_MAX: usize = 256;
 const ATTEMPTS_MAX: usize = 32;
+/// After this many attempts, S3-FIFO evicts its oldest key even if it is in use.
+const GRANTS_MAX: usize = 20;
 
 /// A key in a simulated cache.
 #[derive(Clone, Copy, Debug)]
@@ -203,7 +205,7 @@ impl Miniature {
         let oldest = self.queues.pop_oldest(keys)?;
         let position = usize::from(sample[sample.find(oldest.candidate.hash)?].positions[self.number]);
         let key = self.residents.get_mut(position)?;
-        match self.queues.verdict_for(oldest, key.bits, attempt < s3fifo::GRANTS_MAX, keys) {
+        match self.queues.verdict_for(oldest, key.bits, attempt < GRANTS_MAX, keys) {
             Verdict::Outdated => {}
             Verdict::Keep(bits) => key.bits = bits,
             Verdict::Evict => return Some(position),
