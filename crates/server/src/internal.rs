@@ -17,7 +17,9 @@ pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> boo
 
 /// Whether `cluster-failback` is enabled, and whether the server's state allows a failback now.
 pub fn failback_facts(server: &Server) -> (bool, bool) {
-    (server.settings().cluster_failback, crate::service::cluster::is_ready_for_failback(server))
+    // As a master, this node would end the shard's synchronous replication.
+    let would_end_sync = server.has_in_sync_set() && !server.config.sync_replication;
+    (server.settings().cluster_failback && !would_end_sync, crate::service::cluster::is_ready_for_failback(server))
 }
 
 /// Continues the scan of `INFO keysizes`, if one is running.
