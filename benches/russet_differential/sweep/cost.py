@@ -3,7 +3,7 @@
 import random
 import statistics
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -27,6 +27,8 @@ WIDE_VALUES = {"stop": b"1500", "end": b"1500", "max": b"1500", "count": b"500",
 Measure = Callable[[Sequence[Server], Sequence[list[Request]], Words], list[float]]
 # By process ID, the server's count of changes after its values were last restored.
 _restored_at: dict[int, str] = {}
+# By process ID, the resident memory of the empty server.
+_idle_kib: dict[int, float] = {}
 
 
 def check(russet: Program, references: Sequence[Program], _released: Program | None) -> bool:
@@ -35,7 +37,7 @@ def check(russet: Program, references: Sequence[Program], _released: Program | N
 
 
 def check_memory(russet: Program, references: Sequence[Program], _released: Program | None) -> bool:
-    """Like `check`, for the peak of the resident memory."""
+    """Like `check`, for the peak of the resident memory above that of the empty server."""
     return _compare((russet, *references), MEMORY_ELEMENTS, _peaks, "KiB")
 
 
@@ -44,6 +46,8 @@ def _compare(programs: Sequence[Program], count: int, measure: Measure, unit: st
     for group in GROUPS:
         with ExitStack() as stack:
             servers = [stack.enter_context(launch(program)) for program in programs]
+            servers = [one for one in servers if group != "array" or "arset" in grammar.declarations(one.client)]
+            _idle_kib.update({server.process.pid: _status_kib(server, "VmRSS") for server in servers})
             restores = [_prepare(server.client, group, count) for server in servers]
             for request in _requests(servers[0].client, group):
                 own, *others = measure(servers, restores, request)
@@ -71,7 +75,11 @@ def _value(command: str, argument: Argument, nth: int) -> bytes:
 
 def _prepare(client: Client, group: str, count: int) -> list[Request]:
     """Creates the large values, and returns the requests that restore them."""
-    client.fill([("FLUSHALL",), *samples.fixture(group), *_growth(group, "a", 0, count)])
+    for request in [["FLUSHALL"], *samples.fixture(group)]:
+        # A reference may lack the command that another needs for its fixture.
+        with suppress(ReplyError):
+            client.call(*request)
+    client.fill(_growth(group, "a", 0, count))
     client.fill(_growth(group, "b", count // 2, count))
     payloads = [(key, client.call("DUMP", key)) for key in "ab"]
     return [("DEL", *samples.KEYS), *(("RESTORE", key, 0, dump) for key, dump in payloads if isinstance(dump, bytes))]
@@ -111,7 +119,11 @@ def _peak_kib(server: Server, restore: list[Request], request: Words) -> float:
         server.client.discard_reply(encode(request))
     except ReplyError:
         return float("inf")
-    return float((process / "status").read_text().split("VmHWM:")[1].split()[0])
+    return _status_kib(server, "VmHWM") - _idle_kib[server.process.pid]
+
+
+def _status_kib(server: Server, field: str) -> float:
+    return float(Path(f"/proc/{server.process.pid}/status").read_text().split(f"{field}:")[1].split()[0])
 
 
 def _median_times(servers: Sequence[Server], restores: Sequence[list[Request]], request: Words) -> list[float]:
