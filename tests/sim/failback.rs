@@ -60,7 +60,8 @@ fn a_rolling_restart_of_hosts_restores_every_role() {
 
 #[test]
 fn the_role_stays_where_an_operator_or_the_circumstances_put_it() {
-    let causes: [(&str, fn(&mut Scene)); 8] = [
+    type Cause = fn(&mut Scene);
+    let causes: [(&str, Cause); 8] = [
         ("a manual failover", |scene| {
             scene.ask(B, "CLUSTER FAILOVER");
             scene.wait(1000, |world| serves(world, B));
