@@ -16,15 +16,14 @@ pub(super) const RECENT_START_SECONDS: u64 = 60;
 impl Sentinel {
     /// The replica to promote: the lowest priority above 0, then the highest offset, then the smallest run id.
     ///
-    /// A demoted or empty server that has not synced with this master is the last resort. It is chosen only on an operator's
-    /// request, after the master has had `failover-timeout` to return with its data, or if it has exited without files. If
-    /// the master has an in-sync set, only its members are chosen.
+    /// A demoted or empty server that has not synced with this master is the last resort. It is chosen only on an
+    /// operator's request, after the master has had `failover-timeout` to return with its data, or if no server can
+    /// have the data. If the master has an in-sync set, only its members are chosen.
     pub(super) fn best_replica(&self, name: &str, reason: Reason) -> Option<Address> {
         let master = self.masters.get(name)?;
         let down_us = master.sdown.map_or(0, |since| self.now.mono.since(since));
-        let has_lost_all =
-            self.instances.get(&master.instance).is_some_and(|old| old.is_refusing && old.info.has_no_files());
-        let allows_unsynced = reason != Reason::Down || down_us > master.failover_timeout_us() || has_lost_all;
+        let allows_unsynced =
+            reason != Reason::Down || down_us > master.failover_timeout_us() || self.has_lost_all(master);
         let refusing: Vec<&Instance> = self.refusing_replicas(master).collect();
         let candidates = self.responsive_replicas(master).filter_map(|(address, replica, instance)| {
             let info = &instance.info;
@@ -44,6 +43,15 @@ impl Sentinel {
             is_eligible.then_some(((is_unsynced, info.priority, Reverse(info.repl_offset), &instance.run_id), address))
         });
         candidates.min().map(|(_, address)| address.clone())
+    }
+
+    /// Has the master exited without files, and has every replica done the same or restarted empty?
+    fn has_lost_all(&self, master: &Master) -> bool {
+        let is_gone = |server: &Instance| server.is_refusing && server.info.has_no_files();
+        let is_empty = |server: &Instance| server.command.is_open && server.info.is_empty_replica();
+        let mut replicas = master.replicas.values().filter_map(|replica| self.instances.get(&replica.instance));
+        self.instances.get(&master.instance).is_some_and(is_gone)
+            && replicas.all(|replica| is_gone(replica) || is_empty(replica))
     }
 
     /// Did this master restart without a dataset that a promotable replica still holds? It then counts as down.

@@ -8,6 +8,8 @@ use crate::base::log;
 
 /// The channel of hello messages.
 pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+/// The message on that channel with which a server reports that it has saved at its shutdown, after its last INFO.
+pub const SAVED_AT_EXIT: &[u8] = b"russet-saved-at-exit";
 
 /// The maximum number of other sentinels per master. Any client that may publish on the master could announce
 /// arbitrarily many.

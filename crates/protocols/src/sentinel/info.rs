@@ -40,7 +40,7 @@ pub(super) struct ServerInfo {
     pub(super) replid: String,
     pub(super) has_keys: bool,
     /// The number of fields in `FILE_FIELDS` that are reported as 0.
-    absent_files: usize,
+    pub(super) absent_files: usize,
     pub(super) uptime_seconds: u64,
     pub(super) priority: u64,
     pub(super) repl_offset: u64,

@@ -417,7 +417,9 @@ impl Sentinel {
         if kind.text() != Some(b"message") {
             return;
         }
-        if let Some(payload) = text.strip_prefix(super::SYNC_REPLICATION_PREFIX) {
+        if text == super::SAVED_AT_EXIT {
+            instance.info.absent_files = 0;
+        } else if let Some(payload) = text.strip_prefix(super::SYNC_REPLICATION_PREFIX) {
             self.handle_sync_replication_request(key, payload);
         } else if let Some(hello) = Hello::parse(text) {
             self.apply_hello(&hello);

@@ -27,7 +27,7 @@ mod tests;
 pub use admin::{MonitorRefusal, SetRefusal, is_script_option};
 pub use failover::{FailoverRefusal, Reason};
 pub use failure::Opinion;
-pub use hello::{HELLO_CHANNEL, Hello};
+pub use hello::{HELLO_CHANNEL, Hello, SAVED_AT_EXIT};
 pub use replies::{Fields, Usable};
 pub use scripts::{PendingScript, ScriptEnd};
 pub use settings::{ConfigRefusal, Settings};

@@ -773,6 +773,24 @@ fn an_empty_replica_waits_only_for_a_master_that_can_have_data() {
 }
 
 #[test]
+fn an_empty_replica_waits_for_a_stalled_replica_and_for_a_master_that_saved_at_its_exit() {
+    for is_stalled in [true, false] {
+        let mut world = World::new(23, 1, 1, 1 + u16::from(is_stalled));
+        world.restart(1, "rdb_save_points:0 rdb_saves:0 rdb_last_load_keys_loaded:0 aof_enabled:0");
+        world.run(4000);
+        if is_stalled {
+            world.servers.get_mut(&3).expect("a replica").is_stopped = true;
+        } else {
+            world.ask_server(1, 0, link_id(0), &["PUBLISH", "__sentinel__:hello", "russet-saved-at-exit"]);
+        }
+        world.kill(1);
+        world.restart(2, "master_link_down_since_seconds:-1 slave_repl_offset:1");
+        world.run(4000);
+        assert_ne!(world.masters(), [2], "{is_stalled}");
+    }
+}
+
+#[test]
 fn a_demoted_master_is_a_candidate_once_it_has_synced() {
     for (time_to_sync_ms, expected) in [(0, 2), (30_000, 1)] {
         let mut world = World::new(24, 1, 1, 1);

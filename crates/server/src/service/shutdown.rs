@@ -1,14 +1,17 @@
 //! Graceful shutdown: a master in a cluster or with an in-sync set fails over, any other master waits for its replicas
 //! to catch up, and then the data are saved.
 
+use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::wire::Durability;
 use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::claims::Claims;
 use crate::prelude::*;
+use crate::pubsub::Kind as ChannelKind;
 use crate::replication::replicas::Replica;
-use crate::server::client::messages::write_error;
+use crate::sentinel::{HELLO_CHANNEL, SAVED_AT_EXIT};
+use crate::server::client::messages::{publish, write_error};
 use crate::server::client::wake::{unblock_client, wait_for_end};
 use crate::server::{
     Client, ClientFlags, ClientId, ClientIndex, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait,
@@ -304,8 +307,12 @@ pub(crate) fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
         return false;
     }
     server.host.set_ending(true);
+    let had_saved = server.persistence.saves > 0;
     let is_ready = server.persistence.loading.is_some() || save_before_exit(server, request);
     if is_ready {
+        if !had_saved && server.persistence.saves > 0 && server.clients.iter().any(Client::is_sentinel) {
+            publish(server, ChannelKind::Channel, HELLO_CHANNEL, SAVED_AT_EXIT, CommitEpoch::NONE);
+        }
         server.stop_serving();
         full_sync::remove_file(&mut server.replication, &mut *server.host);
         // Release the claims on the data files now, so that a replacement server can claim them however long this
