@@ -35,7 +35,7 @@ impl Checker<'_> {
             survey.owners().for_each(|master| *counts.entry(domain_of(master)).or_default() += 1);
             counts.into_iter().filter(|(name, count)| !name.is_empty() && total >= 3 && 2 * count >= total)
         };
-        let remedy = "Spread the masters over at least three, with `russet cluster spread ADDR`.";
+        let remedy = "Spread the masters over at least three hosts or zones, with `russet cluster spread ADDR`.";
         for (host, count) in crowded(|node| if node.address.is_loopback() { "" } else { &node.address.host }) {
             let message =
                 format!("{count} of {total} masters run on {host}; without that host, no replica can be elected");
