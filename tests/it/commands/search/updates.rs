@@ -119,3 +119,18 @@ fn dropping_an_index_deletes_documents_only_with_dd() {
         assert_eq!(node.ask("DBSIZE"), keys);
     }
 }
+
+#[test]
+fn reducers_skip_rows_without_a_number() {
+    let mut node = TestNode::new(&[]);
+    for request in ["FT.CREATE idx SCHEMA g TAG n NUMERIC", "HSET a g x n 10", "HSET b g x n 20", "HSET c g x"] {
+        node.ask(request);
+    }
+    node.ask("HSET d g y");
+    for (group, reducer, result) in
+        [("x", "AVG", "15"), ("y", "AVG", "nan"), ("y", "SUM", "nan"), ("y", "MIN", "inf"), ("y", "MAX", "-inf")]
+    {
+        let reply = ask(&mut node, &format!("FT.AGGREGATE idx @g:{{{group}}} GROUPBY 0 REDUCE {reducer} 1 @n AS r"));
+        assert!(reply.contains(&format!("[r {result}]")), "{reducer} of {group}: {reply}");
+    }
+}

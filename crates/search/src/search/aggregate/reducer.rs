@@ -109,8 +109,6 @@ impl Reducer {
             State::Numbers(numbers) => {
                 let number = match self.operation {
                     Operation::Count => Some(0.0),
-                    // AVG is SUM divided by COUNT, so it counts rows without a number too.
-                    Operation::Avg => value.as_number().or(Some(0.0)),
                     _ => value.as_number(),
                 };
                 if let Some(value) = number {
@@ -275,8 +273,11 @@ impl Numbers {
         let sum = if self.value.is_finite() { self.value + self.rest } else { self.value };
         match operation {
             Operation::Count => self.count as f64,
+            Operation::Sum | Operation::Avg if self.count == 0 => f64::NAN,
+            Operation::Min if self.count == 0 => f64::INFINITY,
+            Operation::Max if self.count == 0 => f64::NEG_INFINITY,
             Operation::Sum => sum,
-            Operation::Avg => sum / self.count.max(1) as f64,
+            Operation::Avg => sum / self.count as f64,
             Operation::Stddev => (self.rest / (self.count.max(2) - 1) as f64).sqrt(),
             _ => self.value,
         }
