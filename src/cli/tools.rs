@@ -36,16 +36,25 @@ const SLICE_US: u64 = 100_000;
 const DATABASES_MAX: i32 = 1024;
 
 const CONVERT_USAGE: &str = "\
-Usage: russet convert IN OUT [--to redis|valkey|redis-7.0|aof]
+Usage: russet convert IN OUT [--to redis|valkey|redis-7.0|aof] [--relaxed]
 
 Converts IN to the oldest RDB version that can hold the data and that the target
 server can load, or to a file of commands (--to aof). IN is an RDB file, an AOF,
-an AOF manifest, or a directory that contains a manifest.
+an AOF manifest, or a directory that contains a manifest. --relaxed tries a file
+of an unknown RDB version, and stops at the first unknown type.
 ";
+
+/// Removes `--relaxed` from the arguments, and returns whether it was given.
+fn take_relaxed(arguments: &[String]) -> (Vec<String>, bool) {
+    let rest: Vec<String> = arguments.iter().filter(|argument| *argument != "--relaxed").cloned().collect();
+    let is_relaxed = rest.len() < arguments.len();
+    (rest, is_relaxed)
+}
 
 /// `russet check-rdb FILE`, also as redis-check-rdb.
 pub(super) fn check_rdb(called: &str, arguments: &[String]) -> ExitCode {
-    let [name] = arguments else {
+    let (arguments, any_version) = take_relaxed(arguments);
+    let [name] = &arguments[..] else {
         eprintln!("Usage: {called} <rdb-file-name>");
         return ExitCode::FAILURE;
     };
@@ -55,7 +64,7 @@ pub(super) fn check_rdb(called: &str, arguments: &[String]) -> ExitCode {
     }
     let now = Clock::new().now().unix();
     let options = convert::load_options(HashSeed::new(now.0 as u64), usize::from(u16::MAX), now);
-    let is_ok = match open(Path::new(name), options) {
+    let is_ok = match open(Path::new(name), LoadOptions { any_version, ..options }) {
         Ok((mut loader, _)) => check::check(&mut loader, name, now, &mut |line| println!("{line}")),
         Err(error) => {
             println!("[offset 0] Checking RDB file {name}");
@@ -74,7 +83,8 @@ fn open(path: &Path, options: LoadOptions) -> Result<(RdbLoader<'static>, u64), 
 
 /// `russet convert`.
 pub(super) fn convert(arguments: &[String], seed: u64) -> ExitCode {
-    let (input, output, to) = match arguments {
+    let (arguments, any_version) = take_relaxed(arguments);
+    let (input, output, to) = match &arguments[..] {
         [input, output] => (input, output, "redis"),
         [input, output, option, to] if option == "--to" => (input, output, to.as_str()),
         _ => {
@@ -98,7 +108,7 @@ pub(super) fn convert(arguments: &[String], seed: u64) -> ExitCode {
             eprintln!("{text}");
         }
     }));
-    match convert_files(Path::new(input), Path::new(output), form, seed) {
+    match convert_files(Path::new(input), Path::new(output), form, any_version, seed) {
         Ok(keys) => {
             println!("{keys} keys written to {output}");
             ExitCode::SUCCESS
@@ -121,11 +131,17 @@ fn node(seed: u64) -> io::Result<Node> {
 }
 
 /// Loads all data of these files into the node's keyspace.
-fn load(node: &mut Node, files: Vec<FileToLoad>, bytes: u64) -> Result<LoadReport, LoadError> {
+fn load(node: &mut Node, files: Vec<FileToLoad>, bytes: u64, any_version: bool) -> Result<LoadReport, LoadError> {
     let server = &mut node.server;
     let options = convert::load_options(server.keyspace.hash_seed(), server.keyspace.databases(), server.now.unix());
     let torn_end = TornEnd { truncate: false, corrupt_max: 0 };
-    let source = AofSource::new(Arc::new(RealDisk), files, options, torn_end, server.config.proto_max_bulk_len);
+    let source = AofSource::new(
+        Arc::new(RealDisk),
+        files,
+        LoadOptions { any_version, ..options },
+        torn_end,
+        server.config.proto_max_bulk_len,
+    );
     load::begin(server, Box::new(source), LoadedFrom::Aof, bytes, OnExisting::Refuse)?;
     let bar = bar("reading", bytes, "{bytes} of {total_bytes}");
     let end = loop {
@@ -144,14 +160,20 @@ fn load(node: &mut Node, files: Vec<FileToLoad>, bytes: u64) -> Result<LoadRepor
     end
 }
 
-fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> Result<usize, String> {
+fn convert_files(
+    input: &Path,
+    output: &Path,
+    form: Option<Form>,
+    any_version: bool,
+    seed: u64,
+) -> Result<usize, String> {
     let failed = |error: LoadError| match error {
         LoadError::Io(error) => format!("Cannot read {}: {}", input.display(), reason(&error)),
         other => format!("{}: {other}", input.display()),
     };
     let (files, bytes) = convert::files_of(&RealDisk, input).map_err(failed)?;
     let mut node = node(seed).map_err(|error| reason(&error))?;
-    let report = load(&mut node, files, bytes).map_err(failed)?;
+    let report = load(&mut node, files, bytes, any_version).map_err(failed)?;
     let (functions, catalog) =
         (node.server.scripting.libraries.codes(), node.server.keyspace.indexes.catalog().clone());
     let (keyspace, now) = (&mut node.server.keyspace, node.server.now.unix());
@@ -178,13 +200,14 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
         Some(Form::Valkey) => ("valkey-ver", VALKEY_VERSION.as_bytes().to_vec()),
         _ => ("redis-ver", REDIS_VERSION.as_bytes().to_vec()),
     };
-    let aux = vec![
+    let mut aux = vec![
         version,
         ("redis-bits", usize::BITS.to_string().into_bytes()),
         ("ctime", now.seconds().to_string().into_bytes()),
         ("used-mem", crate::storage::alloc::used_memory().to_string().into_bytes()),
         ("aof-base", b"0".to_vec()),
     ];
+    aux.extend(russet_data::internal::features_field(keyspace));
     let mut temp = output.as_os_str().to_owned();
     temp.push(".temp");
     let sink = FileSink::new(Arc::new(RealDisk), Path::new(&temp), output, true, Arc::new(|| {}));

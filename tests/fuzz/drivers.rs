@@ -694,7 +694,8 @@ pub fn dump_payload(data: &[u8]) {
     let mut payload = data.to_vec();
     payload.extend_from_slice(&[11, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(decode::has_valid_footer(&payload, true));
-    let limits = BuildLimits::new(&Config::default(), seed());
+    let mut limits = BuildLimits::new(&Config::default(), seed());
+    limits.paged_bytes_max = 1 << 20;
     let head = Head { key: b"k", expire: None, lru: 0 };
     if let Ok(entry) = decode::payload(&payload, head, &limits) {
         // What was taken can be written, and read again.
@@ -751,7 +752,9 @@ fn rdb_bytes_max(file: usize) -> i64 {
 }
 
 fn load_rdb(file: Vec<u8>, checksum: bool) {
-    let limits = BuildLimits::new(&Config::default(), seed());
+    let mut limits = BuildLimits::new(&Config::default(), seed());
+    // Only this limit bounds the string of a roaring bitmap.
+    limits.paged_bytes_max = 64 << 10;
     let options = LoadOptions {
         limits,
         hasher: seed().into(),

@@ -115,9 +115,13 @@ fn use_cuckoo(mut cuckoo: Cuckoo) {
 fn use_count_min(original: &CountMin) {
     let mut sketch = original.clone();
     for item in ITEMS {
-        assert_eq!(sketch.query(item).saturating_add(3), sketch.increment(item, 3));
+        let expected = sketch.query(item) + 3;
+        assert!(sketch.increment(item, 3).is_none_or(|count| count == expected));
     }
-    sketch.merge(0, &[(original.clone(), 1)]).expect("a copy cannot overflow");
+    // Counters of eight bytes may be loaded with values that no command produces.
+    if sketch.merge(0, &[(original.clone(), 1)]).is_err() {
+        return assert_eq!(original.cell_size(), 8, "a copy cannot overflow");
+    }
     assert_eq!(sketch.query(b"a"), original.query(b"a"));
 }
 

@@ -11,6 +11,7 @@ use std::path::Path;
 use russet::base::rng::Rng;
 use russet::types::sketch::{self, Layered};
 
+use crate::commands::newest;
 use crate::{environment, node};
 
 /// How often each run is repeated with other seeds.
@@ -100,6 +101,7 @@ fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
         "SADD numbers 1 2 300000\r\nSADD set a b 3\r\nRPUSH list 1 two 3\r\n".to_owned(),
         "HSET hash f 1 g two\r\nZADD zset 1 a -inf b 2.5 c\r\nHSET ttls f 1 g 2\r\n".to_owned(),
         "HPEXPIRE ttls 100000 FIELDS 1 f\r\n".to_owned(),
+        "SADDEX tags PX 100000 MEMBERS 2 a b\r\nSADD tags c\r\nBLESS SET tags NO-EVICT\r\n".to_owned(),
         many("RPUSH long", 300, |n| format!("element-of-a-long-list-{n}")),
         many("SADD large", 200, |n| format!("m{n}")),
         many("HSET wide", 520, |n| format!("f{n} {n}")),
@@ -127,6 +129,7 @@ fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
     let files = [rdb_sample("redis", "yes"), rdb_sample("redis", "no"), rdb_sample("valkey", "no")];
     let samples: Vec<&[u8]> = files.iter().map(Vec::as_slice).collect();
     smoke_changed("rdb_file", drivers::rdb_file, &samples, 1500);
+    smoke_changed("rdb_file", drivers::rdb_file, &[&newest::zstd_file(), &newest::file_with_commands()], 3000);
     // Lengths that promise more than there is.
     for head in [&b"REDIS0011\xfb\x81"[..], b"REDIS0011\x00\x81", b"REDIS0011\x02\x01k\x81", b"REDIS0011\x05\x01k\x80"]
     {
@@ -265,6 +268,7 @@ fn parsers_refuse_or_understand() {
         b"\x1f\x00\x0c\x0c\x00\x00\x00\x02\x00\x81a\x02\x01\x01\xff\x01x\x01y",
     ];
     smoke_changed("dump_payload", drivers::dump_payload, &payloads, 60_000);
+    smoke_changed("dump_payload", drivers::dump_payload, &newest::VALUES, 6000);
     let packed: [&[u8]; 2] =
         [b"\x0b\x00\x00\x00\x02\x00\x01\x01\x02\x01\xff", b"\x02\x00\x00\x00\x02\x00\x00\x00\x01\x00\x02\x00"];
     smoke_changed("packed_bytes", drivers::packed_bytes, &packed, 30_000);

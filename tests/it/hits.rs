@@ -16,8 +16,15 @@ use crate::runner::{Target, TestNode, Where};
 pub const TABLE: &str = include_str!("../data/keyspace_hits.tsv");
 
 /// Commands that name keys and are not in the table: no server at hand knows them, or they read what others in the table read.
-const ELSEWHERE: [&str; 18] = [
+const ELSEWHERE: [&str; 37] = [
+    "bitconvert",
+    "bitrangeintarray",
+    "bitroarop",
+    "bless|clear",
+    "bless|get",
+    "bless|set",
     "blmovem",
+    "bzmove",
     "clusterscan",
     "eval_ro",
     "evalsha",
@@ -29,12 +36,24 @@ const ELSEWHERE: [&str; 18] = [
     "lmovem",
     "migrate",
     "restore-asking",
+    "saddex",
     "sdiffcard",
+    "sexpire",
+    "sexpireat",
+    "sexpiretime",
+    "spersist",
+    "spexpire",
+    "spexpireat",
+    "spexpiretime",
+    "spttl",
     "spublish",
     "ssubscribe",
+    "sttl",
     "sunioncard",
     "sunsubscribe",
     "xnack",
+    "zmove",
+    "zmovemember",
 ];
 
 /// What makes a key of each type.

@@ -14,6 +14,7 @@ mod failover;
 mod full_cache;
 mod handover;
 mod history;
+mod member_expiry;
 mod network;
 #[path = "../support/node.rs"]
 #[allow(dead_code)]

@@ -206,14 +206,17 @@ fn options_that_ask_for_what_is_missing_start_a_server_that_says_so() {
     let folder = folder("missing");
     let log = folder.join("log");
     let path = log.display().to_string();
-    let options = ["--import-mode", "yes", "--shutdown-on-sigterm", "safe", "--logfile", &path];
+    let options = ["--cluster-compatibility-sample-ratio", "5", "--shutdown-on-sigterm", "safe", "--logfile", &path];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let mut conn = BufReader::new(server.connect());
-    let refused = "-ERR CONFIG SET failed (possibly related to argument 'import-mode') - this server does not have";
-    assert!(ask(&mut conn, "CONFIG SET import-mode yes").starts_with(refused));
+    let refused = "-ERR CONFIG SET failed (possibly related to argument 'cluster-compatibility-sample-ratio') - this server does not have";
+    assert!(ask(&mut conn, "CONFIG SET cluster-compatibility-sample-ratio 5").starts_with(refused));
     assert_eq!(ask(&mut conn, "CONFIG SET shutdown-on-sigint failover"), "+OK");
     let said = std::fs::read_to_string(&log).expect("the log");
-    assert!(said.contains("WARNING: import-mode is left at its default: this server does not have"), "{said}");
+    assert!(
+        said.contains("WARNING: cluster-compatibility-sample-ratio is left at its default: this server does not have"),
+        "{said}"
+    );
     for vain in ["'safe' of shutdown-on-sigterm", "'failover' of shutdown-on-sigint"] {
         assert_eq!(said.matches(&format!("WARNING: {vain} has no effect here")).count(), 1, "{said}");
     }
@@ -236,7 +239,7 @@ fn the_program_answers_as_the_name_says_that_it_was_called_by() {
     // Programs that launch Redis parse these fields.
     let words: Vec<&str> = version.trim_end().split(' ').collect();
     let [redis, server, number, sha, malloc, bits, build] = words[..] else { panic!("{version}") };
-    assert_eq!((code, redis, server, number, sha), (Some(0), "Redis", "server", "v=8.10.0", "sha=00000000:0"));
+    assert_eq!((code, redis, server, number, sha), (Some(0), "Redis", "server", "v=8.12.0", "sha=00000000:0"));
     assert!(malloc.starts_with("malloc=jemalloc-") && bits == "bits=64" && build.len() == 22, "{version}");
     assert!(said("valkey-server", "-v").1.starts_with("Valkey server v=9.0.0 sha="));
     assert!(said("russet", "--version").1.starts_with("Russet server v="));

@@ -27,6 +27,8 @@ NOT_TRIED = {
     "cluster|setslot cluster|count-failure-reports cluster|cancelslotmigrations",
     "its declaration does not describe its syntax": "vadd",
     "the references lack its module; transcripts cover it": "json.* ft.* bf.* cf.* cms.* topk.* tdigest.*",
+    "the references predate it; transcripts cover it": "saddex sexpire* spexpire* sttl spttl spersist bless|* zmove* "
+    "bzmove bitrangeintarray bitconvert bitroarop acl|*role*",
     "only Russet has it": "cache.* cl.throttle client|async-replication _proxy|* _ft.*",
     "it takes seconds": "pfselftest",
     "it needs a state that other tests set up": "client|caching client|import-source object|freq latency|graph "

@@ -22,7 +22,13 @@ pub use crate::types::bit_operation::combine_bits;
 pub use crate::types::geo_polygon::Polygon;
 pub use crate::types::hash_template::TemplateRange;
 pub use crate::types::list_compression::compress_list;
+pub use crate::types::sketch::count_min::has_sized_cells;
 pub use crate::types::string_edit::change_ranges;
+
+/// The fields of hashes and the members of sets, with their expiries.
+pub mod subkey {
+    pub use crate::types::subkey::{expiry, is_emptied, remove, set_expiry};
+}
 
 /// A new listpack of these elements.
 #[inline]

@@ -16,6 +16,7 @@ use crate::storage::listpack::Order;
 use crate::storage::quicklist::{Entry, NodeRef, Quicklist};
 use crate::storage::stream::{Node, StreamId};
 use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Shared, Table, Type};
+use crate::types::json::{Document, Error as JsonError, Path, Value as JsonValue};
 use crate::types::list::ListRef;
 use crate::types::module::ModuleType;
 
@@ -52,10 +53,12 @@ workspace_methods! {
     }
     EntryMutMethods for EntryMut<'_> {
         fn replace_value(self: &mut Self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>>;
+        fn set_blessed(self: &mut Self, is_blessed: bool);
         fn value_type(self: &Self) -> Type;
     }
     EntryRefMethods for EntryRef<'_> {
         fn has_short_value(self: Self) -> bool;
+        fn is_blessed(self: Self) -> bool;
         fn value_type(self: Self) -> Type;
     }
     LedgerMethods for Ledger {
@@ -77,6 +80,9 @@ workspace_methods! {
     }
     OwnedEntryMethods for OwnedEntry {
         fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
+    }
+    PathMethods for Path {
+        fn create_parents(self: &mut Self, root: Option<JsonValue<'_>>, value: &mut Document) -> Result<bool, JsonError>;
     }
     QuicklistMethods for Quicklist {
         fn for_each_long_listpack(self: &Self, bytes_min: usize, visit: impl FnMut(&[u8]));

@@ -6,6 +6,7 @@ use crate::base::account::{Account, Ledger};
 use crate::base::slot::Slot;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::evict::EvictionPolicy;
+use crate::keyspace::features::Features;
 use crate::keyspace::retention::Retention;
 use crate::keyspace::{Db, DbIndex, KeepTtl, Keyspace};
 use crate::persistence::aof::background::{Background, NewManifest};
@@ -17,7 +18,7 @@ use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::workers::Workers;
-use crate::storage::{EntryMut, NewValue, Shared, Type};
+use crate::storage::{EntryMut, NewValue, OwnedEntry, Shared, Type};
 
 russet_core::workspace_methods! {
     AofSourceMethods for AofSource {
@@ -32,6 +33,9 @@ russet_core::workspace_methods! {
         fn is_syncing(self: &Self) -> bool;
         fn list_new_file(self: &mut Self, manifest: NewManifest);
         fn take_listed(self: &mut Self, done: u64) -> bool;
+    }
+    BuildLimitsMethods for BuildLimits {
+        fn with_process_limit(self: Self, bytes: usize) -> Self;
     }
     BuildingMethods for Building<'_> {
         fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
@@ -50,12 +54,20 @@ russet_core::workspace_methods! {
         fn add_key<'a>(
             self: &'a mut Self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>
         ) -> EntryMut<'a>;
+        fn has_expiring_sets(self: &Self) -> bool;
+        fn set_blessed(self: &mut Self, key: &[u8], is_blessed: bool);
+        fn set_without_expired(self: &mut Self, key: &[u8]) -> Option<OwnedEntry>;
         fn prefetch_elements(self: &Self, key: &[u8], arguments: &[&[u8]], step: usize);
         fn prefetch_keys(self: &Self, arguments: &[&[u8]], step: usize);
         fn set_key(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);
     }
     KeyspaceMethods for Keyspace {
         fn active_expire_step(self: &mut Self, limit: usize) -> (usize, bool);
+        fn blessed_keys(self: &Self) -> usize;
+        fn features(self: &mut Self) -> &mut Features;
+        fn is_replaying(self: &Self) -> bool;
+        fn stored_features(self: &Self) -> Vec<&'static str>;
+        fn take_expired_members(self: &mut Self) -> Vec<bool>;
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
         fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;
         fn expired_share(self: &Self) -> f64;

@@ -3,6 +3,9 @@
 use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
+pub use crate::acl::file::{load as load_acl_file, role_config_lines};
+pub use crate::acl::roles::{new_role, parse_role, resolve_roles, role_text};
+pub use crate::server::exec_conditions::{ExecCondition, parse as parse_exec_conditions};
 pub use crate::service::progress::log_progress;
 
 /// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could
@@ -26,6 +29,8 @@ pub fn failback_facts(server: &Server) -> (bool, bool) {
 pub fn advance_size_histograms(server: &mut Server) {
     server.with_size_histograms(russet_data::internal::SizeHistograms::advance);
 }
+
+pub use crate::service::replication::older_replicas::check_sync as check_replica_version;
 
 /// Finds where each reply from another node ends.
 pub mod frame {

@@ -5,15 +5,24 @@ pub use russet_protocols::prelude::*;
 
 use russet_core::internal::Settings;
 
+use crate::acl::{Acl, NewChannels, User};
 use crate::base::time::MonoTime;
-use crate::resp::Output;
+use crate::resp::{CommandError, Output};
 use crate::server::client::ext::ClientExt;
 use crate::server::ext::ServerExt;
 use crate::server::memory::Memory;
 use crate::server::overload::Users;
+use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, Clients, DataContext, Server};
 
 russet_core::workspace_methods! {
+    AclMethods for Acl {
+        fn remove_role(self: &mut Self, name: &[u8]) -> bool;
+        fn role<'a>(self: &'a Self, name: &[u8]) -> Option<&'a User>;
+        fn roles(self: &Self) -> Vec<&User>;
+        fn set_role(self: &mut Self, name: &[u8], rules: &[&[u8]], new: NewChannels) -> Result<(), String>;
+        fn users_of_role<'a>(self: &'a Self, name: &[u8]) -> Vec<&'a [u8]>;
+    }
     ClientMethods for Client {
         fn awaits_exit(self: &Self) -> bool;
         fn is_near_query_limit(self: &Self, limit: u64) -> bool;
@@ -27,7 +36,11 @@ russet_core::workspace_methods! {
         fn ext_mut(self: &mut Self, index: ClientIndex) -> Option<&mut ClientExt>;
         fn resume_output(self: &mut Self, index: ClientIndex);
     }
+    CommandEntryMethods for CommandEntry {
+        fn allows(self: &Self, argv: &[&[u8]]) -> bool;
+    }
     DataContextMethods for DataContext<'_> {
+        fn use_newest(self: &mut Self, feature: &str) -> Result<(), CommandError>;
         fn settings(self: &Self) -> &Settings;
     }
     MemoryMethods for Memory {
@@ -39,6 +52,9 @@ russet_core::workspace_methods! {
         fn ext(self: &Self) -> &ServerExt;
         fn ext_mut(self: &mut Self) -> &mut ServerExt;
         fn settings(self: &Self) -> &Settings;
+    }
+    UserMethods for User {
+        fn role_names(self: &Self) -> Vec<&[u8]>;
     }
     UsersMethods for Users {
         fn has_timeouts(self: &Self, now: MonoTime) -> bool;

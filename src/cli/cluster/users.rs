@@ -31,8 +31,22 @@ pub(in crate::cli) struct Target {
     pub(super) seed: Seed,
     /// The ACL user
     name: String,
+    /// NAME is an ACL role instead of a user
+    #[arg(long)]
+    role: bool,
     #[command(flatten)]
     rollout: RolloutOptions,
+}
+
+impl Target {
+    /// The key in `Settings::users`.
+    fn key(&self) -> String {
+        if self.role { format!("role {}", self.name) } else { self.name.clone() }
+    }
+
+    fn shown(&self) -> String {
+        format!("{} {:?}", if self.role { "role" } else { "user" }, self.name)
+    }
 }
 
 #[derive(Args)]
@@ -50,7 +64,7 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
     if rules.iter().any(|rule| !rule.starts_with(['>', '<']) && [" >", " <"].iter().any(|mark| rule.contains(mark))) {
         bail!("pass each rule as a separate argument");
     }
-    let (name, survey) = (&target.name, session.survey(target.seed.address()).await?);
+    let (name, survey) = (&target.key(), session.survey(target.seed.address()).await?);
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let words: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
     let words = crate::acl::rules::merge(&words).map_err(|_| "a selector lacks its closing parenthesis".to_owned())?;
@@ -61,31 +75,34 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
             Some(index) => format!("{}***", &rule[..=index]),
             None => rule.clone(),
         });
-    let plan = vec![format!("set user {name:?}: {}", Vec::from_iter(shown).join(" "))];
+    let plan = vec![format!("set {}: {}", target.shown(), Vec::from_iter(shown).join(" "))];
     let is_moot = rollout.nodes.iter().all(|settings| pending_rules(settings, name, &words).len() < words.len());
     let warning = "warning: a rule removes a password that no node has, or adds a selector that all have";
     if let Some(dry_run) = rollout.confirm(plan, Vec::from_iter(is_moot.then(|| warning.to_owned()))).await? {
         return Ok(dry_run);
     }
-    let head = [b"ACL".as_slice(), b"SETUSER", name.as_bytes()];
+    let head = [b"ACL".as_slice(), if target.role { b"SETROLE" } else { b"SETUSER" }, target.name.as_bytes()];
     rollout.apply(&|settings| vec![[&head[..], &pending_rules(settings, name, &words)].concat()]).await;
-    Ok(rollout.outcome(&format!("Set user {name:?}")))
+    Ok(rollout.outcome(&format!("Set {}", target.shown())))
 }
 
 pub(super) async fn delete(session: &Session<'_>, target: &Target) -> Result<Outcome> {
-    let (name, survey) = (&target.name, session.survey(target.seed.address()).await?);
+    let (name, survey) = (&target.key(), session.survey(target.seed.address()).await?);
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let edited = rollout.preview(&|settings| drop(settings.users.0.remove(name)))?;
     require_own_access(session, target, &rollout.nodes, &edited).await?;
     let is_unknown = rollout.nodes.iter().all(|settings| settings.user(name).is_none());
     let warnings = Vec::from_iter(is_unknown.then(|| "warning: none of these nodes has that user".to_owned()));
-    if let Some(dry_run) =
-        rollout.confirm(vec![format!("delete user {name:?}, and close its connections")], warnings).await?
-    {
+    let plan = format!("delete {}{}", target.shown(), if target.role { "" } else { ", and close its connections" });
+    if let Some(dry_run) = rollout.confirm(vec![plan], warnings).await? {
         return Ok(dry_run);
     }
-    rollout.apply(&|_| vec![vec![b"ACL".as_slice(), b"DELUSER", name.as_bytes()]]).await;
-    Ok(rollout.outcome(&format!("Deleted user {name:?}")))
+    rollout
+        .apply(&|_| {
+            vec![vec![b"ACL".as_slice(), if target.role { b"DELROLE" } else { b"DELUSER" }, target.name.as_bytes()]]
+        })
+        .await;
+    Ok(rollout.outcome(&format!("Deleted {}", target.shown())))
 }
 
 /// Omits the rules that have taken effect and cannot be repeated: removing a password fails the second time, and a
@@ -114,7 +131,8 @@ async fn require_own_access(
     before: &[Settings<'_>],
     after: &[Settings<'_>],
 ) -> Result<()> {
-    let (name, dialer) = (&target.name, &session.dialer);
+    let whoami = async || session.client.call(target.seed.address(), &["ACL", "WHOAMI"]).await.map(|name| name.text());
+    let (name, dialer) = (&if target.role { whoami().await? } else { target.name.clone() }, &session.dialer);
     let abilities = |user: User| {
         let mut logins = dialer.credentials.iter().chain(&dialer.fallbacks);
         let has_password = user.no_password || logins.any(|(_, password)| user.admits(password));
@@ -125,7 +143,7 @@ async fn require_own_access(
         let [before, after] = [before, after].map(|settings| settings.user(name).map(abilities).unwrap_or_default());
         before.iter().enumerate().any(|(index, had)| *had && after.get(index) != Some(&true))
     });
-    if loses_access && session.client.call(target.seed.address(), &["ACL", "WHOAMI"]).await?.text() == *name {
+    if loses_access && whoami().await? == *name {
         bail!(
             "this command is logged in as {name:?}, and would lock itself out\n\
              Log in as another user. For a new password, use `russet cluster rotate-password`."

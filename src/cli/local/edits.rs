@@ -39,7 +39,7 @@ pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(
     }
     // A server rejects user lines together with an ACL file.
     if is_replaced("aclfile") && new.contains_key("aclfile") {
-        merged.retain(|name, _| !name.starts_with("user "));
+        merged.retain(|name, _| !name.starts_with("user ") && !name.starts_with("role "));
     }
     let names: BTreeSet<&String> = merged.keys().chain(new.keys()).collect();
     let lines = names.into_iter().filter_map(|name| if is_replaced(name) { new.get(name) } else { merged.get(name) });

@@ -169,7 +169,7 @@ pub(super) fn for_node(
     let is_for_sentinels = |name: &str| {
         name.starts_with("tls-")
             || name.starts_with("http-")
-            || ["bind", "logfile", "requirepass", "user", "aclfile"].contains(&name)
+            || ["bind", "logfile", "requirepass", "user", "role", "aclfile"].contains(&name)
     };
     let mut baseline =
         render(loaded, &|name| !is_chosen_port(name) && (role == Role::Server || is_for_sentinels(name)));
@@ -223,7 +223,8 @@ pub(super) fn lines_by_name(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool)
         for entry in entries.iter().filter(|_| is_selected(name)) {
             let words: Vec<Vec<u8>> = entry.words.iter().skip(1).map(|word| quote_if_needed(word)).collect();
             let user = words.first().filter(|_| name == "user");
-            let key = user.map_or(name.to_owned(), |user| format!("user {}", user.escape_ascii()));
+            let name = if entry.words[0] == b"role" { "role" } else { name };
+            let key = user.map_or(name.to_owned(), |user| format!("{name} {}", user.escape_ascii()));
             push_line(lines.entry(key).or_default(), name, &words.join(&b' '));
         }
     }

@@ -129,7 +129,14 @@ impl Digest {
                 self.ordered.write(&text[16..]);
             }
             (b"string", [text]) => self.ordered.write(text.bytes()),
-            (b"set", _) => page.iter().for_each(|member| add(hash(member.bytes()))),
+            (b"set", _) => {
+                for (index, member) in page.iter().enumerate() {
+                    let expire_at = field_expiry.get(index).copied().unwrap_or(-1);
+                    if expire_at == -1 || expire_at >= horizon_ms {
+                        add(hash((member.bytes(), expire_at)));
+                    }
+                }
+            }
             (b"hash", _) => {
                 for (index, [field, value]) in page.as_chunks().0.iter().enumerate() {
                     let expire_at = field_expiry.get(index).copied().unwrap_or(-1);

@@ -59,6 +59,9 @@ pub(super) struct Arguments {
     /// Do not rewrite the servers' configuration and ACL files
     #[arg(long)]
     no_persist: bool,
+    /// Let the new servers try a snapshot of an unknown RDB version; they stop at the first unknown type
+    #[arg(long)]
+    relaxed: bool,
     /// Switch over even if the data exceed a target's maxmemory, so that it evicts keys
     #[arg(long)]
     allow_eviction: bool,

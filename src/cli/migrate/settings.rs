@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::Shard;
+use super::layout::{Shard, version};
 use super::{Findings, Migration, capacity, list, login};
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, FrameExt};
@@ -25,7 +25,7 @@ const COPIED: &str = "acl-pubsub-default appendfsync appendonly auto-aof-rewrite
     repl-backlog-size repl-ping-replica-period repl-timeout replica-serve-stale-data save set-max-intset-entries \
     set-max-listpack-entries set-max-listpack-value slowlog-log-slower-than slowlog-max-len stop-writes-on-bgsave-error \
     stream-node-max-bytes stream-node-max-entries tcp-keepalive timeout tracking-table-max-keys \
-    value-compression zset-max-listpack-entries zset-max-listpack-value";
+    json-auto-create-deep-paths value-compression zset-max-listpack-entries zset-max-listpack-value";
 
 type Words = Vec<Vec<u8>>;
 
@@ -34,7 +34,7 @@ pub(super) struct Changes<'a> {
     node: &'a Node,
     is_target: bool,
     directives: Vec<(&'static str, Vec<u8>)>,
-    /// The name and ACL rules of each user.
+    /// The name and ACL rules of each user. A role has the name `role NAME`.
     users: Vec<(Vec<u8>, Words)>,
 }
 
@@ -63,6 +63,14 @@ pub(super) async fn plan<'a>(
         let is_copied = changes.directives.iter().any(|(name, _)| *name == "maxmemory");
         let maxmemory = if is_copied { master } else { node }.info.number("maxmemory");
         capacity::check(arguments, master, node, maxmemory, findings);
+        // After the switch, the source replicates this server.
+        let assumed = "replica-assumed-rdb-version";
+        if master.product().0 == "Redis" && version(master) >= (8, 12) && own.value(assumed) == b"10" {
+            changes.directives.push((assumed, b"17".to_vec()));
+        }
+        if arguments.relaxed && own.value("rdb-version-check") == b"strict" {
+            changes.directives.push(("rdb-version-check", b"relaxed".to_vec()));
+        }
         changes.add_users(migration, &source, &own, findings);
         changes.validate(&mut connection, findings).await?;
         all.push(changes);
@@ -165,7 +173,9 @@ impl Changes<'_> {
         let mut connection = session.transfer_connection(address).await?;
         // Change the tool's own user last, because that user may lose its permissions.
         let myself = connection.call(&["ACL", "WHOAMI"]).await?;
-        commands.sort_by_key(|command| command[0] == b"ACL" && command[2] == myself.bytes());
+        commands.sort_by_key(|command| {
+            (command[1] == b"SETUSER" && command[2] == myself.bytes(), command[1] != b"SETROLE")
+        });
         // Send all commands in a single write, so that an interruption cannot leave a password that the next run does
         // not know.
         let mut requests = Vec::new();
@@ -288,7 +298,13 @@ fn config_set<'a>(name: &'a str, value: &'a [u8]) -> Vec<&'a [u8]> {
 }
 
 fn set_user<'a>(name: &'a [u8], rules: &'a Words) -> Vec<&'a [u8]> {
-    [&b"ACL"[..], b"SETUSER", name, b"reset"].into_iter().chain(rules.iter().map(Vec::as_slice)).collect()
+    let head: &[&[u8]] = match name.strip_prefix(b"role ") {
+        Some(role) => {
+            &[b"ACL", b"SETROLE", role, b"resetkeys", b"resetchannels", b"alldbs", b"-@all", b"clearselectors"]
+        }
+        None => &[b"ACL", b"SETUSER", name, b"reset"],
+    };
+    head.iter().copied().chain(rules.iter().map(Vec::as_slice)).collect()
 }
 
 impl Settings {
@@ -299,8 +315,12 @@ impl Settings {
             config.elements().as_chunks().0.iter().map(|[name, value]| (name.text(), value.bytes().to_vec()));
         let users = users.elements().iter().filter_map(|line| {
             let mut words = line.bytes().split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec);
+            let prefix = if line.bytes().starts_with(b"role ") { &b"role "[..] } else { b"" };
             // Omit these rules, which are defaults that not every server knows.
-            Some((words.next()?, words.filter(|rule| rule != b"alldbs" && rule != b"sanitize-payload").collect()))
+            Some((
+                [prefix, &words.next()?].concat(),
+                words.filter(|rule| rule != b"alldbs" && rule != b"sanitize-payload").collect(),
+            ))
         });
         Ok(Settings { directives: directives.collect(), users: users.collect() })
     }

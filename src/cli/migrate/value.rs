@@ -122,18 +122,29 @@ pub(super) fn unix_ms(time: &Frame) -> i64 {
     part(0).saturating_mul(1000).saturating_add(part(1) / 1000)
 }
 
-/// For each page, the expiry times of its hash fields. A page's list is empty if the value is not a hash, or the server
-/// has no field expiry times.
+/// Does the server have expiring set members and blessed keys?
+pub(super) fn is_redis_8_12(database: &Database<'_>) -> bool {
+    database.nodes.iter().any(|node| node.product().0 != "Valkey" && version(node) >= (8, 12))
+}
+
+/// For each page, the expiry times of its hash fields or set members. A page's list is empty if the value has another
+/// type, or the server has no such expiry times.
 pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, Vec<Frame>)]) -> Result<Vec<Vec<i64>>> {
     let is_supported = database.nodes.iter().any(|node| match node.product() {
         ("Valkey", version) => !version.starts_with(['7', '8']),
         _ => version(node) >= (7, 4),
     });
-    let has_fields = |(value, page): &(&Value, Vec<Frame>)| is_supported && value.kind == "hash" && !page.is_empty();
+    let has_members = is_redis_8_12(database);
+    let has_fields = |(value, page): &(&Value, Vec<Frame>)| {
+        (is_supported && value.kind == "hash" || has_members && value.kind == "set") && !page.is_empty()
+    };
     for (value, page) in pages.iter().filter(|page| has_fields(page)) {
-        let count = (page.len() / 2).to_string();
-        let words = [b"FIELDS", count.as_bytes()].into_iter().chain(page.iter().step_by(2).map(Frame::bytes));
-        database.push("HPEXPIRETIME", &value.key, &words.collect::<Vec<_>>());
+        let (command, keyword, step) =
+            if value.kind == "set" { ("SPEXPIRETIME", "MEMBERS", 1) } else { ("HPEXPIRETIME", "FIELDS", 2) };
+        let count = (page.len() / step).to_string();
+        let words =
+            [keyword.as_bytes(), count.as_bytes()].into_iter().chain(page.iter().step_by(step).map(Frame::bytes));
+        database.push(command, &value.key, &words.collect::<Vec<_>>());
     }
     let mut replies = database.run_tolerating(&["WRONGTYPE", "ERR unknown command"]).await?.into_iter();
     let replies = pages.iter().map(|page| has_fields(page).then(|| replies.next()).flatten().unwrap_or(Frame::Null));

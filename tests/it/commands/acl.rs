@@ -35,7 +35,7 @@ fn a_new_user_may_do_nothing() {
          (error) NOPERM User bob has no permissions to run the 'get' command
          b> HELLO 2 AUTH default any
          !reference differs: its version and modules
-         [server redis version 8.10.0 proto (int) 2 id ...
+         [server redis version 8.12.0 proto (int) 2 id ...
          b> ACL WHOAMI
          default",
     );

@@ -11,6 +11,7 @@ mod hash;
 mod hyperloglog;
 mod json;
 mod list;
+pub mod newest;
 mod persistence;
 mod proxy;
 mod pubsub;

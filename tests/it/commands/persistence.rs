@@ -32,7 +32,7 @@ fn save_writes_a_file_that_ends_in_its_checksum() {
         ",
     );
     let file = saved(&node);
-    assert!(file.starts_with(b"REDIS0011\xfa\x09redis-ver\x068.10.0\xfa\x0aredis-bits\xc0\x40\xfa\x05ctime"));
+    assert!(file.starts_with(b"REDIS0011\xfa\x09redis-ver\x068.12.0\xfa\x0aredis-bits\xc0\x40\xfa\x05ctime"));
     let keys = b"\xfe\x00\xfb\x01\x00\x00\x01a\x01b\xfe\x03\xfb\x01\x01\xfc";
     assert!(file.windows(keys.len()).any(|part| part == keys), "{}", file.escape_ascii());
     let (content, checksum) = file.split_at(file.len() - 8);

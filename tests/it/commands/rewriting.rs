@@ -24,6 +24,26 @@ fn check_repeated(lines: &str) {
 }
 
 #[test]
+fn the_newest_commands_are_repeated_in_the_oldest_possible_form() {
+    check_repeated(
+        "
+        SADDEX s MEMBERS 2 a b -> SADD s a b
+        SADDEX s EX 10 MEMBERS 2 b c -> SADD s b c; SPEXPIREAT s 1700000010000 MEMBERS 2 b c
+        SADDEX s MEMBERS 2 a b -> SPERSIST s MEMBERS 1 b
+        SEXPIRE s 5 NX MEMBERS 2 a c -> SPEXPIREAT s 1700000005000 MEMBERS 1 a
+        SEXPIRE s 0 MEMBERS 1 b -> SREM s b
+        ZADD z 1.5 a 2 b -> ZADD z 1.5 a 2 b
+        ZMOVE z y MIN -> ZREM z a; ZADD y 1.5 a
+        BZMOVE z y MAX 0 -> ZREM z b; ZADD y 2 b
+        SETBIT bits 1 1 -> SETBIT bits 1 1
+        BITCONVERT bits ->
+        BITROAROP OR bits bits -> BITOP OR bits bits
+        MOVE y 1 REPLACE -> MOVE y 1
+        ",
+    );
+}
+
+#[test]
 fn fields_are_repeated_with_absolute_times() {
     check_repeated(
         "

@@ -88,6 +88,18 @@ fn both_feeds_follow_every_kind_of_change() {
 }
 
 #[test]
+fn member_expiry_and_blessings_are_copied() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, DEBUG);
+    let saddex = format!("SADDEX s PXAT {FAR} MEMBERS 1 a");
+    run(&lab, 0, &[&saddex, "MSET a 1 b 2", "BLESS SET s NO-EVICT", "BLESS SET a NO-EVICT"]);
+    let copy = Running::start(&lab, "@0 @1");
+    run(&lab, 0, &["BLESS CLEAR a NO-EVICT", "BLESS SET b NO-EVICT"]);
+    copy.finish();
+    assert_equal(&lab, 0, 1, &["SPEXPIRETIME s MEMBERS 1 a", "BLESS GET s", "BLESS GET a", "BLESS GET b"]);
+}
+
+#[test]
 fn a_killed_copy_resumes_and_spares_foreign_keys() {
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, SMALL);

@@ -83,6 +83,12 @@ impl Directive {
     /// Parses the arguments into the directive's field. After an error the field's value is unspecified, so callers
     /// should pass a copy of the configuration.
     pub fn read(&self, config: &mut Config, words: &[&[u8]], origin: Origin) -> Result<(), String> {
+        // A replica without its master's data is never promoted automatically.
+        if self.name() == "cluster-replica-no-failover"
+            && matches!(words, [word] if word.eq_ignore_ascii_case(b"if-empty"))
+        {
+            return self.read(config, &[b"no"], origin);
+        }
         if self.accepts_percentage() {
             config.maxmemory_percent = 0;
             if words.iter().any(|word| word.ends_with(b"%")) {

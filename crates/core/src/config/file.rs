@@ -248,15 +248,23 @@ const OBSOLETE: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-va
 
 /// Name prefixes of the directives of Redis's modules and of Valkey 9.2. A directive with such a prefix is skipped
 /// unless it is in the directive table.
-const SKIPPED: [&[u8]; 8] = [
+const SKIPPED: &[&[u8]] = &[
     b"search-",
     b"ts-",
     b"bgsave-default-method",
+    b"bitmap-default-roaring",
+    b"cluster-replica-priority",
     b"forkless-",
-    b"hotkeys-sampling-percentage",
-    b"hotkeys-top-k",
-    b"hotkeys-window-seconds",
+    b"hotkeys-",
+    b"json-legacy-rdb-depth-limit",
+    b"maxmemory-scripts",
+    b"off-cpu-tracking",
+    b"priority-preemptive-poll-interval-us",
     b"repl-compression",
+    b"repl-throttling-enabled",
+    b"stream-stats",
+    b"tls-alt-",
+    b"tls-groups",
 ];
 
 struct Loader<'a> {
@@ -315,7 +323,7 @@ impl Loader<'_> {
             (b"include", 2) => return self.include(&entry, depth),
             (b"rename-command", 3) => self.loaded.rename_commands.push(entry),
             (b"loadmodule", 2..) => return self.add_module(entry),
-            (b"user", 2..) => return self.add_user(entry),
+            (b"user" | b"role", 2..) => return self.add_user(entry),
             (b"sentinel", 1) if self.role == Role::Sentinel => {}
             (b"sentinel", _) if self.role == Role::Sentinel => self.loaded.sentinel.push(entry),
             (b"sentinel", 2..) => return Err(entry.error("sentinel directive while not in sentinel mode")),
@@ -324,7 +332,6 @@ impl Loader<'_> {
             (name, 2..) if SKIPPED.iter().any(|prefix| name.starts_with(prefix)) => {
                 self.loaded.skipped.push(name.escape_ascii().to_string());
             }
-            (b"role", 2..) => return Err(entry.error("ACL roles are not supported; give the rules to each user")),
             _ => return Err(entry.error("Bad directive or wrong number of arguments")),
         }
         Ok(())
@@ -383,10 +390,10 @@ impl Loader<'_> {
     }
 
     fn add_user(&mut self, entry: Entry) -> Result<(), LoadError> {
-        if self.loaded.users.iter().any(|known| known.words[1] == entry.words[1]) {
-            let name = String::from_utf8_lossy(&entry.words[1]);
-            let found = "Duplicate user found. A user can only be defined once in config files";
-            return Err(entry.error(format!("Error in user declaration '{name}': {found}")));
+        if self.loaded.users.iter().any(|known| known.words[..2] == entry.words[..2]) {
+            let (noun, name) = (entry.words[0].escape_ascii(), String::from_utf8_lossy(&entry.words[1]));
+            let found = format!("Duplicate {noun} found. A {noun} can only be defined once in config files");
+            return Err(entry.error(format!("Error in {noun} declaration '{name}': {found}")));
         }
         self.loaded.users.push(entry);
         Ok(())

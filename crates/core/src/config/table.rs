@@ -207,8 +207,8 @@ directives! {
         "redis-version" => redis_version: Text = Text::default(), MODIFIABLE, Shape::Text(check::version);
         /// Identify the server as Redis to older clients.
         "extended-redis-compatibility" => extended_redis_compatibility: bool = false, UNUSED;
-        /// Keep expired keys while data is being imported.
-        "import-mode" => import_mode: bool = false, ABSENT;
+        /// Neither evict nor actively expire keys, and allow CLIENT IMPORT-SOURCE, while a tool imports data.
+        "import-mode" => import_mode: bool = false, MODIFIABLE;
         /// Text added to crash reports.
         "debug-context" => debug_context: Text = Text::default(), HIDDEN.or(UNUSED);
         /// Hash seed. Nodes with the same seed scan keys in the same order.
@@ -450,6 +450,8 @@ directives! {
         settings {
             /// Send Russet replicas the access times and frequencies that eviction uses.
             "repl-access-hints" => repl_access_hints: bool = true, MODIFIABLE;
+            /// RDB version that replicas other than Russet and Valkey read. 17 allows the data features of Redis 8.12.
+            "replica-assumed-rdb-version" => replica_assumed_rdb_version: i32 = 10, MODIFIABLE, int(10, INT_MAX);
         }
     }
     section "Shutdown" {
@@ -499,7 +501,7 @@ directives! {
         "cluster-allow-replica-migration" => cluster_allow_replica_migration: bool = true, MODIFIABLE;
         /// Refuse requests while any slot has no owner.
         "cluster-require-full-coverage" => cluster_require_full_coverage: bool = true, MODIFIABLE;
-        /// Disable automatic failover to this replica.
+        /// Disable automatic failover to this replica. Valkey's `if-empty` means `no`.
         "cluster-replica-no-failover" | "cluster-slave-no-failover" => cluster_replica_no_failover: bool = false, MODIFIABLE;
         /// Fail over to a replica before a master shuts down.
         "cluster-failover-on-shutdown" => cluster_failover_on_shutdown: bool = true, MODIFIABLE;
@@ -653,6 +655,10 @@ directives! {
         "array-sparse-kmin" => array_sparse_kmin: i32 = 5, MODIFIABLE, int(0, 256);
         /// Search vector sets on the main thread wherever that takes less than half a millisecond.
         "vset-force-single-threaded-execution" => vset_force_single_threaded_execution: bool = false, MODIFIABLE;
+        settings {
+            /// Let JSON.SET create the missing objects of its path.
+            "json-auto-create-deep-paths" => json_auto_create_deep_paths: bool = false, MODIFIABLE;
+        }
     }
     section "Search" {
         /// Milliseconds after which a query without TIMEOUT fails (0 disables). Partial results are never returned.

@@ -91,13 +91,14 @@ fn bracketed(value: &str) -> String {
 
 /// Whether each element of this directive's array becomes a separate line.
 pub(super) fn is_repeated(name: &str) -> bool {
-    const REPEATED: [&str; 8] = [
+    const REPEATED: [&str; 9] = [
         "save",
         "client-output-buffer-limit",
         "user-limit",
         "include",
         "rename-command",
         "user",
+        "role",
         "loadmodule",
         "sentinel",
     ];

@@ -6,7 +6,8 @@
 //! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a snapshot,
 //!            32 kept uncompressed, 64 read since that was last checked, 128 external string
 //! 8 bytes    expiry, milliseconds since the epoch (if flagged)
-//! 1 or 4     key length          key bytes
+//! 1 or 5     key length; the long form adds a byte that is 1 if the key is blessed
+//! key bytes
 //! value      an integer: 8 bytes | an object: a pointer | otherwise 1 or 4 bytes of length, then the bytes
 //! ```
 //! An allocation's size is always the size of its content rounded up to a size class, so it need not be stored.
@@ -66,6 +67,8 @@ const REFERENCED: u8 = 64;
 /// Set only together with `LONG_VALUE`, and never in a copy made by `copy_to`.
 const EXTERNAL: u8 = 128;
 const HEADER: usize = 5;
+/// The size of the long form of a key's length.
+const LONG_KEY_HEAD: usize = 4 + 1;
 /// The size of an external string's length field and pointer.
 const EXTERNAL_TAIL: usize = 4 + 8;
 
@@ -114,7 +117,7 @@ fn is_smaller_as_external(value_at: usize, len: usize) -> bool {
     good_size(value_at + EXTERNAL_TAIL) + good_size(len) + SAVED_BYTES_MIN <= good_size(value_at + inline_tail(len))
 }
 
-/// The size of a key or an inline value of `len` bytes, including its length field.
+/// The size of an inline value of `len` bytes, including its length field.
 const fn inline_tail(len: usize) -> usize {
     if len < 256 { len + 1 } else { len + 4 }
 }
@@ -133,7 +136,8 @@ fn allocate(used: usize) -> RawEntry {
 
 /// Allocates an entry and returns its pointer, which the caller then owns.
 pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> RawEntry {
-    let value_at = HEADER + if expire.is_some() { 8 } else { 0 } + inline_tail(key.len());
+    let key_head = if key.len() < 256 { 1 } else { LONG_KEY_HEAD };
+    let value_at = HEADER + if expire.is_some() { 8 } else { 0 } + key_head + key.len();
     let (tail_len, mut flags) = value.tail(value_at);
     if expire.is_some() {
         flags |= EXPIRES;
@@ -153,6 +157,7 @@ pub(super) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Optio
         writer.byte(key.len() as u8);
     } else {
         writer.bytes(&(key.len() as u32).to_le_bytes());
+        writer.byte(0);
     }
     writer.bytes(key);
     writer.value(value, flags);
@@ -313,7 +318,7 @@ impl<'a> EntryRef<'a> {
         let (key_at, key_len) = if flags & LONG_KEY == 0 {
             (len_at + 1, usize::from(self.byte(len_at)))
         } else {
-            (len_at + 4, self.word(len_at) as usize)
+            (len_at + LONG_KEY_HEAD, self.word(len_at) as usize)
         };
         Parts { key_at, key_len, value_at: key_at + key_len }
     }
@@ -439,6 +444,12 @@ impl<'a> EntryRef<'a> {
     /// Whether the string was modified in place, in which case OBJECT ENCODING reports `raw`.
     pub fn is_raw(self) -> bool {
         self.flags() & RAW != 0
+    }
+
+    /// Is the key exempt from eviction (`BLESS`)?
+    #[inline]
+    pub(crate) fn is_blessed(self) -> bool {
+        self.flags() & LONG_KEY != 0 && self.byte(self.parts().key_at - 1) != 0
     }
 
     /// Is this string kept uncompressed, because it is read frequently?
@@ -605,6 +616,23 @@ impl<'a> EntryMut<'a> {
     /// See `EntryRef::is_hot`. The flag stays when the value is replaced.
     pub fn set_hot(&mut self, is_hot: bool) {
         self.set_flag(HOT, is_hot);
+    }
+
+    /// See `EntryRef::is_blessed`. The flag stays when the value is replaced.
+    pub(crate) fn set_blessed(&mut self, is_blessed: bool) {
+        if is_blessed == self.read().is_blessed() {
+            return;
+        }
+        let Parts { key_at, key_len, .. } = self.read().parts();
+        if self.read().flags() & LONG_KEY == 0 {
+            self.splice_raw(key_at - 1, 1, LONG_KEY_HEAD);
+            self.set_flag(LONG_KEY, true);
+            // SAFETY: the gap that replaced the short length has room for the long one.
+            unsafe { self.slot.as_ptr().add(key_at - 1).cast::<u32>().write_unaligned(key_len as u32) };
+        }
+        let at = self.read().parts().key_at - 1;
+        // SAFETY: the last byte of the long form precedes the key.
+        unsafe { *self.slot.as_ptr().add(at) = is_blessed.into() };
     }
 
     /// See `EntryRef::is_referenced`.

@@ -24,6 +24,7 @@ impl OwnedEntry {
         };
         let mut copy = OwnedEntry::create(entry.key(), value, entry.value_type(), entry.expire_at(), entry.lru());
         copy.edit().set_raw(entry.is_raw());
+        copy.edit().set_blessed(entry.is_blessed());
         copy
     }
 
@@ -75,12 +76,14 @@ impl OwnedEntry {
         })
     }
 
-    /// Returns an entry with the same value, expiry and access bits under another key.
+    /// Returns an entry with the same value and metadata under another key.
     pub fn with_key(self, key: &[u8]) -> OwnedEntry {
         let (type_, expire, lru, raw) =
             (self.read().value_type(), self.read().expire_at(), self.read().lru(), self.read().is_raw());
+        let is_blessed = self.read().is_blessed();
         let mut renamed = self.into_value(|value| OwnedEntry(entry::create(key, value, type_, expire, lru)));
         renamed.edit().set_raw(raw);
+        renamed.edit().set_blessed(is_blessed);
         renamed
     }
 }

@@ -77,7 +77,10 @@ fn mix_set(digest: &mut Digest, entry: EntryRef<'_>) {
             intset::iter(bytes).for_each(|member| digest.add(digits.format(member).as_bytes()));
         }
         Value::Bytes(bytes) => packed::iter(bytes).for_each(|member| digest.add(text(member, &mut digits))),
-        Value::Object(Object::Dict(dict)) => dict.iter().for_each(|member| digest.add(member.field)),
+        Value::Object(Object::Dict(dict)) => dict.iter().for_each(|member| match member.expire_at {
+            None => digest.add(member.field),
+            Some(_) => digest.add(&[member.field, b"!!sexpire!!"].concat()),
+        }),
         _ => {}
     }
 }

@@ -184,11 +184,12 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// The earliest expiry of any field of an entry of any type.
+/// The earliest expiry of any hash field or set member of an entry of any type.
 #[inline]
 pub fn next_field_expiry(entry: EntryRef<'_>) -> Option<i64> {
     match (entry.value_type(), entry.encoding()) {
         (Type::Hash, Encoding::PackedEx | Encoding::Dict) => HashRef::of(entry)?.next_expiry(),
+        (Type::Set, Encoding::Dict) if let Value::Object(Object::Dict(dict)) = entry.value() => dict.next_expiry(),
         _ => None,
     }
 }

@@ -21,6 +21,7 @@ pub mod sketch;
 pub mod stream;
 pub mod string;
 pub(crate) mod string_edit;
+pub(crate) mod subkey;
 pub mod vectors;
 pub mod zset;
 

@@ -33,7 +33,7 @@ impl ModuleType {
             Type::VectorSet => Some(vectors::MODULE_TYPE),
             Type::Bloom => Some(sketch::module_type::<Bloom>()),
             Type::Cuckoo => Some(sketch::module_type::<Cuckoo>()),
-            Type::CountMin => Some(sketch::module_type::<CountMin>()),
+            Type::CountMin => Some(ModuleType { version_max: 1, ..sketch::module_type::<CountMin>() }),
             Type::TopK => Some(sketch::module_type::<TopK>()),
             Type::TDigest => Some(sketch::module_type::<TDigest>()),
             Type::Json => Some(json::module_type()),

@@ -1,5 +1,5 @@
 //! Sets. Small ones are stored inline in the entry: as an intset if all members are integers, otherwise packed. Large
-//! ones are a `Dict` whose values are empty. A set never returns to a smaller encoding.
+//! ones, and those with expiring members, are a `Dict` whose values are empty. A set never returns to a smaller encoding.
 
 use crate::base::hash::HashSeed;
 use crate::storage::decimal::parse_canonical;
@@ -271,7 +271,7 @@ fn add_small<R: ByteRegion>(region: &mut R, encoding: Encoding, member: &[u8], l
 }
 
 #[cold]
-fn convert(entry: &mut EntryMut<'_>, to: Encoding, seed: HashSeed) {
+pub(super) fn convert(entry: &mut EntryMut<'_>, to: Encoding, seed: HashSeed) {
     let Some(set) = SetRef::of(entry.read()) else { return };
     match converted(set, to, seed) {
         Building::Small(encoding, bytes) => entry.replace_value(Type::Set, NewValue::Bytes(encoding, &bytes)),

@@ -17,6 +17,8 @@ const POOL_SIZE: usize = 32;
 pub(super) const VICTIMS_PER_BATCH: usize = 4;
 /// If fewer than one key in this many has an expiry, sampling through the expiry index is cheaper.
 const RARITY_MAX: usize = 16;
+/// The number of batches that are sampled if nearly all keys are blessed. It bounds the time of an eviction.
+const BLESSED_BATCHES_MAX: usize = 128;
 
 /// The bits of an LFU score that are random in a sample. Most keys have the same counter, and without them the first
 /// keys of each batch would be the victims, which favors the sparse parts of a table.
@@ -161,8 +163,13 @@ impl EvictionPolicy {
     }
 
     fn is_evictable(self, entry: EntryRef<'_>) -> bool {
-        !self.volatile_only || entry.expire_at().is_some()
+        is_evictable(entry, self.volatile_only)
     }
+}
+
+#[inline]
+fn is_evictable(entry: EntryRef<'_>, volatile_only: bool) -> bool {
+    (!volatile_only || entry.expire_at().is_some()) && !entry.is_blessed()
 }
 
 impl Keyspace {
@@ -238,7 +245,7 @@ impl Keyspace {
         let mut any = false;
         let (now, keep) = (self.now, self.policy);
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt) {
-            let eligible = if policy.volatile_only { db.expiring() } else { db.table().len() };
+            let eligible = db.evictable(policy.volatile_only);
             if eligible == 0 {
                 continue;
             }
@@ -247,7 +254,7 @@ impl Keyspace {
             let (wanted, mut seen) = (policy.samples * VICTIMS_PER_BATCH, 0);
             // The size of a batch varies around `wanted`, so accept two thirds of it as enough.
             let enough = (wanted * 2 / 3).min(eligible);
-            for _ in 0..table_attempts(db, eligible) {
+            for _ in 0..table_attempts(db, policy.volatile_only) {
                 db.table().sample_batch(pool.next_place(db.table()), wanted, |near, entry| {
                     if policy.is_evictable(entry) {
                         seen += 1;
@@ -276,17 +283,29 @@ impl Keyspace {
         for step in 0..count {
             let index = usize::from(self.occupied.0[(start + step) % count].0);
             let db = &self.dbs[index];
-            let eligible = if volatile_only { db.expiring() } else { db.table().len() };
+            let eligible = db.evictable(volatile_only);
             if eligible == 0 || self.exempt.contains(&DbIndex(index as u16)) {
                 continue;
             }
-            let mut entries = (0..table_attempts(db, eligible)).map_while(|_| db.table().random(&mut self.rng));
+            let mut entries = (0..table_attempts(db, volatile_only)).map_while(|_| db.table().random(&mut self.rng));
             let is_unspared = |entry: &EntryRef<'_>| !self.evict_pool.spared.contains(|| db.table().hash(entry.key()));
-            let found = entries.find(|entry| (!volatile_only || entry.expire_at().is_some()) && is_unspared(entry));
+            let found = entries.find(|entry| is_evictable(*entry, volatile_only) && is_unspared(entry));
             let expiring = || sample_expiring(db, &mut self.rng, 1).find(is_unspared);
             if let Some(entry) = found.or_else(expiring) {
                 self.evict_pool.hold_key(entry.key());
                 return self.evict_chosen(DbIndex(index as u16));
+            }
+            let (pool, mut is_found) = (&mut self.evict_pool, false);
+            for _ in (0..BLESSED_BATCHES_MAX).filter(|_| db.blessed(volatile_only) > 0) {
+                db.table().sample_batch(pool.next_place(db.table()), 64, |_, entry| {
+                    if is_evictable(entry, volatile_only) && !pool.spared.contains(|| db.table().hash(entry.key())) {
+                        pool.hold_key(entry.key());
+                        is_found = true;
+                    }
+                });
+                if is_found {
+                    return self.evict_chosen(DbIndex(index as u16));
+                }
             }
         }
         false
@@ -316,17 +335,20 @@ impl Keyspace {
     }
 }
 
-/// The number of attempts to sample the table when `eligible` of its keys may be evicted. Zero if those keys are so
-/// rare that sampling the expiry index is cheaper.
-fn table_attempts(db: &DbState, eligible: usize) -> usize {
-    let rarity = db.table().len() / eligible;
-    if rarity > RARITY_MAX { 0 } else { 32 * rarity }
+/// The number of attempts to sample a table that has evictable keys. Zero if those are so rare that sampling the expiry
+/// index is cheaper.
+fn table_attempts(db: &DbState, volatile_only: bool) -> usize {
+    match db.table().len() / db.evictable(volatile_only) {
+        rarity @ ..=RARITY_MAX => 32 * rarity,
+        _ if db.blessed(volatile_only) > 0 => BLESSED_BATCHES_MAX,
+        _ => 0,
+    }
 }
 
-/// Up to `count` random entries that expire.
+/// Up to `count` random entries that expire and are not blessed.
 fn sample_expiring<'d>(db: &'d DbState, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'d>> + use<'d> {
     let mut entries = Vec::new();
-    db.table().sample_expiring(rng, count, |entry| entries.push(entry));
+    db.table().sample_expiring(rng, count, |entry| entries.extend(Some(entry).filter(|entry| !entry.is_blessed())));
     // The table visits whole segments. More samples would select the exact order of TTLs.
     let count = count.min(entries.len());
     for index in 0..count {

@@ -1,10 +1,13 @@
-//! Expiring fields of hashes. An index orders hashes by their earliest field expiry. `change_hash` maintains it, as
-//! does every function of `Db` that adds or removes an entry. Expired fields are deleted when a command finds them, or
-//! incrementally by active expiry.
+//! Expiring subkeys: the fields of hashes and the members of sets. An index orders keys by their earliest subkey expiry.
+//! `change_hash` maintains it, as does every function of `Db` that adds or removes an entry. Expired subkeys are deleted
+//! when a command finds them, or incrementally by active expiry.
+
+use russet_core::internal::subkey;
 
 use crate::base::time::UnixMillis;
-use crate::storage::{EntryMut, Type};
-use crate::types::hash::{self, HashRef, next_field_expiry};
+use crate::prelude::*;
+use crate::storage::{EntryMut, OwnedEntry, Type};
+use crate::types::hash::{self, next_field_expiry};
 
 use super::cache_stats::Cause;
 use super::db::is_due;
@@ -12,7 +15,7 @@ use super::event::Vanished;
 use super::{Db, DbIndex, Keyspace, Notify, OnDue};
 
 impl Db<'_> {
-    /// Calls `change` on the hash value stored at `key`, and updates the index of field expiries. Returns None if the
+    /// Calls `change` on the hash or set stored at `key`, and updates the index of field expiries. Returns None if the
     /// key does not exist.
     #[inline]
     pub fn change_hash<R>(&mut self, key: &[u8], change: impl FnOnce(&mut EntryMut<'_>) -> R) -> Option<R> {
@@ -43,17 +46,16 @@ impl Db<'_> {
         let mut expired = Vec::new();
         let is_empty = self.change_hash(key, |entry| {
             for name in names {
-                let found = HashRef::of(entry.read()).and_then(|hash| hash.get(name));
-                if found.is_some_and(|field| is_due(field.expire_at, now)) && hash::remove(entry, name) {
+                if is_due(subkey::expiry(entry.read(), name).flatten(), now) && subkey::remove(entry, name) {
                     expired.push(name.to_vec());
                 }
             }
-            HashRef::of(entry.read()).is_some_and(HashRef::is_empty)
+            subkey::is_emptied(entry.read())
         });
         self.announce_expired(key, expired, is_empty == Some(true));
     }
 
-    /// Deletes up to `limit` expired fields of a hash. Returns their number.
+    /// Deletes up to `limit` expired subkeys of a key. Returns their number.
     pub fn expire_due_fields(&mut self, key: &[u8], limit: usize) -> usize {
         let now = self.keyspace.now.0;
         if self.keyspace.policy.on_due != OnDue::Delete
@@ -64,11 +66,36 @@ impl Db<'_> {
         let mut expired = Vec::new();
         let is_empty = self.change_hash(key, |entry| {
             hash::pop_due(entry, now - 1, limit, |name| expired.push(name.to_vec()));
-            HashRef::of(entry.read()).is_some_and(HashRef::is_empty)
+            subkey::is_emptied(entry.read())
         });
         let count = expired.len();
         self.announce_expired(key, expired, is_empty == Some(true));
         count
+    }
+
+    /// Does any set of this database have expiring members?
+    #[inline]
+    pub(crate) fn has_expiring_sets(&self) -> bool {
+        self.keyspace.dbs[usize::from(self.index.0)].expiring_sets() > 0
+    }
+
+    /// Prepares a read of a whole set by deleting its expired members. If this server may not delete them, returns a
+    /// copy without them, which the caller reads instead.
+    #[inline]
+    pub(crate) fn set_without_expired(&mut self, key: &[u8]) -> Option<OwnedEntry> {
+        if !self.has_expiring_sets() {
+            return None;
+        }
+        let (now, may_delete) = (self.field_clock().0, self.keyspace.policy.on_due == OnDue::Delete);
+        let entry =
+            self.peek(key).filter(|&entry| entry.value_type() == Type::Set && is_due(next_field_expiry(entry), now))?;
+        if may_delete {
+            self.expire_due_fields(key, usize::MAX);
+            return None;
+        }
+        let mut copy = OwnedEntry::copy_of(entry);
+        hash::pop_due(&mut copy.edit(), now - 1, usize::MAX, |_| {});
+        Some(copy)
     }
 
     fn announce_expired(&mut self, key: &[u8], expired: Vec<Vec<u8>>, is_empty: bool) {
@@ -76,12 +103,18 @@ impl Db<'_> {
             return;
         }
         let index = self.index;
-        let Keyspace { stats, events, .. } = &mut *self.keyspace;
+        let is_set = self.inspect(key).is_some_and(|entry| entry.value_type() == Type::Set);
+        let Keyspace { stats, events, expired_members, .. } = &mut *self.keyspace;
+        expired_members.resize(events.vanished.len(), false);
         stats.expired_subkeys += expired.len() as u64;
         for name in &expired {
             events.vanished(index, key, Vanished::FieldExpired(name.clone()));
         }
-        events.notify_subkeys(Notify::HASH, "hexpired", key, index, || expired);
+        expired_members.resize(events.vanished.len(), is_set);
+        match is_set {
+            true => events.notify(Notify::SET, "sexpired", key, index),
+            false => events.notify_subkeys(Notify::HASH, "hexpired", key, index, || expired),
+        }
         events.note_expired_or_evicted(index, key);
         if is_empty {
             self.delete(key);
@@ -92,7 +125,13 @@ impl Db<'_> {
 }
 
 impl Keyspace {
-    /// Deletes up to `limit` expired fields of hashes. Returns their number; fewer than `limit` means that no expired
+    /// Tells, by its index in `events.vanished`, whether a `Vanished::FieldExpired` is the member of a set.
+    #[inline]
+    pub(crate) fn take_expired_members(&mut self) -> Vec<bool> {
+        std::mem::take(&mut self.expired_members)
+    }
+
+    /// Deletes up to `limit` expired subkeys. Returns their number; fewer than `limit` means that no expired
     /// field is left.
     pub fn active_expire_fields_slice(&mut self, limit: usize) -> usize {
         if self.policy.on_due != OnDue::Delete {

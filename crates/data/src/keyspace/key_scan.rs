@@ -54,7 +54,8 @@ struct Matches {
 impl Keyspace {
     /// Begins a scan for the unexpired keys that match `pattern` now.
     pub fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
-        let matches = Matches { pattern, now: self.now.0, batches: VecDeque::new(), bytes: 0 };
+        let now = if self.features.is_import { i64::MIN } else { self.now.0 };
+        let matches = Matches { pattern, now, batches: VecDeque::new(), bytes: 0 };
         let state = Rc::new(RefCell::new(State { db, next: Some(0), examined: BTreeSet::new(), matches }));
         let scans =
             &mut self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight))).key_scans;

@@ -2,7 +2,7 @@
 
 use crate::prelude::*;
 use crate::storage::{OwnedEntry, Table, Type};
-use crate::types::stream;
+use crate::types::{module, stream};
 
 use super::state::Expiries;
 use super::{DbIndex, DbState, Keyspace};
@@ -91,6 +91,10 @@ impl Keyspace {
     /// Records whether a loaded value needs a newer RDB version.
     pub(super) fn note_type(&mut self, entry: &OwnedEntry) {
         self.has_arrays |= entry.read().value_type() == Type::Array;
+        if entry.read().value_type() == Type::CountMin {
+            self.features.has_sized_cells |=
+                module::value(entry.read()).is_some_and(russet_core::internal::has_sized_cells);
+        }
         if entry.read().value_type() == Type::Stream {
             self.has_stream_extras |= stream::read(entry.read()).is_some_and(stream::has_extras);
         }

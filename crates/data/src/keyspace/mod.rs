@@ -18,6 +18,7 @@ pub mod defrag;
 pub mod event;
 pub mod evict;
 pub mod expire;
+pub(crate) mod features;
 pub mod fields;
 mod footprint;
 pub mod indexes;
@@ -151,6 +152,9 @@ pub struct Keyspace {
     pub has_stream_extras: bool,
     /// Whether the keyspace has ever held an array, which older RDB versions cannot represent.
     pub has_arrays: bool,
+    features: features::Features,
+    /// For each `Vanished::FieldExpired` in `events.vanished`, at the same index: is it the member of a set?
+    expired_members: Vec<bool>,
     /// The number of warnings so far about JSON writes that were replayed under the rules from before Redis 8.
     pub legacy_json_warnings: u64,
     /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
@@ -219,6 +223,8 @@ impl Keyspace {
             garbage: Garbage::new(ledger.clone(), hash_seed),
             has_stream_extras: false,
             has_arrays: false,
+            features: features::Features::default(),
+            expired_members: Vec::new(),
             legacy_json_warnings: 0,
             system_memory: 0,
             process_limit: 0,
@@ -327,7 +333,7 @@ impl Keyspace {
         self.dbs.get(usize::from(index.0))?.table().get(self.hash_of(index, key), key)
     }
 
-    /// Number of hashes in one database that have expiring fields.
+    /// Number of hashes and sets in one database that have expiring fields or members.
     pub fn keys_with_field_expiry(&self, index: DbIndex) -> usize {
         self.dbs[usize::from(index.0)].with_expiring_fields()
     }
@@ -386,6 +392,7 @@ impl Keyspace {
             // current policy.
             self.access_walk = None;
             self.cache_stats.note_flush_all();
+            self.features.has_sized_cells &= self.arrivals.dbs().next().is_some();
             if let Some(adaptive) = &mut self.adaptive {
                 self.garbage.push_other(adaptive.take_model(), 0);
             }

@@ -49,7 +49,7 @@ impl Occupied {
 
     #[inline]
     pub(super) fn evictable_keys(&self, dbs: &[DbState], exempt: &[DbIndex]) -> usize {
-        self.evictable(dbs, exempt).map(|(_, db)| db.table().len()).sum()
+        self.evictable(dbs, exempt).map(|(_, db)| db.evictable(false)).sum()
     }
 }
 

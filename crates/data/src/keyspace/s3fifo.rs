@@ -15,6 +15,7 @@
 use super::evict::{Candidate, offer};
 use super::{AccessPolicy, DbIndex, Keyspace, KeyspacePolicy, footprint, lru};
 use crate::base::time::UnixMillis;
+use crate::prelude::*;
 
 const USES: u32 = 3;
 const MAIN: u32 = 4;
@@ -203,7 +204,7 @@ impl Keyspace {
             let Some(oldest) = self.queues.pop_oldest(keys) else { continue };
             let Candidate { db, hash, .. } = oldest.candidate;
             let state = &mut self.dbs[usize::from(db.0)];
-            let Some(entry) = state.table().get_by_hash(hash) else { continue };
+            let Some(entry) = state.table().get_by_hash(hash).filter(|entry| !entry.is_blessed()) else { continue };
             self.evict_pool.hold_key(entry.key());
             match self.queues.verdict_for(oldest, entry.lru(), true, keys) {
                 Verdict::Outdated => {}
@@ -223,7 +224,9 @@ impl Keyspace {
             let place = self.evict_pool.next_sample_position(index, db.table(), &mut self.rng);
             let queues = &mut self.queues;
             db.table().sample(place, samples, |entry| {
-                queues.add_candidate(entry.lru(), DbIndex(index as u16), || db.table().hash(entry.key()));
+                if !entry.is_blessed() {
+                    queues.add_candidate(entry.lru(), DbIndex(index as u16), || db.table().hash(entry.key()));
+                }
             });
         }
     }

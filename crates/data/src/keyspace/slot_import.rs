@@ -23,6 +23,10 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
+    pub(super) fn dbs(&self) -> impl Iterator<Item = &DbState> {
+        self.all.values().flat_map(|arrival| &arrival.dbs)
+    }
+
     /// The non-empty databases of the imports, each with its import's number.
     pub(super) fn with_keys(&mut self) -> impl Iterator<Item = (u64, DbIndex, &mut DbState)> {
         let all = self.all.iter_mut().flat_map(|(&number, arrival)| {

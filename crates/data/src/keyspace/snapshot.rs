@@ -182,7 +182,7 @@ impl Keyspace {
             let db = DbIndex(index as u16);
             state.begin_snapshot();
             size.dbs.push((db, state.table().len(), state.expiring()));
-            size.has_field_expiry |= state.with_expiring_fields() > 0;
+            size.has_field_expiry |= state.with_expiring_fields() > state.expiring_sets();
             snapshot.parts.push(Part { db, place: Location::At(db), cursor: 0 });
         }
         // The scan starts with the last part, so reverse the parts to scan the databases in ascending order.
@@ -192,7 +192,7 @@ impl Keyspace {
             for (number, db, state) in self.arrivals.with_keys() {
                 state.begin_snapshot();
                 let (keys, expiring) = (state.table().len(), state.expiring());
-                size.has_field_expiry |= state.with_expiring_fields() > 0;
+                size.has_field_expiry |= state.with_expiring_fields() > state.expiring_sets();
                 match size.dbs.iter_mut().find(|(known, ..)| *known == db) {
                     Some(known) => (known.1, known.2) = (known.1 + keys, known.2 + expiring),
                     None => size.dbs.push((db, keys, expiring)),

@@ -22,15 +22,19 @@ pub(crate) struct DbState {
     indexes: Indexes,
 }
 
-/// What a database knows of expiry times, besides the order of keys that its table keeps.
+/// What a database knows of expiry times and blessings, besides the order of keys that its table keeps.
 #[derive(Default)]
 struct Indexes {
-    /// The hashes with fields that expire, ordered by time.
+    /// The hashes and sets with subkeys that expire, ordered by time.
     fields: ExpiryIndex,
     /// The number of keys that expire.
     expiring: usize,
     /// The sum of the expiry times of all keys, from which the average TTL is computed.
     keys_at_sum: i128,
+    /// The number of sets in `fields`.
+    expiring_sets: usize,
+    /// The number of blessed keys without an expiry, and with one.
+    blessed: [usize; 2],
 }
 
 /// The expiry times of an entry, as the indexes hold them.
@@ -50,8 +54,8 @@ pub(super) struct Keys<'s> {
 
 /// An existing entry, borrowed for a change.
 pub(super) struct Found<'s> {
-    /// The entry. Change the key's expiry only through `Keys`, and the fields of a hash only through `Found`.
-    /// Everything else may be changed directly.
+    /// The entry. Change the key's expiry only through `Keys`, and its blessing and expiring subkeys only through
+    /// `Found`. Everything else may be changed directly.
     pub(super) entry: EntryMut<'s>,
     indexes: &'s mut Indexes,
     hash: u64,
@@ -104,7 +108,24 @@ impl DbState {
         (mean - i128::from(now.0)).clamp(0, i64::MAX.into()) as i64
     }
 
-    /// Number of hashes that have expiring fields.
+    /// Number of blessed keys, or of those that expire.
+    pub(super) fn blessed(&self, volatile_only: bool) -> usize {
+        self.indexes.blessed[usize::from(volatile_only)..].iter().sum()
+    }
+
+    /// Number of keys that are not blessed, or of those that expire.
+    #[inline]
+    pub(super) fn evictable(&self, volatile_only: bool) -> usize {
+        (if volatile_only { self.expiring() } else { self.table.len() }) - self.blessed(volatile_only)
+    }
+
+    /// Number of sets that have expiring members.
+    #[inline]
+    pub(super) fn expiring_sets(&self) -> usize {
+        self.indexes.expiring_sets
+    }
+
+    /// Number of hashes and sets that have expiring subkeys.
     pub(super) fn with_expiring_fields(&self) -> usize {
         self.indexes.fields.len()
     }
@@ -222,6 +243,8 @@ impl DbState {
         self.indexes.expiring += other.indexes.expiring;
         self.indexes.fields.join(other.indexes.fields);
         self.indexes.keys_at_sum += other.indexes.keys_at_sum;
+        self.indexes.expiring_sets += other.indexes.expiring_sets;
+        self.indexes.blessed = [0, 1].map(|index| self.indexes.blessed[index] + other.indexes.blessed[index]);
     }
 
     /// Merges some expiry records that `adopt` added. False if there are none.
@@ -261,7 +284,9 @@ impl<'s> Keys<'s> {
     ) -> Found<'s> {
         let Keys { table, indexes } = self;
         let entry = table.insert_new(hash, key, value, type_, expire, lru);
-        indexes.follow(hash, Expiries::NONE, Expiries { key: expire, field: next_field_expiry(entry.read()) });
+        let expiries = Expiries { key: expire, field: next_field_expiry(entry.read()) };
+        indexes.follow(hash, Expiries::NONE, expiries);
+        indexes.expiring_sets += is_expiring_set(entry.read(), expiries.field);
         Found { entry, indexes, hash }
     }
 
@@ -269,19 +294,34 @@ impl<'s> Keys<'s> {
     #[inline]
     pub(super) fn insert_owned(self, hash: u64, expiries: Expiries, entry: OwnedEntry) {
         self.indexes.follow(hash, Expiries::NONE, expiries);
+        self.indexes.expiring_sets += is_expiring_set(entry.read(), expiries.field);
+        self.indexes.blessed[usize::from(expiries.key.is_some())] += usize::from(entry.read().is_blessed());
         self.table.insert_owned(hash, entry);
     }
 
     /// Changes when a key expires. False if the key has no entry.
     #[inline]
     pub(super) fn set_expire(self, hash: u64, key: &[u8], expire: Option<i64>) -> bool {
-        self.table.set_expire(hash, key, expire).map(|old| self.indexes.follow_key(old, expire)).is_some()
+        let Some(old) = self.table.set_expire(hash, key, expire) else { return false };
+        self.indexes.follow_key(old, expire);
+        let [from, to] = [old, expire].map(|at| usize::from(at.is_some()));
+        if from != to
+            && self.indexes.blessed[from] > 0
+            && self.table.get(hash, key).is_some_and(|entry| entry.is_blessed())
+        {
+            self.indexes.blessed[from] -= 1;
+            self.indexes.blessed[to] += 1;
+        }
+        true
     }
 
     /// Removes a key and returns its entry.
     pub(super) fn remove(self, hash: u64, key: &[u8]) -> Option<OwnedEntry> {
         let entry = self.table.remove(hash, key)?;
-        self.indexes.follow(hash, Expiries::of(entry.read()), Expiries::NONE);
+        let expiries = Expiries::of(entry.read());
+        self.indexes.follow(hash, expiries, Expiries::NONE);
+        self.indexes.expiring_sets -= is_expiring_set(entry.read(), expiries.field);
+        self.indexes.blessed[usize::from(expiries.key.is_some())] -= usize::from(entry.read().is_blessed());
         Some(entry)
     }
 
@@ -303,15 +343,32 @@ impl<'s> Found<'s> {
         self.change(|entry| entry.replace_value(type_, value))
     }
 
-    /// Changes the value, including the expiry times of a hash's fields.
+    pub(super) fn set_blessed(&mut self, is_blessed: bool) {
+        let count = &mut self.indexes.blessed[usize::from(self.entry.read().expire_at().is_some())];
+        *count = *count + usize::from(is_blessed) - usize::from(self.entry.read().is_blessed());
+        self.entry.set_blessed(is_blessed);
+    }
+
+    /// Changes the value, including the expiry times of its subkeys.
     #[inline]
     pub(super) fn change<R>(&mut self, change: impl FnOnce(&mut EntryMut<'s>) -> R) -> R {
         let old = next_field_expiry(self.entry.read());
+        let was_counted = is_expiring_set(self.entry.read(), old);
         let result = change(&mut self.entry);
         let new = next_field_expiry(self.entry.read());
-        self.indexes.follow_field(self.hash, old, new);
+        if old.or(new).is_some() {
+            self.indexes.follow_field(self.hash, old, new);
+            self.indexes.expiring_sets =
+                self.indexes.expiring_sets + is_expiring_set(self.entry.read(), new) - was_counted;
+        }
         result
     }
+}
+
+/// One if the entry, whose first subkey expires at `first`, is a set with expiring members; otherwise zero.
+#[inline]
+fn is_expiring_set(entry: EntryRef<'_>, first: Option<i64>) -> usize {
+    usize::from(first.is_some() && entry.value_type() == Type::Set)
 }
 
 impl Expiries {

@@ -90,7 +90,8 @@ type Decoded = Result<(Vec<LoadedKey>, LoadReport), LoadError>;
 
 impl RdbSource {
     /// A source that yields all keys of this loader.
-    pub fn new(loader: RdbLoader<'static>) -> RdbSource {
+    pub fn new(mut loader: RdbLoader<'static>) -> RdbSource {
+        loader.yields_commands = true;
         RdbSource { loader, next: None, workers: None, pending: VecDeque::new() }
     }
 
@@ -168,6 +169,9 @@ impl LoadSource for RdbSource {
                 Ok(Some(Item::Function(code))) => Loaded::Function(code),
                 Ok(Some(Item::Catalog(catalog))) => Loaded::Catalog(Arc::new(catalog)),
                 Ok(Some(Item::Arrival(name, ranges))) => Loaded::Arrival(name, ranges),
+                Ok(Some(Item::Selected(_))) if let Some(command) = self.loader.command.take() => {
+                    Loaded::Commands(command)
+                }
                 // Skip AUX fields and database selections, which this source does not request.
                 Ok(Some(Item::Aux(..) | Item::Selected(_))) => continue,
                 Ok(None) => Loaded::End(LoadReport::default()),

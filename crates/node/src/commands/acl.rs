@@ -3,6 +3,9 @@
 
 use std::path::Path;
 
+use crate::prelude::*;
+use russet_server::internal::{load_acl_file, role_text};
+
 use crate::acl::selector::Selector;
 use crate::acl::{self, Acl, DEFAULT_USER, User, catalog, file};
 use crate::base::host::Host;
@@ -14,7 +17,7 @@ use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context, permission};
 use crate::spec::*;
 
-use super::help;
+use super::{acl_roles, help};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[ACL];
@@ -38,15 +41,19 @@ const ACL: Command = Command {
     },
     handler: Handler::Container(&[
         ACL_CAT,
+        acl_roles::DELROLE,
         ACL_DELUSER,
         ACL_DRYRUN,
         ACL_GENPASS,
+        acl_roles::GETROLE,
         ACL_GETUSER,
         ACL_HELP,
         ACL_LIST,
         ACL_LOAD,
         ACL_LOG,
+        acl_roles::ROLES,
         ACL_SAVE,
+        acl_roles::SETROLE,
         ACL_SETUSER,
         ACL_USERS,
         ACL_WHOAMI,
@@ -143,7 +150,7 @@ fn acl_dryrun(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err(format!("Command '{}' not found", shown(request[0]))));
     };
     let entry = table.entry(id);
-    if !entry.info().arity.allows(request.len()) {
+    if !entry.allows(request) {
         return Err(CommandError::err(format!("wrong number of arguments for '{}' command", entry.full_name)));
     }
     match user.check(&permission::request_of(table, id, request, db, server.config.databases)) {
@@ -212,8 +219,8 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
         reply.null();
         return Ok(Outcome::Done);
     };
-    let dbs = user.root.dbs_text();
-    reply.map(6 + usize::from(dbs.is_some()));
+    let roles = user.role_names();
+    reply.map(2 + permission_fields(user) + usize::from(!roles.is_empty()));
     reply.bulk(b"flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -221,8 +228,24 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
     reply.bulk(b"passwords");
     reply.array(user.passwords.len());
     user.passwords.iter().for_each(|hash| reply.bulk(hash.as_bytes()));
+    write_permissions(reply, user);
+    if !roles.is_empty() {
+        reply.bulk(b"roles");
+        reply.array(roles.len());
+        roles.iter().for_each(|name| reply.bulk(name));
+    }
+    Ok(Outcome::Done)
+}
+
+/// The number of map entries that `write_permissions` writes.
+pub(super) fn permission_fields(user: &User) -> usize {
+    4 + usize::from(!user.root.allows_all_dbs())
+}
+
+/// Writes the own selectors of a user or a role as entries of a map.
+pub(super) fn write_permissions(reply: &mut Reply<'_>, user: &User) {
     write_selector(reply, &user.root);
-    write_databases(reply, dbs);
+    write_databases(reply, user.root.dbs_text());
     reply.bulk(b"selectors");
     reply.array(user.selectors.len());
     for selector in &user.selectors {
@@ -231,7 +254,6 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
         write_selector(reply, selector);
         write_databases(reply, dbs);
     }
-    Ok(Outcome::Done)
 }
 
 /// Writes a selector's database restriction, if it has one. A selector that allows no database is shown as an empty
@@ -271,11 +293,13 @@ fn acl_help(cx: &mut ServerContext<'_>) -> CommandResult {
         "ACL",
         &[
             ("CAT [<category>]", &["Lists the ACL categories, or the commands in the given category."]),
+            ("DELROLE <role> [<role> ...]", &["Removes roles that no user has."]),
             ("DELUSER <username> [<username> ...]", &["Removes users and closes their connections."]),
             (
                 "DRYRUN <username> <command> [<arg> ...]",
                 &["Checks whether the user is permitted to run the command, without running it."],
             ),
+            ("GETROLE <role>", &["Shows the permissions and the users of a role."]),
             ("GETUSER <username>", &["Shows the flags, password hashes and permissions of a user."]),
             ("GENPASS [<bits>]", &["Generates a random password in hexadecimal (default: 256 bits)."]),
             ("LIST", &["Lists all users with their rules, in ACL file format."]),
@@ -284,7 +308,9 @@ fn acl_help(cx: &mut ServerContext<'_>) -> CommandResult {
                 "LOG [<count> | RESET]",
                 &["Shows recent denied commands and failed authentications. RESET clears the log."],
             ),
+            ("ROLES", &["Lists the names of all roles."]),
             ("SAVE", &["Writes the users to the ACL file."]),
+            ("SETROLE <role> [<rule> ...]", &["Creates or modifies a role by applying ACL rules."]),
             (
                 "SETUSER <username> <attribute> [<attribute> ...]",
                 &["Creates or modifies a user by applying ACL rules."],
@@ -310,7 +336,9 @@ const ACL_LIST: Command = Command {
     handler: Handler::Server(acl_list),
 };
 fn acl_list(cx: &mut ServerContext<'_>) -> CommandResult {
-    cx.reply.array(cx.server.acl.users().len());
+    let roles = cx.server.acl.roles();
+    cx.reply.array(roles.len() + cx.server.acl.users().len());
+    roles.into_iter().for_each(|role| cx.reply.bulk(&[b"role ".as_slice(), &role_text(role)].concat()));
     for user in cx.server.acl.users() {
         cx.reply.bulk(&[b"user ".as_slice(), &user.text()].concat());
     }
@@ -332,9 +360,7 @@ const ACL_LOAD: Command = Command {
 };
 fn acl_load(cx: &mut ServerContext<'_>) -> CommandResult {
     let path = acl_file(cx.server)?;
-    let users =
-        users_of_file(&cx.server.acl, &mut *cx.server.host, &cx.server.config, &path).map_err(CommandError::err)?;
-    cx.server.acl.replace_all(users);
+    load_file(cx.server, &path).map_err(CommandError::err)?;
     let is_lost = permission::follow_users(cx.server, Some(cx.client));
     cx.reply.ok();
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
@@ -357,10 +383,21 @@ fn acl_file(server: &Server) -> Result<String, CommandError> {
 /// # Errors
 /// Every problem found in the file.
 pub fn users_of_file(acl: &Acl, host: &mut dyn Host, config: &Config, path: &str) -> Result<Vec<User>, String> {
-    let content = host
-        .read_file(Path::new(path))
-        .map_err(|error| format!("Error loading ACLs, opening file '{path}': {}", disk::reason(&error)))?;
-    file::parse(acl, path, &content, permission::new_channels(config))
+    file::parse(acl, path, &read_file(host, path)?, permission::new_channels(config))
+}
+
+/// Replaces all roles and users with those of an ACL file.
+///
+/// # Errors
+/// Every problem found in the file.
+pub fn load_file(server: &mut Server, path: &str) -> Result<(), String> {
+    let content = read_file(&mut *server.host, path)?;
+    load_acl_file(&mut server.acl, path, &content, permission::new_channels(&server.config))
+}
+
+fn read_file(host: &mut dyn Host, path: &str) -> Result<Vec<u8>, String> {
+    let content = host.read_file(Path::new(path));
+    content.map_err(|error| format!("Error loading ACLs, opening file '{path}': {}", disk::reason(&error)))
 }
 
 const ACL_LOG: Command = Command {

@@ -11,15 +11,19 @@ use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::prelude::*;
 use crate::resp::CommandError;
-use crate::server::context;
+use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::{EntryRef, Shared, Type};
+use crate::storage::{EntryRef, Shared, Type, alloc};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
 use crate::types::string;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[BITCOUNT, BITFIELD, BITFIELD_RO, BITOP, BITPOS, GETBIT, SETBIT];
+pub const COMMANDS: &[Command] =
+    &[BITCONVERT, BITCOUNT, BITFIELD, BITFIELD_RO, BITOP, BITPOS, BITRANGEINTARRAY, BITROAROP, GETBIT, SETBIT];
+
+/// The most offsets in a reply of BITRANGEINTARRAY, which can be a hundred times as long as the string.
+const OFFSETS_MAX: usize = 16 << 20;
 
 const BITCOUNT: Command = Command {
     info: CommandInfo {
@@ -224,6 +228,110 @@ const SETBIT: Command = Command {
     handler: Handler::Data(setbit),
 };
 
+const BITRANGEINTARRAY: Command = Command {
+    info: CommandInfo {
+        name: "bitrangeintarray",
+        arity: Arity::AtLeast(4),
+        since: "8.12.0",
+        summary: "Lists the offsets of the set or clear bits in a range of a string.",
+        arguments: &[
+            key("key", 0),
+            integer("start"),
+            integer("end"),
+            oneof("unit", &[token("byte", "BYTE"), token("bit", "BIT")]).optional(),
+            integer("limit").token("LIMIT").optional(),
+            token("zeros", "ZEROS").optional(),
+        ],
+        ..BITCOUNT.info
+    },
+    handler: Handler::Data(bitrangeintarray),
+};
+
+const BITCONVERT: Command = Command {
+    info: CommandInfo {
+        name: "bitconvert",
+        arity: Arity::Exactly(2),
+        since: "8.12.0",
+        summary: "Creates an empty bitmap unless the key exists. Redis sends it to replicas before it writes a roaring bitmap.",
+        arguments: &[key("key", 0)],
+        ..SETBIT.info
+    },
+    handler: Handler::Data(bitconvert),
+};
+
+const BITROAROP: Command = Command {
+    info: CommandInfo {
+        name: "bitroarop",
+        since: "8.12.0",
+        summary: "Like BITOP. Redis sends it to replicas if the result is a roaring bitmap.",
+        ..BITOP.info
+    },
+    handler: Handler::Data(|cx| {
+        bitop(cx)?;
+        cx.propagate_as(&[&[&b"BITOP"[..]], &cx.argv[1..]].concat());
+        Ok(Outcome::Done)
+    }),
+};
+
+/// Refuses growth by `bytes` that the process cannot hold, if a Redis master asks for it. There the key may be a roaring
+/// bitmap of a few bytes.
+#[inline]
+fn check_growth(cx: &mut DataContext<'_>, bytes: usize) -> Result<(), CommandError> {
+    const CHECKED_BYTES_MIN: usize = 1 << 20;
+    if bytes >= CHECKED_BYTES_MIN && cx.is_repeated() {
+        let keyspace = cx.db.keyspace();
+        if keyspace.policy.replays_redis_8_json && (1..alloc::used_memory() + bytes).contains(&keyspace.process_limit) {
+            return Err(CommandError::coded(
+                "OOM a roaring bitmap, as a string, would exceed the process's memory limit",
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn bitconvert(cx: &mut DataContext<'_>) -> CommandResult {
+    let key = cx.argv[1];
+    if let (_, false) = prepare(cx, key)? {
+        cx.db.add_key(key, Type::String, bitmap::new_bytes(&[]), None);
+        cx.db.modified(key);
+        cx.propagate_as(&[b"SET", key, b""]);
+    }
+    cx.reply.ok();
+    Ok(Outcome::Done)
+}
+
+fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
+    let (start, end) = (context::integer(cx.argv[2])?, context::integer(cx.argv[3])?);
+    let (mut args, mut unit, mut limit, mut wanted) = (Args::new(cx.argv, 4), Unit::Byte, usize::MAX, true);
+    while args.left() > 0 {
+        if args.take_word("LIMIT") {
+            limit = usize::try_from(args.integer()?).map_err(|_| CommandError::err("LIMIT can't be negative"))?;
+        } else if args.take_word("ZEROS") {
+            wanted = false;
+        } else {
+            unit = unit_of(args.next().as_ref())?;
+        }
+    }
+    let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
+    let is_nothing = limit == 0 || start < 0 && end < 0 && start > end;
+    let mut bits = bitmap::bit_range(bytes.len(), start, end, unit).filter(|_| !is_nothing).unwrap_or_default();
+    let (mark, mut count) = (cx.reply.mark(), 0);
+    while let Some(offset) = bitmap::position(&bytes, bits.clone(), wanted) {
+        if count == OFFSETS_MAX {
+            cx.reply.truncate(mark);
+            return Err(CommandError::err(format!("the range has more than {OFFSETS_MAX} offsets; use LIMIT")));
+        }
+        cx.reply.int(offset as i64);
+        (bits.start, count) = (offset + 1, count + 1);
+        if count == limit {
+            // In bytes, the limit does not split a byte, so that the next request can start at the next one.
+            bits.end = if unit == Unit::Byte { bits.start.next_multiple_of(8) } else { bits.start };
+        }
+    }
+    cx.reply.array_at(mark, count);
+    Ok(Outcome::Done)
+}
+
 /// The bytes of a string key; empty if it does not exist.
 fn string_of<'a>(entry: Option<EntryRef<'a>>) -> Result<std::borrow::Cow<'a, [u8]>, CommandError> {
     match entry {
@@ -258,6 +366,7 @@ fn setbit(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let (len_before, exists) = prepare(cx, key)?;
     let (byte, mask) = ((offset >> 3) as usize, 128u8 >> (offset & 7));
+    check_growth(cx, byte.saturating_sub(len_before))?;
     let old = change(cx, key, exists, std::iter::once(byte..byte + 1), |bytes| {
         let old = bytes[byte] & mask != 0;
         bytes[byte] = if on { bytes[byte] | mask } else { bytes[byte] & !mask };
@@ -380,11 +489,14 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
         let name = String::from_utf8_lossy(&name).into_owned();
         return Err(CommandError::err(format!("BITOP {name} must be called with at least two source keys.")));
     }
+    let mut len = 0;
     for key in sources {
-        if cx.db.lookup_read(key).is_some_and(|entry| entry.value_type() != Type::String) {
-            return Err(CommandError::WrongType);
+        match cx.db.lookup_read(key) {
+            Some(entry) if entry.value_type() != Type::String => return Err(CommandError::WrongType),
+            entry => len = len.max(entry.map_or(0, string::len)),
         }
     }
+    check_growth(cx, len)?;
     let strings: SmallVec<[_; 4]> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
     let result = Shared::new(russet_core::internal::combine_bits(operation, &strings));
     drop(strings);
@@ -432,7 +544,7 @@ fn bitfield_ro(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn parse_steps(cx: &mut DataContext<'_>) -> Result<Vec<FieldStep>, CommandError> {
-    let mut args = crate::server::context::Args::new(cx.argv, 2);
+    let mut args = Args::new(cx.argv, 2);
     let mut overflow = Overflow::Wrap;
     let mut steps = Vec::new();
     while let Some(word) = args.next() {
@@ -481,6 +593,7 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
         return Ok(Outcome::Done);
     };
     let (len_before, exists) = prepare(cx, key)?;
+    check_growth(cx, len.saturating_sub(len_before))?;
     let mut has_changed = len > len_before;
     let mut results = Vec::with_capacity(steps.len());
     change(cx, key, exists, ranges, |bytes| {

@@ -2,19 +2,26 @@
 
 use std::rc::Rc;
 
+use russet_core::internal::has_sized_cells;
+use russet_data::internal::{is_intact_payload, is_newer_payload};
+
+use crate::config::RdbVersionCheck;
 use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
 use crate::persistence::rdb::build::{BuildLimits, Head};
 use crate::persistence::rdb::{decode, encode, module, sliced_dump};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::module::TOO_LARGE;
-use crate::storage::{EntryRef, Object, OwnedEntry, Value};
+use crate::storage::{EntryRef, Object, OwnedEntry, Type, Value};
+use crate::types::hash::next_field_expiry;
 
-use super::sketch::MemoryLimit;
+use super::sketch::{MemoryLimit, count_min::CELL_SIZES};
+use super::subkey_expiry::MEMBER_EXPIRY;
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
@@ -168,6 +175,15 @@ impl Options {
     }
 }
 
+/// The feature of Redis 8.12 that an entry uses, if any.
+fn newest_feature(entry: EntryRef<'_>) -> Option<&'static str> {
+    match entry.value() {
+        _ if entry.is_blessed() => Some("BLESS"),
+        Value::Object(Object::Module(value)) if has_sized_cells(&**value) => Some(CELL_SIZES),
+        _ => (entry.value_type() == Type::Set && next_field_expiry(entry).is_some()).then_some(MEMBER_EXPIRY),
+    }
+}
+
 fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, payload) = (cx.argv[1], cx.argv[3]);
     let options = Options::parse(cx.argv)?;
@@ -178,7 +194,12 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     if ttl < 0 {
         return Err(CommandError::err("Invalid TTL value, must be >= 0"));
     }
-    if !decode::has_valid_footer(payload, cx.debug.skip_checksum_validation) {
+    let is_valid = if cx.config.rdb_version_check == RdbVersionCheck::Relaxed {
+        is_intact_payload
+    } else {
+        decode::has_valid_footer
+    };
+    if !is_valid(payload, cx.debug.skip_checksum_validation) {
         return Err(CommandError::err("DUMP payload version or checksum are wrong"));
     }
     let expire = match ttl {
@@ -194,13 +215,23 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     let mut limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
     limits.paged_bytes_max = MemoryLimit::of(cx).budget(0).0;
     let head = Head { key, expire, lru: russet_data::internal::restored_bits(&mut cx.db, key, options.access) };
-    let entry = decode::payload(payload, head, &limits).map_err(|bad| {
+    let mut entry = decode::payload(payload, head, &limits).map_err(|bad| {
         if bad.what == TOO_LARGE {
             return CommandError::coded("OOM the restored value would exceed the available memory");
         }
         crate::base::log::warning(&format!("RESTORE: integrity check failed: {bad}"));
         CommandError::err("Bad data format")
     })?;
+    let feature = newest_feature(entry.read());
+    if let Some(feature) = feature {
+        cx.use_newest(feature)?;
+    }
+    // A replica accepts the value, but perhaps not the version of this payload or the blessing in it.
+    let older_payload = (is_newer_payload(payload) && cx.propagates()).then(|| encode::dump(entry.read()));
+    let arrives_blessed = entry.read().is_blessed();
+    if options.replace && cx.db.peek(key).is_some_and(|old| old.is_blessed()) {
+        entry.edit().set_blessed(true);
+    }
     let had = options.replace && cx.db.delete(key);
     if expire.is_some_and(|at| at != cx.now.0 && cx.has_passed(at)) {
         cx.db.invalidate_missing(key);
@@ -215,12 +246,18 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     cx.db.put_back(key, entry);
-    if let (Some(at), false) = (expire, options.absolute) {
-        let at = at.to_string();
+    let at = expire.filter(|_| !options.absolute).map(|at| at.to_string());
+    if at.is_some() || older_payload.is_some() {
         let mut argv = cx.argv.to_vec();
-        argv[2] = at.as_bytes();
-        argv.push(b"ABSTTL");
+        argv[3] = older_payload.as_deref().unwrap_or(payload);
+        if let Some(at) = &at {
+            argv[2] = at.as_bytes();
+            argv.push(b"ABSTTL");
+        }
         cx.propagate_as(&argv);
+        if arrives_blessed {
+            cx.propagate_as(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
+        }
     }
     cx.db.modified(key);
     cx.db.notify(Notify::GENERIC, "restore", key);

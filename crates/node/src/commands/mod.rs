@@ -4,6 +4,7 @@
 //! Called by `dispatch` through the command table.
 
 pub mod acl;
+mod acl_roles;
 pub mod array;
 pub mod bitmap;
 pub mod cache;
@@ -29,6 +30,7 @@ pub mod set;
 pub mod sketch;
 pub mod stream;
 pub mod string;
+mod subkey_expiry;
 pub mod transactions;
 pub mod vectors;
 pub mod zset;

@@ -183,7 +183,8 @@ const SCAN: Command = Command {
         ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
-        require(cx, "scan", &cx.argv[1..])?;
+        let is_bless = cx.argv.get(3).is_some_and(|flag| flag.eq_ignore_ascii_case(b"NO-EVICT"));
+        require(cx, if is_bless { "bless|scan" } else { "scan" }, &cx.argv[1..])?;
         scan::scan_for_proxy(cx)
     }),
 };

@@ -311,6 +311,7 @@ fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Resul
             b"dual-channel" => replica.capa_dual_channel = true,
             b"russet" => replica.capa_russet = true,
             b"access-hints" => replica.set_capa_access_hints(),
+            b"redis-8.12" => replica.set_capa_redis_8_12(),
             b"keep-data" => replica.offers.keeps_data = true,
             b"replace-empty" => replica.offers.replaces_empty = true,
             b"replace-stale" => replica.offers.replaces_stale = true,
@@ -407,6 +408,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
     }
+    russet_server::internal::check_replica_version(cx.server, cx.client)?;
     context::integer(cx.argv[2]).inspect_err(|_| {
         let addr = cx.server.clients.get(cx.client).map_or("", |client| client.addr.as_str());
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));

@@ -1,5 +1,9 @@
 //! Transactions: MULTI queues commands, and EXEC runs them unless a watched key has changed.
 
+use russet_server::internal::{ExecCondition, parse_exec_conditions};
+
+use super::string::condition::Condition;
+use crate::acl::Access;
 use crate::resp::CommandError;
 use crate::server::client::watch::Watched;
 use crate::server::client::{tracking, transaction};
@@ -63,7 +67,12 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
         transaction::discard(cx.server, index);
         return Err(CommandError::coded("EXECABORT Transaction discarded because of previous errors."));
     }
-    if is_changed {
+    let holds = if is_changed { Ok(false) } else { conditions_hold(cx) };
+    if let Err(error) = holds {
+        transaction::discard(cx.server, index);
+        return Err(CommandError::coded(format!("EXECABORT Transaction discarded because of: {error}")));
+    }
+    if matches!(holds, Ok(false)) {
         transaction::discard(cx.server, index);
         // The reply reveals a change to a key, which may not be durable yet.
         cx.server.keyspace.unsynced.see_all();
@@ -72,6 +81,37 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     transaction::unwatch(cx.server, index);
     Ok(Outcome::RunQueued)
+}
+
+/// Do all conditions of the EXEC request hold?
+fn conditions_hold(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
+    let conditions = parse_exec_conditions(cx.argv).ok_or(CommandError::Syntax)?;
+    if conditions.is_empty() {
+        return Ok(true);
+    }
+    let (db, name) = (cx.db_index(), cx.client().user.clone());
+    let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
+    let may_read = |key: &[u8]| {
+        let mut selectors = cx.server.acl.user(&name).into_iter().flat_map(|user| user.all_selectors());
+        selectors.any(|selector| {
+            selector.allows_db(db.0.into()) && selector.allows_key(key, Access { reads: true, writes: false })
+        })
+    };
+    if is_restricted && !conditions.iter().all(|(key, _)| may_read(key)) {
+        return Err(CommandError::coded("NOPERM No permissions to access a key"));
+    }
+    let mut db = cx.server.keyspace.db(db);
+    for (key, condition) in conditions {
+        let holds = match condition {
+            ExecCondition::Equals(value) => Condition::Equals(value).holds(db.peek(key))?,
+            ExecCondition::Differs(value) => Condition::Differs(value).holds(db.peek(key))?,
+            ExecCondition::Exists(exists) => db.exists(key) == exists,
+        };
+        if !holds {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Has a watched key expired since WATCH? It counts as changed even before anything deletes it.

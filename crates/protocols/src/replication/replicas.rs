@@ -93,6 +93,7 @@ pub struct Replica {
     /// Whether the replica has asked for an uncompressed snapshot.
     pub(crate) rdb_no_compress: bool,
     capa_access_hints: bool,
+    capa_redis_8_12: bool,
     /// Whether the replica's snapshot should include the functions, and whether it should include the keys.
     pub wants: (bool, bool),
     /// The next offset of the stream to send to the replica.
@@ -153,6 +154,7 @@ impl Replica {
             rdb_only: false,
             rdb_no_compress: false,
             capa_access_hints: false,
+            capa_redis_8_12: false,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
             log_end_seen: ReplOffset::MAX,
@@ -183,6 +185,18 @@ impl Replica {
 
     pub(crate) fn set_capa_access_hints(&mut self) {
         self.capa_access_hints = true;
+    }
+
+    pub(crate) fn set_capa_redis_8_12(&mut self) {
+        self.capa_redis_8_12 = true;
+    }
+
+    /// Would the replica skip the commands of Redis 8.12's data features? Redis does not announce its version, so the
+    /// caller decides for it. Tools that do not follow the stream as a server do not count.
+    pub(crate) fn lacks_newest_features(&self, has_redis_them: bool) -> bool {
+        let is_tool = self.rdb_only || self.uses_sync || matches!(self.channel, Channel::Snapshot(_));
+        let is_redis = !self.capa_russet && self.version.is_none();
+        !(is_tool || self.capa_redis_8_12 || is_redis && has_redis_them)
     }
 
     /// Has the replica asked for an uncompressed snapshot?

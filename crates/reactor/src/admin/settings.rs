@@ -58,7 +58,7 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| permission::catalog(&Comman
 pub struct Settings<'a> {
     pub node: &'a Node,
     pub config: Fields,
-    /// The rules of each ACL user.
+    /// The rules of each ACL user, and under the key `role NAME` those of each role.
     pub users: Fields,
     /// The value of `masterauth`. Unlike `config`, this preserves bytes that are not UTF-8.
     pub masterauth: Vec<u8>,
@@ -83,7 +83,8 @@ impl<'a> Settings<'a> {
             let name = words.next().unwrap_or_default();
             let mut rules: Vec<&str> = words.filter(|word| !matches!(*word, "sanitize-payload" | "alldbs")).collect();
             rules.sort_by_key(|rule| rule.strip_prefix('#'));
-            users.0.insert(name.to_owned(), rules.join(" "));
+            let key = if line.starts_with("role ") { format!("role {name}") } else { name.to_owned() };
+            users.0.insert(key, rules.join(" "));
         }
         let certificates = client.fields(&node.address, &["INFO", "tls"]).await?;
         Ok(Settings { node, config, users, masterauth, certificates })
@@ -105,13 +106,21 @@ impl<'a> Settings<'a> {
 
     pub fn user(&self, name: &str) -> Option<User> {
         let words: Vec<&[u8]> = self.users.0.get(name)?.split(' ').map(str::as_bytes).collect();
-        Some(with_rules(User::new(name.as_bytes(), &CATALOG, NewChannels::None), &words))
+        let mut user = with_rules(User::new(name.as_bytes(), &CATALOG, NewChannels::None), &words);
+        // An unknown role allows nothing. The server reports it when the rule is applied.
+        let _ = russet_server::internal::resolve_roles(&mut user, |role| {
+            Some(User { name: role.to_vec(), ..self.user(&format!("role {}", role.escape_ascii()))? })
+        });
+        Some(user)
     }
 
     /// Applies ACL rules to this copy of a user, as ACL SETUSER would.
     pub fn edit_user(&mut self, name: &str, rules: &[&[u8]]) {
         let user = self.user(name).unwrap_or_else(|| User::new(name.as_bytes(), &CATALOG, NewChannels::None));
-        self.users.0.insert(name.to_owned(), String::from_utf8_lossy(&with_rules(user, rules).text()).into_owned());
+        let user = with_rules(User { name: Vec::new(), ..user }, rules);
+        // A role cannot have roles.
+        let text = if name.starts_with("role ") { russet_server::internal::role_text(&user) } else { user.text() };
+        self.users.0.insert(name.to_owned(), String::from_utf8_lossy(text.trim_ascii_start()).into_owned());
     }
 }
 

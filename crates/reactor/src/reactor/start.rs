@@ -21,6 +21,7 @@ use crate::config::file::{self, ConfigFiles, Entry, LoadError, Loaded, Role, Sou
 use crate::config::modules::{BuiltInModule, is_time_series};
 use crate::config::{Config, Directive, ReplDisklessLoad, Text};
 use crate::node::Node;
+use crate::prelude::*;
 use crate::server::apply::warn_of_shutdown_flags;
 use crate::server::{Identity, REDIS_VERSION, permission};
 
@@ -374,6 +375,12 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
         ));
     }
     let new = permission::new_channels(&server.config);
+    let (roles, users): (Vec<&Entry>, Vec<&Entry>) = users.iter().partition(|entry| entry.words[0] == b"role");
+    for entry in roles {
+        let words: Vec<&[u8]> = entry.words.iter().map(Vec::as_slice).collect();
+        let [_, name, rules @ ..] = &words[..] else { continue };
+        server.acl.set_role(name, rules, new).map_err(|why| entry.error(why).report(PRODUCT))?;
+    }
     for entry in users {
         let [_, name, rules @ ..] = entry.words.as_slice() else { continue };
         // A quoted rule list would be parsed as one user name, leaving the default user unprotected.
@@ -389,10 +396,8 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
         server.acl.put(user);
     }
     if !path.is_empty() {
-        let read = commands::acl::users_of_file(&server.acl, &mut *server.host, &server.config, &path);
-        let users =
-            read.map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
-        server.acl.replace_all(users);
+        commands::acl::load_file(server, &path)
+            .map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
     }
     let (password, default) = (&server.config.requirepass, server.acl.default_user());
     if !password.is_empty() && default.is_on && (default.no_password || !default.admits(password)) {

@@ -9,6 +9,7 @@ pub mod catalog;
 pub mod check;
 pub mod file;
 pub mod log;
+pub(crate) mod roles;
 pub mod rules;
 pub mod selector;
 pub mod user;
@@ -28,6 +29,7 @@ pub const DEFAULT_USER: &[u8] = b"default";
 /// All users, and the log of recent denials.
 pub struct Acl {
     users: BTreeMap<Vec<u8>, User>,
+    roles: BTreeMap<Vec<u8>, User>,
     /// The commands that rules can name.
     pub catalog: Catalog,
     /// The log of denials (ACL LOG).
@@ -38,7 +40,12 @@ impl Acl {
     /// Creates an ACL with only the default user, which has all permissions and needs no password.
     pub fn new(catalog: Catalog) -> Acl {
         let default = User::default_user(&catalog);
-        Acl { users: BTreeMap::from([(DEFAULT_USER.to_vec(), default)]), catalog, log: Log::default() }
+        Acl {
+            users: BTreeMap::from([(DEFAULT_USER.to_vec(), default)]),
+            roles: BTreeMap::new(),
+            catalog,
+            log: Log::default(),
+        }
     }
 
     /// The user of this name.
@@ -92,6 +99,7 @@ impl Acl {
         for rule in &merged {
             user.apply(rule, &self.catalog, new)?;
         }
+        roles::resolve_roles(&mut user, |name| self.roles.get(name).cloned())?;
         Ok(user)
     }
 }

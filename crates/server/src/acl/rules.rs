@@ -61,6 +61,7 @@ impl RuleError {
     /// The error text without the offending rule.
     pub fn bare_text(&self) -> String {
         match self {
+            RuleError::Rule(rule, Why::Unknown) if role_list(rule).is_some() => "Unknown role".to_owned(),
             RuleError::Rule(_, why) => why.text().to_owned(),
             RuleError::Unmatched(_) => self.text(),
         }
@@ -69,8 +70,8 @@ impl RuleError {
     /// The error text of ACL SETUSER.
     pub fn text(&self) -> String {
         match self {
-            RuleError::Rule(rule, why) => {
-                format!("Error in ACL SETUSER modifier '{}': {}", shown(up_to_nul(rule)), why.text())
+            RuleError::Rule(rule, _) => {
+                format!("Error in ACL SETUSER modifier '{}': {}", shown(up_to_nul(rule)), self.bare_text())
             }
             RuleError::Unmatched(words) => {
                 format!("Unmatched parenthesis in acl selector starting at '{}'.", shown(words))
@@ -82,6 +83,11 @@ impl RuleError {
 /// Truncates an argument at its first NUL byte. Later bytes are significant only in passwords.
 fn up_to_nul(word: &[u8]) -> &[u8] {
     word.split(|&byte| byte == 0).next().unwrap_or_default()
+}
+
+/// The names in a `role=` rule.
+pub(super) fn role_list(rule: &[u8]) -> Option<&[u8]> {
+    rule.split_at_checked(5).filter(|(head, _)| head.eq_ignore_ascii_case(b"role=")).map(|(_, names)| names)
 }
 
 /// Joins the words of each pair of parentheses into one rule.
@@ -143,6 +149,13 @@ impl User {
             _ if is("skip-sanitize-payload") => self.skips_sanitizing = true,
             _ if is("clearselectors") => self.selectors.clear(),
             _ if is("reset") => self.reset(catalog, new),
+            _ if is("resetroles") => self.root.roles.clear(),
+            // The roles allow nothing until `roles::resolve_roles` has looked them up.
+            _ if let Some(names) = role_list(rule) => {
+                let mut seen = BTreeSet::new();
+                let names = names.split(|&byte| byte == b',').filter(|name| seen.insert(*name));
+                self.root.roles = names.map(|name| User::new(name, catalog, NewChannels::None)).collect();
+            }
             [b'>', password @ ..] => self.add_password(sha::sha256_hex(password)),
             [b'#', hash @ ..] => {
                 let hash = hash_text(hash)?;
@@ -230,7 +243,7 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
             let dbs: Result<BTreeSet<i64>, Why> = list.split(|&byte| byte == b',').map(database).collect();
             selector.set_dbs(Some(dbs?));
         }
-        [b'+' | b'-', name @ ..] if is_time_series(name) => {}
+        [b'+' | b'-', name @ ..] if is_time_series(name) || name.eq_ignore_ascii_case(b"@pathhash") => {}
         [b'+', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Allow)?,
         [b'-', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Deny)?,
         [b'+', name @ ..] => allow_command(selector, catalog, name)?,

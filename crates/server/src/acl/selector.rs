@@ -59,6 +59,8 @@ pub struct Selector {
     all_channels: bool,
     /// The allowed databases; None allows all.
     dbs: Option<BTreeSet<i64>>,
+    /// In a user's root selector: copies of the user's roles.
+    pub(super) roles: Vec<super::User>,
 }
 
 impl Selector {

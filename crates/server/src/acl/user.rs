@@ -78,9 +78,15 @@ impl User {
         self.is_on && (self.no_password || known)
     }
 
-    /// All selectors, the root first.
+    /// All selectors: the root, the user's other selectors, and those of its roles.
     pub fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
-        std::iter::once(&self.root).chain(&self.selectors)
+        let holders = std::iter::once(self).chain(&self.root.roles);
+        holders.flat_map(|holder| std::iter::once(&holder.root).chain(&holder.selectors))
+    }
+
+    /// The names of the user's roles.
+    pub(crate) fn role_names(&self) -> Vec<&[u8]> {
+        self.root.roles.iter().map(|role| &role.name[..]).collect()
     }
 
     /// Is the user allowed everything?
@@ -129,8 +135,16 @@ impl User {
             text.extend_from_slice(b" #");
             text.extend_from_slice(password.as_bytes());
         }
-        text.push(b' ');
-        text.extend_from_slice(&self.root.text());
+        text.extend(self.permissions_text(inner));
+        if !self.root.roles.is_empty() {
+            text.extend([&b" role="[..], &self.role_names().join(&b',')].concat());
+        }
+        text
+    }
+
+    /// The rules of the user's own selectors, each after a space.
+    pub(super) fn permissions_text(&self, inner: fn(&Selector) -> Vec<u8>) -> Vec<u8> {
+        let mut text = [b" ", &self.root.text()[..]].concat();
         for selector in &self.selectors {
             text.extend_from_slice(b" (");
             text.extend_from_slice(&inner(selector));

@@ -1,6 +1,7 @@
 //! Calling a command: freeze the time, run the handler, measure and count the call, gather its effects.
 
 use crate::keyspace::{DbIndex, Keyspace, OnDue};
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
@@ -51,6 +52,19 @@ pub(super) enum Called {
     Shutdown(ShutdownRequest),
 }
 
+/// How a command treats the expired keys that this master hides. A write must delete those that it meets, or replicas
+/// and the AOF would apply it to their old values.
+#[cold]
+fn instead_of_hiding(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<OnDue> {
+    if server.config.import_mode && server.clients.ext(index).is_some_and(|ext| ext.is_import_source) {
+        return Some(OnDue::Ignore);
+    }
+    let deletes = !server.may_delete_nothing()
+        && server.commands.entry(id).info().flags.has(Flags::WRITE)
+        && !(server.slot_moves.is_handing_over() && super::migration_gates::must_wait(server, index, id, argv));
+    deletes.then_some(OnDue::Delete)
+}
+
 /// Runs one command for the client at `index`.
 pub(super) fn call(
     server: &mut Server,
@@ -61,9 +75,10 @@ pub(super) fn call(
     mode: Mode,
 ) -> Called {
     let command = server.commands.entry(id).command;
-    let unhides = server.keyspace.policy.on_due == OnDue::Hide
-        && server.replication.master.is_none()
-        && super::migration_gates::writes_beside_handover(server, index, id, argv);
+    let unhidden = match server.keyspace.policy.on_due == OnDue::Hide && server.replication.master.is_none() {
+        true => instead_of_hiding(server, index, id, argv),
+        false => None,
+    };
     let Some(client) = server.clients.at(index) else { return Called::Done };
     client.last_command = Some(id);
     let (client_id, db, proto, flags) = (client.id, client.db, client.proto, client.flags);
@@ -82,8 +97,9 @@ pub(super) fn call(
     server.keyspace.no_touch = flags.has(ClientFlags::NO_TOUCH) && command.info.name != "touch";
     let start_us = server.host.mono_us();
     let mut silent = muted.then(Output::default);
-    if unhides {
-        server.keyspace.policy.on_due = OnDue::Delete;
+    if let Some(on_due) = unhidden {
+        server.keyspace.policy.on_due = on_due;
+        server.keyspace.features().is_import = on_due == OnDue::Ignore;
     }
     let mut result = match command.handler {
         Handler::Data(run) => {
@@ -127,7 +143,8 @@ pub(super) fn call(
         }
         Handler::Container(_) => Err(CommandError::Arity(command.info.name.into())),
     };
-    if unhides {
+    if unhidden.is_some() {
+        server.keyspace.features().is_import = false;
         server.update_write_restrictions();
     }
     let (mut failed, mut wrote) = (result.is_err(), false);

@@ -62,6 +62,7 @@ pub enum Room {
 pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
     let config = &server.config;
     EvictionPolicy::of(server.settings().maxmemory_policy(config), config.maxmemory_samples.max(1) as usize)
+        .filter(|_| !config.import_mode)
 }
 
 /// Evicts keys until the data are within their limit, or the slice ends. The commands of a turn share one slice for

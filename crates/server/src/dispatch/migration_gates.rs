@@ -64,32 +64,25 @@ pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv
     }
 }
 
-/// Whether this command writes to other slots than those whose transfer has hidden all expired keys. It must then delete
-/// the expired keys and fields that it meets, or replicas and the AOF would apply it to their old values.
-#[cold]
-pub(super) fn writes_beside_handover(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
-    server.slot_moves.is_handing_over()
-        && !server.may_delete_nothing()
-        && server.commands.entry(id).info().flags.has(Flags::WRITE)
-        && !must_wait(server, index, id, argv)
-}
-
 /// Must this request wait, because one of its keys is missing in a slot that is being repaired?
 #[cold]
 pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
     let Some((db, flags)) = server.clients.get_at(index).map(|client| (client.db, client.flags)) else { return false };
-    let lacks_key = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
+    let is_lacking = |key: &[u8]| {
+        server.migrations.repairs.contains_key(&server.keyspace.slot_in(db, key))
+            && server.keyspace.inspect(db, key).is_none()
+    };
+    let lacks_key = |_: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         let keys = info.find_keys(argv).unwrap_or_default();
-        keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| {
-            server.migrations.repairs.contains_key(&server.keyspace.slot_in(db, key))
-                && server.keyspace.inspect(db, key).is_none()
-        })
+        keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| is_lacking(key))
     };
     match info.name {
         _ if server.is_replica() => false,
         "migrate" | "restore-asking" => false,
-        "exec" => gates::any_queued(server, index, lacks_key),
+        "exec" => {
+            gates::any_queued(server, index, lacks_key) || crate::server::exec_conditions::keys(argv).any(is_lacking)
+        }
         _ => !flags.has(ClientFlags::MULTI) && lacks_key(server, info, argv),
     }
 }

@@ -164,7 +164,7 @@ pub fn find_command(server: &Server, argv: &[&[u8]]) -> Result<CommandId, Comman
 #[inline]
 pub(crate) fn check_arity(server: &Server, id: CommandId, argv: &[&[u8]]) -> Result<(), CommandError> {
     let entry = server.commands.entry(id);
-    if entry.info().arity.allows(argv.len()) {
+    if entry.allows(argv) {
         return Ok(());
     }
     Err(wrong_arity(entry))

@@ -78,6 +78,7 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
             return if proxy_link::is_retryable(&verdict) { Verdict::Forward } else { verdict };
         }
         Route::Exec if !in_multi || client.flags.has(ClientFlags::DIRTY_EXEC) => {}
+        Route::Exec if argv.len() > 1 => return Verdict::Forward,
         Route::Exec
             if queued().any(publishes_elsewhere)
                 && queued().all(|id| server.commands.entry(id).route != Route::Local) =>

@@ -114,6 +114,11 @@ impl<'a> KeyAccess<'a> {
         self.is_cross_slot |= *self.slot.get_or_insert(slot) != slot;
     }
 
+    fn add_key(&mut self, key: &'a [u8]) {
+        self.add_slot(self.pinned_slot.unwrap_or_else(|| Slot::of_key(key)));
+        self.keys.push(key);
+    }
+
     fn add(&mut self, info: &CommandInfo, flags: Flags, argv: &[&'a [u8]]) {
         // SUNSUBSCRIBE works on any node, so its channels need no check.
         if info.name == "sunsubscribe" {
@@ -125,8 +130,7 @@ impl<'a> KeyAccess<'a> {
                 self.add_slot(Slot::of_key(key));
                 self.names_channels = true;
             } else {
-                self.add_slot(self.pinned_slot.unwrap_or_else(|| Slot::of_key(key)));
-                self.keys.push(key);
+                self.add_key(key);
             }
         }
         // A script need not declare the keys of a pinned database.
@@ -188,7 +192,7 @@ pub(super) fn check(
     cx.cluster?;
     let info = cx.commands.entry(id).info();
     if info.name == "exec" {
-        return check_queued(cx, index, &cx.clients.get_at(index)?.multi.as_ref()?.queue);
+        return check_queued(cx, index, &cx.clients.get_at(index)?.multi.as_ref()?.queue, argv);
     }
     if selects_other_slot(cx, index, info, argv) && cx.clients.get_at(index)?.flags.has(ClientFlags::MULTI) {
         return Some(Refusal::PinnedSelect);
@@ -198,8 +202,14 @@ pub(super) fn check(
     decide(cx, index, &access, info.flags.has(Flags::ASKING))
 }
 
-fn check_queued(cx: &mut RedirectContext<'_>, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
+fn check_queued(
+    cx: &mut RedirectContext<'_>,
+    index: ClientIndex,
+    queue: &[QueuedCommand],
+    exec: &[&[u8]],
+) -> Option<Refusal> {
     let mut access = KeyAccess::new(cx, index);
+    crate::server::exec_conditions::keys(exec).for_each(|key| access.add_key(key));
     for queued in queue {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         let info = cx.commands.entry(queued.id).info();

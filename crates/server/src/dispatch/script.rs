@@ -403,7 +403,7 @@ fn may_execute(
     };
     let info = server.commands.entry(id).info();
     let refuse = |text: &'static str| Err((Some(id), CommandError::err(text)));
-    if !info.arity.allows(argv.len()) {
+    if !server.commands.entry(id).allows(argv) {
         return refuse(words.wrong_arity());
     }
     if info.flags.has(Flags::NOSCRIPT) && !server.debug.disable_deny_scripts {
@@ -475,7 +475,7 @@ fn may_call(server: &Server, index: ClientIndex, call: &Call) -> Result<bool, St
     let Ok(id) = lookup_command(&server.commands, &argv) else {
         return Err(format!("ERR Invalid command passed to {}.acl_check_cmd()", call.words.table()));
     };
-    if !server.commands.entry(id).info().arity.allows(argv.len()) {
+    if !server.commands.entry(id).allows(&argv) {
         return Err(format!("ERR Wrong number of args for {}.acl_check_cmd()", call.words.table()));
     }
     Ok(permission::check(server, index, id, &argv).is_ok())

@@ -1,8 +1,9 @@
 //! Libraries of functions. Loading a library runs its code once, which registers its functions.
 
 use crate::base::shown::shown;
+use crate::keyspace::Keyspace;
 use crate::keyspace::load::OnExisting;
-use crate::keyspace::{Keyspace, OnDue};
+use crate::prelude::*;
 use crate::scripting::engine::Registration;
 use crate::scripting::functions::{library_of, parse_metadata};
 use crate::scripting::{End, Engine, Kind, Libraries, Step};
@@ -140,7 +141,7 @@ pub fn restore_libraries(server: &mut Server, codes: &[Vec<u8>], on_library: OnL
 /// # Errors
 /// The error of FUNCTION LOAD.
 fn load(server: &Server, engine: &mut Engine, code: &[u8]) -> Result<Vec<Registration>, String> {
-    let is_replayed = server.persistence.loading.is_some() || server.keyspace.policy.on_due == OnDue::Ignore;
+    let is_replayed = server.persistence.loading.is_some() || server.keyspace.is_replaying();
     let load_us = if is_replayed { REPLAYED_LOAD_US } else { LOAD_US };
     let start = server.host.mono_us();
     let mut step = engine.load(code);

@@ -5,4 +5,11 @@
 use crate::spec::Categories as C;
 
 /// Full names of the absent commands, grouped by category.
-pub(super) const ABSENT: [(C, &[&str]); 1] = [(C::CONNECTION.or(C::SLOW), &["client|import-source"])];
+pub(super) const ABSENT: [(C, &[&str]); 3] = [
+    (C::ADMIN.or(C::DANGEROUS).or(C::SLOW), &["acl|digest", "config|info"]),
+    (C::WRITE.or(C::SLOW), &["phdel", "phmset", "phpathdel", "phset"]),
+    (
+        C::READ.or(C::SLOW),
+        &["phget", "phgetall", "phmget", "phpathcount", "phpathexists", "phpathscan", "phprefixes", "phscan"],
+    ),
+];

@@ -6,6 +6,7 @@ use russet_core::internal::Settings;
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{Db, DbIndex, OnDue};
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 
@@ -51,6 +52,22 @@ impl DataContext<'_> {
         self.settings
     }
 
+    /// Must be called before a command stores something that only Redis 8.12 and this release know.
+    ///
+    /// # Errors
+    /// If a replica lacks the `feature`. It would skip the command, and could still be promoted.
+    pub(crate) fn use_newest(&mut self, feature: &str) -> Result<(), CommandError> {
+        let features = self.db.keyspace().features();
+        if let Some(replica) = features.older_replicas.keys().next() {
+            return Err(CommandError::err(format!(
+                "{feature} cannot be used while this server has a replica whose version lacks it. Upgrade {replica}; \
+                 if it runs Redis 8.12 or later, set replica-assumed-rdb-version 17"
+            )));
+        }
+        features.were_used = true;
+        Ok(())
+    }
+
     /// Sends this command to the append-only file and the replicas instead of the request.
     pub fn propagate_as(&mut self, argv: &[&[u8]]) {
         self.propagation.instead(self.db.index(), argv);
@@ -65,7 +82,7 @@ impl DataContext<'_> {
     /// Whether the command is replayed from a master or an AOF. The arguments of such a command already encode the
     /// result of its original execution.
     pub fn is_repeated(&mut self) -> bool {
-        self.db.keyspace().policy.on_due == OnDue::Ignore
+        self.db.keyspace().is_replaying()
     }
 
     /// May a command grow a string to `len` bytes? A command from a master or the AOF already passed the

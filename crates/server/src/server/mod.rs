@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod client;
 pub mod command;
 pub mod context;
+pub(crate) mod exec_conditions;
 pub(crate) mod ext;
 pub mod memory;
 pub mod metrics;
@@ -51,6 +52,7 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::persistence::Persistence;
+use crate::prelude::*;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
 use crate::replication::spool::Sharing;
@@ -60,7 +62,7 @@ use crate::sentinel::Sentinel;
 use crate::tracking::Tracking;
 
 /// The version of Redis whose replies, files and protocol this server follows.
-pub const REDIS_VERSION: &str = "8.10.0";
+pub const REDIS_VERSION: &str = "8.12.0";
 /// The version that is recorded in files of Valkey's format: the first Valkey version that supports all types in them.
 pub const VALKEY_VERSION: &str = "9.0.0";
 
@@ -380,19 +382,23 @@ impl Server {
     }
 
     /// Recomputes `limits_writes`, and sets how expired keys are treated. A replica hides expired keys until its master
-    /// deletes them. They are also hidden, not deleted, while writes are paused. During loading, commands see them as
-    /// if they had no expiry.
+    /// deletes them. They are also hidden, not deleted, while writes are paused and in `import-mode`. During loading,
+    /// commands see them as if they had no expiry.
     pub fn update_write_restrictions(&mut self) {
         if self.is_replica() {
             self.keyspace.clear_leases(None);
         }
-        let hides = self.may_delete_nothing() || self.slot_moves.is_handing_over();
+        let hides = self.may_delete_nothing() || self.slot_moves.is_handing_over() || self.config.import_mode;
         self.keyspace.policy.on_due = match &self.persistence.loading {
             Some(loading) if !loading.serves() => OnDue::Ignore,
             _ if hides => OnDue::Hide,
             _ => OnDue::Delete,
         };
         self.limits_writes = self.must_limit_writes();
+        if self.replication.master.is_some() || self.persistence.loading.is_some() {
+            // Replayed writes are never refused.
+            self.keyspace.features().older_replicas.clear();
+        }
     }
 
     /// Whether expired keys of every slot must stay.

@@ -300,6 +300,8 @@ pub struct Trim {
 pub struct SlotMigrations {
     /// Bytes that all exports have passed to their connections.
     pub(crate) sent_bytes: u64,
+    /// The user and password of the exports that are still connecting and do not use `masterauth`, by export number.
+    pub(crate) logins: BTreeMap<u64, [Vec<u8>; 2]>,
     pub exports: BTreeMap<u64, Export>,
     pub imports: BTreeMap<u64, Import>,
     pub pulls: BTreeMap<u64, Pull>,

@@ -68,6 +68,23 @@ impl CommandEntry {
     pub fn info(&self) -> &'static CommandInfo {
         &self.command.info
     }
+
+    /// Does the request have a valid number of arguments? The declared arity is Redis's, which some of Valkey's options
+    /// exceed.
+    #[inline]
+    pub(crate) fn allows(&self, argv: &[&[u8]]) -> bool {
+        self.info().arity.allows(argv.len()) || self.has_valkey_option(argv)
+    }
+
+    #[cold]
+    fn has_valkey_option(&self, argv: &[&[u8]]) -> bool {
+        match (self.full_name.as_str(), argv) {
+            ("sismember", [_, _, _, option]) => option.eq_ignore_ascii_case(b"XX"),
+            ("move", [_, _, _, option]) => option.eq_ignore_ascii_case(b"REPLACE"),
+            ("exec", _) => super::exec_conditions::parse(argv).is_some(),
+            _ => false,
+        }
+    }
 }
 
 /// All commands of a server.

@@ -20,7 +20,7 @@ use crate::server::Server;
 pub fn load_options(server: &Server) -> LoadOptions {
     let config = &server.config;
     LoadOptions {
-        limits: BuildLimits::new(config, server.keyspace.hash_seed()),
+        limits: BuildLimits::new(config, server.keyspace.hash_seed()).with_process_limit(server.keyspace.process_limit),
         hasher: server.keyspace.key_hasher(),
         databases: server.keyspace.databases(),
         // A replica leaves the deletion of expired keys to its master.

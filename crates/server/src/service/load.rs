@@ -184,6 +184,9 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 }
                 None
             }
+            Loaded::Commands(_) if state.aside.is_some() => Some(Err(LoadError::Unwanted(
+                "A snapshot with commands between its keys cannot be loaded with repl-diskless-load swapdb".to_owned(),
+            ))),
             Loaded::Commands(batch) => {
                 keyspace.policy.replays_redis_8_json = false;
                 repeat_commands(server, batch).err().map(Err)
@@ -290,6 +293,11 @@ fn repeat(
         crate::dispatch::check_arity(server, id, argv).and_then(|()| import::replay(server, index, id, argv, bigs));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();
+        if file == russet_data::internal::COMMANDS_IN_RDB {
+            return Err(LoadError::Aof(format!(
+                "The command '{name}' between the keys of the RDB file failed: {error}"
+            )));
+        }
         propagation_error::report(server, Origin::Aof, &name, &error).map_err(LoadError::Aof)?;
     }
     // Replayed commands do not trigger notifications again.

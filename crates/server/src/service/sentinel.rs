@@ -101,6 +101,7 @@ fn write_config(
     let mut owned = vec![Owned { name: "sentinel", lines, key: option_and_master }];
     // If an ACL file is configured, the users are stored there instead.
     if config.aclfile.is_empty() {
+        owned.push(Owned { name: "role", lines: crate::acl::file::role_config_lines(acl), key: |_| 0 });
         owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }
     let new = rewrite_file(path.as_os_str().as_encoded_bytes(), &old, &config, &owned, Extent::Needed)?;

@@ -248,6 +248,7 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
     if server.is_replica() && server.keyspace.policy.replays_redis_8_json {
         aux.push((REDIS_8_STREAM, number(1)));
     }
+    aux.extend(russet_data::internal::features_field(&server.keyspace));
     aux.push(("aof-base", number(usize::from(is_aof_base))));
     RdbOptions {
         form: match config.rdb_dialect {

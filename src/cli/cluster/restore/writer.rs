@@ -90,6 +90,9 @@ impl<'a> Writer<'a> {
 
 /// Replaces `payload` with the value in the format of DUMP, but uncompressed, which saves CPU time on both ends.
 pub(super) fn encode_payload(payload: &mut Vec<u8>, entry: EntryRef<'_>) {
+    if let Some(blessed) = russet_data::internal::dump_with_blessing(entry) {
+        return *payload = blessed;
+    }
     let kind = encode::kind_of(entry, Form::Redis);
     payload.clear();
     payload.push(kind);

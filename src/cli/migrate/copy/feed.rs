@@ -239,7 +239,7 @@ async fn may_replicate(client: &Client, node: &Node) -> Result<bool> {
     let verdict = optional(connection.call(&["ACL", "DRYRUN", &user, "PSYNC", "?", "-1"]).await)?;
     Ok(exists
         && verdict.is_none_or(|verdict| verdict.bytes() == b"OK")
-        && optional(connection.call(&["REPLCONF", "capa", "eof"]).await)?.is_some())
+        && optional(connection.call(&["REPLCONF", "capa", "eof", "capa", "redis-8.12"]).await)?.is_some())
 }
 
 /// Starts the replication stream, and returns its offset. If the master has a backlog, it takes no snapshot.
@@ -253,7 +253,7 @@ async fn attach(connection: &mut Connection) -> Result<u64> {
             }
         }
     }
-    connection.call(&["REPLCONF", "capa", "eof"]).await?;
+    connection.call(&["REPLCONF", "capa", "eof", "capa", "redis-8.12"]).await?;
     let info = Fields::parse(&connection.call(&["INFO", "replication"]).await?);
     let offset = info.number("master_repl_offset");
     send(

@@ -114,7 +114,22 @@ impl<'a> Lane<'a> {
                 }
             }
         }
-        Ok(())
+        self.copy_blessings(keys).await
+    }
+
+    /// Makes the target's keys exempt from eviction where the source's are. DUMP omits that.
+    async fn copy_blessings(&mut self, keys: &[Bytes]) -> Result<()> {
+        const ABSENT: &[&str] = &["ERR no such key", "ERR unknown command"];
+        if !value::is_redis_8_12(&self.source) || !value::is_redis_8_12(&self.target) {
+            return Ok(());
+        }
+        let owned: Vec<&Bytes> = keys.iter().filter(|key| self.owns(key)).collect();
+        owned.iter().for_each(|key| self.source.push("BLESS GET", key, &[]));
+        for (key, flags) in owned.into_iter().zip(self.source.run_tolerating(ABSENT).await?) {
+            let command = if flags.elements().is_empty() { "BLESS CLEAR" } else { "BLESS SET" };
+            self.target.push(command, key, &[b"NO-EVICT"]);
+        }
+        self.target.run_tolerating(ABSENT).await.map(drop)
     }
 
     /// Copies each value in one piece. Returns the values whose DUMP payload the target cannot read, each with the

@@ -57,7 +57,16 @@ fn push_page(target: &mut Database<'_>, key: &[u8], kind: &[u8], page: &[Frame],
         _ if page.is_empty() => {}
         b"string" => target.push("APPEND", key, &words),
         b"list" => target.push("RPUSH", key, &words),
-        b"set" => target.push("SADD", key, &words),
+        b"set" => {
+            target.push("SADD", key, &words);
+            for (member, expire_at) in words.iter().zip(field_expiry) {
+                match *expire_at {
+                    MISSING => target.push("SREM", key, &[member]),
+                    ..0 => {}
+                    _ => target.push("SPEXPIREAT", key, &[expire_at.to_string().as_bytes(), b"MEMBERS", b"1", member]),
+                }
+            }
+        }
         b"zset" => {
             words.chunks_mut(2).for_each(<[_]>::reverse);
             target.push("ZADD", key, &words);

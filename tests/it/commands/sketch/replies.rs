@@ -310,8 +310,6 @@ fn count_min_sketches_count_and_merge() {
         [(int) 5 (int) 7 (int) 6]
         > CMS.INCRBY m a 1 b x
         (error) CMS: Cannot parse number
-        > CMS.INCRBY m a -1
-        (error) CMS: Number cannot be negative
         > CMS.INCRBY m a 1 b
         (error) ERR wrong number of arguments for 'cms.incrby' command
         > CMS.QUERY m a b z

@@ -238,7 +238,9 @@ fn a_server_starts_without_what_it_does_not_have() {
         assert_eq!(left_out, [directive.name()]);
         assert_eq!(loaded.config, Config { port: 7, ..Config::default() }, "{}", directive.name());
     }
-    assert!(load_conf("import-mode no\nio-threads 4").is_ok_and(|loaded| loaded.left_out.is_empty()));
+    assert!(
+        load_conf("cluster-compatibility-sample-ratio 0\nio-threads 4").is_ok_and(|loaded| loaded.left_out.is_empty())
+    );
 }
 
 #[test]

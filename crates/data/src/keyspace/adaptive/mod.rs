@@ -14,6 +14,7 @@ use super::evict::{Candidate, VICTIMS_PER_BATCH, offer};
 use super::lru::AccessNotes;
 use super::{Db, DbIndex, Keyspace, KnownKey, footprint};
 use crate::base::time::UnixMillis;
+use crate::prelude::*;
 
 /// The model's clock also ticks at this interval, so that keys age even while nothing is inserted.
 const TICK_MS: u64 = 60_000;
@@ -156,6 +157,9 @@ impl Keyspace {
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
             let mut observed = SmallVec::<[u32; 64]>::new();
             db.table().sample_batch(self.evict_pool.next_place(db.table()), count, |near, entry| {
+                if entry.is_blessed() {
+                    return;
+                }
                 let score = model.score(entry.lru(), footprint::estimate(entry));
                 let hash = || self.hasher.hash_near(near, entry.key());
                 offer(&mut self.evict_pool.candidates, score, DbIndex(index as u16), hash);
@@ -164,7 +168,7 @@ impl Keyspace {
                 }
             });
             if let Some(ticks) = ticks {
-                let waited_ticks = ticks * db.table().len() as f64 / observed.len() as f64;
+                let waited_ticks = ticks * db.evictable(false) as f64 / observed.len() as f64;
                 observed.iter().for_each(|&bits| model.observe(bits, waited_ticks));
             }
         }
@@ -175,7 +179,8 @@ impl Keyspace {
         let (model, pool) = (&mut self.adaptive.as_mut()?.model, &mut self.evict_pool);
         loop {
             let best = pool.candidates.pop()?;
-            let Some(entry) = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash) else { continue };
+            let entry = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash);
+            let Some(entry) = entry.filter(|entry| !entry.is_blessed()) else { continue };
             let score = model.score(entry.lru(), footprint::estimate(entry));
             if score < best.score {
                 offer(&mut pool.candidates, score, best.db, || best.hash);

@@ -45,6 +45,16 @@ pub struct CommandBatch {
 }
 
 impl CommandBatch {
+    /// A batch of these commands.
+    pub(crate) fn of(file: Arc<str>, all: &[Vec<Vec<u8>>]) -> CommandBatch {
+        let (mut bytes, mut args) = (Vec::new(), Vec::new());
+        for arg in all.iter().flatten() {
+            args.push((bytes.len(), arg.len()));
+            bytes.extend_from_slice(arg);
+        }
+        CommandBatch { file, bytes, args, long: None, commands: all.iter().map(Vec::len).collect(), visited: (0, 0) }
+    }
+
     /// Number of commands.
     pub fn len(&self) -> usize {
         self.commands.len()

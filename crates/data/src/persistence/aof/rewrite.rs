@@ -202,6 +202,13 @@ impl CommandSink {
             Type::Set => {
                 if let Some(set) = SetRef::of(entry) {
                     self.groups(b"SADD", key, set.len(), 1, set.iter(), CommandSink::element)?;
+                    if let SetRef::Dict(dict) = set
+                        && dict.next_expiry().is_some()
+                    {
+                        let expiring =
+                            dict.iter().filter_map(|member| Some((Element::Str(member.field), member.expire_at?)));
+                        self.subkey_expiries([b"SPEXPIREAT", key, b"MEMBERS"], expiring)?;
+                    }
                 }
             }
             Type::Zset => {
@@ -218,17 +225,8 @@ impl CommandSink {
                         sink.element(field.name);
                         sink.element(field.value);
                     })?;
-                    for field in hash.iter() {
-                        let Some(at) = field.expire_at else { continue };
-                        self.head(6);
-                        self.arg(b"HPEXPIREAT");
-                        self.arg(key);
-                        self.number(at);
-                        self.arg(b"FIELDS");
-                        self.arg(b"1");
-                        self.element(field.name);
-                        self.spill()?;
-                    }
+                    let expiring = hash.iter().filter_map(|field| Some((field.name, field.expire_at?)));
+                    self.subkey_expiries([b"HPEXPIREAT", key, b"FIELDS"], expiring)?;
                 }
             }
         }
@@ -238,7 +236,23 @@ impl CommandSink {
             self.arg(key);
             self.number(at);
         }
+        if entry.is_blessed() {
+            self.command(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
+        }
         self.spill()
+    }
+
+    fn subkey_expiries<'e>(
+        &mut self,
+        [command, key, keyword]: [&[u8]; 3],
+        expiring: impl Iterator<Item = (Element<'e>, i64)>,
+    ) -> io::Result<()> {
+        for (name, at) in expiring {
+            let (mut time, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+            self.command(&[command, key, time.format(at).as_bytes(), keyword, b"1", name.as_bytes(&mut digits)]);
+            self.spill()?;
+        }
+        Ok(())
     }
 }
 

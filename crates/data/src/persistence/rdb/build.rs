@@ -1,7 +1,7 @@
 //! Builds entries from decoded elements, on any thread, for RESTORE and loading. A small collection is built at once,
 //! and a large one element by element.
 
-use russet_core::internal::{TemplateRange, compress_list};
+use russet_core::internal::{TemplateRange, compress_list, subkey};
 
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
@@ -37,6 +37,8 @@ pub struct BuildLimits {
     idmp: (u32, u32),
     array: (u32, SliceLimits),
     seed: HashSeed,
+    /// The memory that the process may use, which bounds the strings that roaring bitmaps expand to.
+    pub(super) process_limit: usize,
     /// The maximum memory of the arrays of one filter or sketch, in bytes.
     pub paged_bytes_max: usize,
 }
@@ -64,8 +66,14 @@ impl BuildLimits {
             ),
             array: (array::slice_size(config), array::limits(config)),
             seed,
+            process_limit: usize::MAX,
             paged_bytes_max: usize::MAX,
         }
+    }
+
+    /// Sets the process's memory limit. Zero means that it is unknown.
+    pub(crate) fn with_process_limit(self, bytes: usize) -> BuildLimits {
+        BuildLimits { process_limit: if bytes == 0 { usize::MAX } else { bytes }, ..self }
     }
 
     /// The number of indexes per array slice, and the thresholds between sparse and dense slices.
@@ -229,6 +237,15 @@ impl<'l> Building<'l> {
     pub fn member(&mut self, member: &[u8]) -> Result<(), Duplicate> {
         let is_new = set::add(&mut self.entry.edit(), member, self.limits.set, self.limits.seed);
         if is_new { Ok(()) } else { Err(Duplicate) }
+    }
+
+    /// Like `member`, with an expiry.
+    pub(super) fn expiring_member(&mut self, member: &[u8], expire: Option<i64>) -> Result<(), Duplicate> {
+        self.member(member)?;
+        if expire.is_some() {
+            subkey::set_expiry(&mut self.entry.edit(), member, expire, self.limits.seed);
+        }
+        Ok(())
     }
 
     /// Adds a member to a sorted set.

@@ -89,7 +89,7 @@ fn report_error(loader: &RdbLoader<'_>, error: &LoadError, line: &mut dyn FnMut(
 
 /// The name that redis-check-rdb prints for a type byte.
 pub(super) fn kind_name(kind: u8) -> &'static str {
-    const NAMES: [&str; 33] = [
+    const NAMES: [&str; 36] = [
         "string",
         "list-linked",
         "set-hashtable",
@@ -123,6 +123,9 @@ pub(super) fn kind_name(kind: u8) -> &'static str {
         "hash-tmpl-lp-ref",
         "hash-tmpl-array",
         "hash-tmpl-array-ref",
+        "bitmap-roaring",
+        "set-listpack-md",
+        "set-hashtable-md",
     ];
     NAMES.get(usize::from(kind)).copied().unwrap_or("unknown")
 }

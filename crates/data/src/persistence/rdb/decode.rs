@@ -6,27 +6,33 @@ use std::sync::Arc;
 
 use russet_core::internal::with_large_entry;
 
-use crate::base::crc;
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
 use crate::base::texts::Texts;
+use crate::prelude::*;
 use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
 use crate::storage::listpack::{self, Element};
-use crate::storage::{Type, intset};
+use crate::storage::module::TOO_LARGE;
+use crate::storage::{Type, alloc, intset};
 use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::{LONG_BYTES, Reader};
-use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, stream};
+use super::{
+    BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, newest, opcode, roaring,
+    stream,
+};
+
+/// The longest string to which a roaring bitmap is expanded: the default of `proto-max-bulk-len`.
+const BITMAP_BYTES_MAX: u64 = 512 << 20;
 
 /// Whether a DUMP payload ends in a known RDB version and a valid checksum. The checksum is not verified if
 /// `skip_checksum` is set, or if it is zero. Servers that send values to each other leave it at zero, as in RDB files.
 pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
     let Some((_, footer)) = payload.split_last_chunk::<10>() else { return false };
     let version = u16::from_le_bytes([footer[0], footer[1]]);
-    let Some((body, checksum)) = payload.split_last_chunk::<8>() else { return false };
     let known = version <= VERSION_MAX || (VERSION_VALKEY..=VERSION_VALKEY_MAX).contains(&version);
-    known && (skip_checksum || *checksum == [0; 8] || crc::crc64(0, body).to_le_bytes() == *checksum)
+    known && newest::is_intact_payload(payload, skip_checksum)
 }
 
 /// Decodes a DUMP payload into an entry. The caller must have validated the footer with `has_valid_footer`.
@@ -36,13 +42,21 @@ pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
 pub fn payload(payload: &[u8], head: Head<'_>, limits: &BuildLimits) -> Result<OwnedEntry, BadFormat> {
     let body = payload.split_last_chunk::<10>().map_or(payload, |(body, _)| body);
     let mut reader = Reader::of_bytes(body);
+    let is_blessed = reader.skip_prefix(&[opcode::BLESSED]);
     let Ok([kind]) = reader.array() else { return Err(reader.bad("no type")) };
+    // Valkey uses the later type bytes for other types.
+    let version = payload.last_chunk::<10>().map_or(0, |footer| u16::from_le_bytes([footer[0], footer[1]]));
+    if version > VERSION_VALKEY && kind > code::HASH_2 {
+        return Err(reader.bad("a path hash or a newer type of Valkey"));
+    }
     let mut decoder = Decoder::new(*limits);
     let entry = decoder.value(&mut reader, kind, head)?;
     if !reader.is_at_end() {
         return Err(reader.bad("trailing bytes after the value"));
     }
-    entry.ok_or_else(|| reader.bad("an empty collection"))
+    let mut entry = entry.ok_or_else(|| reader.bad("an empty collection"))?;
+    entry.edit().set_blessed(is_blessed);
+    Ok(entry)
 }
 
 /// Decodes values into entries, reusing its buffers.
@@ -134,8 +148,19 @@ impl Decoder {
             ),
             code::SET => {
                 let count = reader.count(1)?;
-                self.large_set(reader, head, count)
+                self.large_set(reader, head, count, None)
             }
+            code::SET_METADATA => {
+                let soonest = i64::from_le_bytes(reader.array()?);
+                let count = reader.count(2)?;
+                self.large_set(reader, head, count, Some(soonest))
+            }
+            code::SET_LISTPACK_EX => {
+                let soonest = i64::from_le_bytes(reader.array()?);
+                self.read_listpack(reader)?;
+                self.set_of_pairs(reader, head, soonest)
+            }
+            code::BITMAP_ROARING => self.bitmap(reader, head).map(Some),
             code::SET_INTSET => {
                 self.read_blob(reader)?;
                 intset::validate(&self.blob).map_err(|bad| reader.bad(bad.what))?;
@@ -332,6 +357,18 @@ impl Decoder {
         Ok(build::string_entry(head, &self.blob))
     }
 
+    fn bitmap(&mut self, reader: &mut Reader<'_>, head: Head<'_>) -> Result<OwnedEntry, BadFormat> {
+        let len = reader.number()?;
+        let free = self.limits.process_limit.saturating_sub(alloc::used_memory()).min(self.limits.paged_bytes_max);
+        if len > BITMAP_BYTES_MAX.min(free as u64) {
+            return Err(reader.bad(TOO_LARGE));
+        }
+        self.read_blob(reader)?;
+        let mut string = vec![0; len as usize];
+        roaring::expand(&self.blob, &mut string).ok_or_else(|| reader.bad("a malformed roaring bitmap"))?;
+        Ok(build::owned_string_entry(head, string))
+    }
+
     fn read_blob(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
         self.blob.clear();
         reader.string_to(&mut self.blob)
@@ -381,20 +418,42 @@ impl Decoder {
         Ok(Some(building.finish()))
     }
 
+    /// Builds a set from pairs of a member and its expiry. Their order has only one source, so the expiries must agree
+    /// with the header's earliest one.
+    fn set_of_pairs(&self, reader: &Reader<'_>, head: Head<'_>, soonest: i64) -> Result<Option<OwnedEntry>, BadFormat> {
+        let Some(first) = self.elements.iter().next() else { return Ok(None) };
+        let mut building = Building::start(&self.limits, head, Type::Set, self.elements.len() / 2, first);
+        let (mut all, mut earliest) = (self.elements.iter(), None);
+        while let Some(member) = all.next() {
+            let at = all.next().and_then(parse_i64).filter(|at| (0..=EXPIRE_AT_MAX).contains(at));
+            let expire =
+                Some(at.ok_or_else(|| reader.bad("a set member without a valid expiry"))?).filter(|&at| at > 0);
+            earliest = [earliest, expire].into_iter().flatten().min();
+            building.expiring_member(member, expire).map_err(|Duplicate| reader.bad("duplicate set member"))?;
+        }
+        if earliest.is_some_and(|earliest| earliest < soonest) {
+            return Err(reader.bad("a set member that expires before the set's earliest expiry"));
+        }
+        Ok(Some(building.finish()))
+    }
+
+    /// Reads a set. If `soonest` is given, each member is preceded by its expiry, relative to that time.
     fn large_set(
         &mut self,
         reader: &mut Reader<'_>,
         head: Head<'_>,
         count: usize,
+        soonest: Option<i64>,
     ) -> Result<Option<OwnedEntry>, BadFormat> {
         let mut building: Option<Building<'_>> = None;
         for _ in 0..count {
+            let expire = soonest.map_or(Ok(None), |soonest| relative_expiry(reader, soonest))?;
             self.blob.clear();
             reader.string_to(&mut self.blob)?;
             let building =
                 building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Set, count, &self.blob));
             let len = self.blob.len();
-            with_large_entry(&mut self.blob, len, |member, _| building.member(member))
+            with_large_entry(&mut self.blob, len, |member, _| building.expiring_member(member, expire))
                 .map_err(|Duplicate| reader.bad("duplicate set member"))?;
         }
         Ok(building.map(Building::finish))
@@ -516,11 +575,7 @@ fn read_field(
 ) -> Result<(usize, Option<i64>), BadFormat> {
     let mut expire = None;
     if let FieldForm::Relative(soonest) = form {
-        let after = reader.number()?;
-        expire = (after > 0).then(|| soonest.saturating_add_unsigned(after - 1));
-        if expire.is_some_and(|at| !(0..=EXPIRE_AT_MAX).contains(&at)) {
-            return Err(reader.bad("a field whose expiry is out of range"));
-        }
+        expire = relative_expiry(reader, soonest)?;
     }
     buffer.clear();
     reader.string_to(buffer)?;
@@ -531,6 +586,15 @@ fn read_field(
         expire = (at >= 0).then_some(at.min(EXPIRE_AT_MAX));
     }
     Ok((name_len, expire))
+}
+
+/// Reads the expiry of a field or member: zero for none, or else one more than its distance from `soonest`.
+fn relative_expiry(reader: &mut Reader<'_>, soonest: i64) -> Result<Option<i64>, BadFormat> {
+    let expire = reader.number()?.checked_sub(1).map(|after| soonest.saturating_add_unsigned(after));
+    if expire.is_some_and(|at| !(0..=EXPIRE_AT_MAX).contains(&at)) {
+        return Err(reader.bad("a field whose expiry is out of range"));
+    }
+    Ok(expire)
 }
 
 /// Reads a template's field count and field names.

@@ -7,6 +7,7 @@ use russet_core::internal::{DISPUTED_BYTES_MIN, LentString, is_disputed, listpac
 use crate::base::{crc, lzf};
 use crate::prelude::*;
 use crate::storage::array::Item;
+use crate::storage::dict::FieldRef;
 use crate::storage::listpack::{self, Element};
 use crate::storage::module::{Fidelity, ModuleValue};
 use crate::storage::quicklist::NodeRef;
@@ -124,6 +125,7 @@ pub fn dump_widely(entry: EntryRef<'_>) -> Vec<u8> {
     dump_as(
         entry,
         match next_field_expiry(entry) {
+            Some(_) if entry.value_type() == Type::Set => Form::Redis,
             Some(_) => Form::Valkey,
             None if has_extras => Form::Redis,
             None => Form::Redis70,
@@ -135,18 +137,18 @@ pub fn dump_widely(entry: EntryRef<'_>) -> Vec<u8> {
 pub(crate) fn dump_snapshot(type_: Type, value: &dyn ModuleValue) -> Vec<u8> {
     let mut out = vec![code::MODULE_2];
     module::write_snapshot(&mut out, type_, value.clone_shared(), Compression::Lzf, Fidelity::Exact);
-    with_footer(out, code::MODULE_2)
+    with_footer(out, version_of(code::MODULE_2))
 }
 
 fn dump_as(entry: EntryRef<'_>, form: Form) -> Vec<u8> {
     let kind = kind_of(entry, form);
     let mut out = vec![kind];
     value(&mut out, entry, kind, Compression::Lzf);
-    with_footer(out, kind)
+    with_footer(out, version_of(kind))
 }
 
-fn with_footer(mut out: Vec<u8>, kind: u8) -> Vec<u8> {
-    out.extend_from_slice(&version_of(kind).to_le_bytes());
+pub(super) fn with_footer(mut out: Vec<u8>, version: u16) -> Vec<u8> {
+    out.extend_from_slice(&version.to_le_bytes());
     let checksum = crc::crc64(0, &out);
     out.extend_from_slice(&checksum.to_le_bytes());
     out
@@ -167,6 +169,7 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
         Type::Set => match SetRef::of(entry) {
             Some(SetRef::Intset(_)) => code::SET_INTSET,
             Some(SetRef::Packed(_)) if form != Form::Redis70 && fits_listpack(entry) => code::SET_LISTPACK,
+            _ if form == Form::Redis && next_field_expiry(entry).is_some() => code::SET_METADATA,
             _ => code::SET,
         },
         Type::Zset if !fits_listpack(entry) => code::ZSET_2,
@@ -240,7 +243,7 @@ pub fn value_of_copy(
         Some(Object::Dict(dict)) => {
             writer.elements_head(kind, soonest, dict.len());
             dict.consume(|field| match type_ {
-                Type::Set => writer.member(field.field),
+                Type::Set => writer.member(field, kind, soonest),
                 _ => writer.field(Field::from(field), kind, soonest),
             });
         }
@@ -409,8 +412,9 @@ impl<O: Out> Writer<'_, O> {
                 packed::iter(bytes).filter_map(|item| item.element()).for_each(|member| self.element(member));
             }
             Some(SetRef::Dict(dict)) => {
-                self.elements_head(kind, 0, dict.len());
-                dict.iter().for_each(|field| self.member(field.field));
+                let soonest = dict.next_expiry().unwrap_or(0);
+                self.elements_head(kind, soonest, dict.len());
+                dict.iter().for_each(|member| self.member(member, kind, soonest));
             }
             None => self.len(0),
         }
@@ -490,14 +494,22 @@ impl<O: Out> Writer<'_, O> {
 
     /// Writes the header that precedes the fields or members of a hash table.
     fn elements_head(&mut self, kind: u8, soonest: i64, len: usize) {
-        if kind == code::HASH_METADATA {
+        if matches!(kind, code::HASH_METADATA | code::SET_METADATA) {
             self.out.buffer().extend_from_slice(&soonest.to_le_bytes());
         }
         self.len(len as u64);
     }
 
-    fn member(&mut self, member: &[u8]) {
-        self.string(member);
+    /// Writes an expiry as its distance from the earliest one, plus one, because zero means no expiry.
+    fn relative_expiry(&mut self, expire_at: Option<i64>, soonest: i64) {
+        self.len(expire_at.map_or(0, |at| (at - soonest).max(0) as u64 + 1));
+    }
+
+    fn member(&mut self, member: FieldRef<'_>, kind: u8, soonest: i64) {
+        if kind == code::SET_METADATA {
+            self.relative_expiry(member.expire_at, soonest);
+        }
+        self.string(member.field);
         self.out.spill();
     }
 
@@ -509,9 +521,7 @@ impl<O: Out> Writer<'_, O> {
 
     fn field(&mut self, field: Field<'_>, kind: u8, soonest: i64) {
         if kind == code::HASH_METADATA {
-            // A field's expiry is stored as its distance from the hash's earliest expiry, plus one, because zero means
-            // no expiry.
-            self.len(field.expire_at.map_or(0, |at| (at - soonest).max(0) as u64 + 1));
+            self.relative_expiry(field.expire_at, soonest);
         }
         self.element(field.name);
         self.element(field.value);

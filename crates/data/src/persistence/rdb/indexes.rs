@@ -42,11 +42,15 @@ pub(super) fn is_known(id: u64) -> bool {
 }
 
 /// Reads the record after its ID. Definitions that cannot be read are skipped with a warning, so that the keys still load.
+/// But a record of the newest version is refused then, because no sample has confirmed its layout.
 pub(super) fn read(reader: &mut Reader<'_>, id: u64, version: u64) -> Result<Catalog, BadFormat> {
     let mut fields = Vec::new();
     module::read_aux(reader, |field| fields.push(field))?;
     let mut fields = AuxFields(fields.into_iter());
-    let definitions = fields.number().and_then(|_| load(fields, version_of(id)));
+    let definitions = fields.number().and_then(|_| load(&mut fields, version_of(id)));
+    if version_of(id) == *rdb::VERSIONS_LOADED.end() && (definitions.is_err() || fields.0.next().is_some()) {
+        return Err(reader.bad("search index definitions (ft_index0, version 28) in an unexpected layout"));
+    }
     Ok(Catalog::new(version, or_warn(definitions, "the RDB file")))
 }
 
@@ -60,13 +64,13 @@ pub fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
     let (payload, mut fields) = ([payload, &[0]].concat(), vec![AuxField::Number(1)]);
     let definitions = module::read_aux(&mut Reader::of_bytes(&payload), |field| fields.push(field))
         .map_err(|_| "corrupt module data")
-        .and_then(|()| load(AuxFields(fields.into_iter()), version));
+        .and_then(|()| load(&mut AuxFields(fields.into_iter()), version));
     or_warn(definitions, "a slot migration").pop()
 }
 
-fn load(mut fields: AuxFields, version: u64) -> Result<Vec<Definition>, &'static str> {
+fn load(fields: &mut AuxFields, version: u64) -> Result<Vec<Definition>, &'static str> {
     let mut warnings = Vec::new();
-    let definitions = rdb::load(&mut fields, version, &mut warnings);
+    let definitions = rdb::load(fields, version, &mut warnings);
     warnings.iter().for_each(|warning| log::warning(warning));
     definitions
 }

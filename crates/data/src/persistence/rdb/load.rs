@@ -10,9 +10,11 @@ use crate::base::time::UnixMillis;
 use crate::keyspace::load::LoadedKey;
 use crate::keyspace::lru::AccessNotes;
 use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
+use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::pinned;
 use crate::prelude::*;
 use crate::search::catalog::Catalog;
+use crate::storage::module::TOO_LARGE;
 use crate::types::module;
 
 use super::build::{BuildLimits, Head};
@@ -20,7 +22,7 @@ use super::check::kind_name;
 use super::decode::Decoder;
 use super::indexes;
 use super::reader::Reader;
-use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, compressed, opcode};
+use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, commands, compressed, opcode};
 
 /// The first version that ends in a checksum.
 const VERSION_CHECKSUM: u32 = 5;
@@ -69,7 +71,11 @@ impl std::fmt::Display for LoadError {
         match self {
             LoadError::Io(error) => f.write_str(&reason(error)),
             LoadError::Signature => f.write_str("Wrong signature trying to load DB from file"),
-            LoadError::Version(version) => write!(f, "Can't handle RDB format version {version}"),
+            LoadError::Version(version) => write!(
+                f,
+                "Can't handle RDB format version {version}. Upgrade Russet, or try the file with 'rdb-version-check \
+                 relaxed' (--relaxed for convert, check-rdb and migrate), which stops at the first unknown type"
+            ),
             LoadError::Checksum { expected, got } => {
                 write!(f, "Wrong RDB checksum expected: ({expected:x}) but got ({got:x}). RDB CRC error. Aborting now.")
             }
@@ -240,6 +246,7 @@ impl Doing {
 struct Notes {
     expire: Option<i64>,
     access: AccessNotes,
+    is_blessed: bool,
 }
 
 /// Reads one file.
@@ -253,6 +260,12 @@ pub struct RdbLoader<'a> {
     preallocated_keys: u64,
     key: Vec<u8>,
     begun: bool,
+    is_valkey: bool,
+    has_selected: bool,
+    /// Whether the caller asks for `command` after each `Item::Selected`. Otherwise a command is an error.
+    pub(crate) yields_commands: bool,
+    /// A write that must be applied before the following keys.
+    pub(crate) command: Option<CommandBatch>,
     /// Whether replicas may partially resync from the file's replication history. They still hold the expired keys, so
     /// their deletions must be propagated.
     has_replicas: bool,
@@ -278,6 +291,10 @@ impl<'a> RdbLoader<'a> {
             preallocated_keys: 0,
             key: Vec::new(),
             begun: false,
+            is_valkey: false,
+            has_selected: false,
+            yields_commands: false,
+            command: None,
             has_replicas: false,
             catalog_version: 0,
             report: LoadReport::default(),
@@ -316,7 +333,7 @@ impl<'a> RdbLoader<'a> {
 
     /// Also yields AUX fields and database selections as items.
     pub fn tell_all(&mut self) {
-        self.yields_metadata = true;
+        (self.yields_metadata, self.yields_commands) = (true, true);
     }
 
     /// The part of the file that is being read, or in which loading failed.
@@ -360,7 +377,9 @@ impl<'a> RdbLoader<'a> {
     /// Moves the next buffered keys to a separate loader, which another thread can run. Returns None if too few are
     /// buffered. Pass that loader's report to `add_counts` afterwards.
     pub(crate) fn split_off(&mut self, keys_max: usize, bytes_max: usize) -> Option<RdbLoader<'static>> {
-        let Notes { expire: None, access: AccessNotes { idle_seconds: None, frequency: None } } = self.notes else {
+        let Notes { expire: None, access: AccessNotes { idle_seconds: None, frequency: None }, is_blessed: false } =
+            self.notes
+        else {
             return None;
         };
         if !self.begun || self.reader.offset() < self.unsplit_until {
@@ -394,8 +413,8 @@ impl<'a> RdbLoader<'a> {
     fn header(&mut self) -> Result<(), LoadError> {
         self.begun = true;
         if self.reader.skip_prefix(compressed::MAGIC) {
-            compressed::check_envelope(self.reader.array()?).map_err(LoadError::Codec)?;
-            self.reader.enter_frame();
+            let codec = compressed::check_envelope(self.reader.array()?).map_err(LoadError::Codec)?;
+            self.reader.enter_frame(codec);
         }
         let mut signature = [0; 9];
         let Ok(bytes) = self.reader.take(9) else { return Err(LoadError::Signature) };
@@ -409,7 +428,9 @@ impl<'a> RdbLoader<'a> {
         if !known.contains(&version) && !self.options.any_version {
             return Err(LoadError::Version(version));
         }
-        self.report.version = version;
+        (self.report.version, self.is_valkey) = (version, signature.starts_with(b"VALKEY"));
+        // A command between the keys may still extend the life of an expired key.
+        self.has_replicas = self.is_valkey && version > u32::from(VERSION_VALKEY);
         Ok(())
     }
 
@@ -443,7 +464,7 @@ impl<'a> RdbLoader<'a> {
                     if number >= self.options.databases as u64 {
                         return Err(LoadError::Databases(self.options.databases));
                     }
-                    self.db = DbIndex(number as u16);
+                    (self.db, self.has_selected) = (DbIndex(number as u16), true);
                     if self.yields_metadata {
                         return Ok(Some(Item::Selected(self.db)));
                     }
@@ -465,11 +486,17 @@ impl<'a> RdbLoader<'a> {
                         self.reader.number()?;
                     }
                 }
-                opcode::HASH_TEMPLATE => {
+                opcode::BLESSED if !self.is_valkey => self.notes.is_blessed = true,
+                opcode::COMMAND if self.is_valkey && self.yields_commands => {
+                    self.command = Some(commands::read(&mut self.reader, self.db)?);
+                    return Ok(Some(Item::Selected(self.db)));
+                }
+                opcode::HASH_TEMPLATE if !self.is_valkey => {
                     self.doing = Doing::ReadLength;
                     self.decoder.template(&mut self.reader)?;
                 }
-                opcode::ARRIVAL => {
+                // In a file of Redis, this byte precedes a module's metadata of a key.
+                opcode::ARRIVAL if self.is_valkey || !self.has_selected => {
                     self.doing = Doing::ReadLength;
                     let (name, count) = (self.reader.string()?, self.reader.number()?);
                     let mut ranges = Vec::new();
@@ -517,7 +544,7 @@ impl<'a> RdbLoader<'a> {
                     self.verify_checksum()?;
                     return Ok(None);
                 }
-                8 | 33..opcode::ARRIVAL => return Err(LoadError::Kind(kind)),
+                8 | 36..=opcode::ARRIVAL => return Err(LoadError::Kind(kind)),
                 _ => {
                     if let Some(key) = self.key(kind)? {
                         return Ok(Some(Item::Key(key)));
@@ -560,7 +587,7 @@ impl<'a> RdbLoader<'a> {
     /// Reads a key and its value, whose type byte is `kind`. Returns None if the key is skipped because it has expired
     /// or is an empty collection.
     fn key(&mut self, kind: u8) -> Result<Option<LoadedKey>, LoadError> {
-        let Notes { expire, access } = std::mem::take(&mut self.notes);
+        let Notes { expire, access, is_blessed } = std::mem::take(&mut self.notes);
         (self.doing, self.kind) = (Doing::ReadKey, Some(kind));
         self.key.clear();
         self.reader.string_to(&mut self.key)?;
@@ -572,7 +599,7 @@ impl<'a> RdbLoader<'a> {
         }
         // In a file of Valkey 9.2, these type bytes denote Valkey's new types. Redis uses the same numbers for other
         // types.
-        if kind > code::HASH_2 && self.report.version > u32::from(VERSION_VALKEY) {
+        if kind > code::HASH_2 && self.is_valkey && self.report.version > u32::from(VERSION_VALKEY) {
             return Err(LoadError::ValkeyType { kind, key: self.key.clone() });
         }
         let mut policy = self.options.policy;
@@ -581,14 +608,21 @@ impl<'a> RdbLoader<'a> {
         }
         let lru = access.bits(&policy, self.options.now);
         let head = Head { key: &self.key, expire, lru };
-        let entry = self.decoder.value(&mut self.reader, kind, head).inspect_err(|_| {
+        let entry = self.decoder.value(&mut self.reader, kind, head);
+        if kind == code::BITMAP_ROARING && entry.as_ref().is_err_and(|bad| bad.what == TOO_LARGE) {
+            return Err(LoadError::Unwanted(format!(
+                "Key '{}' is a roaring bitmap. As a string it would exceed 512 MB or the process's memory limit",
+                log::user_data(&self.key.escape_ascii().to_string())
+            )));
+        }
+        let entry = entry.inspect_err(|_| {
             if !self.yields_metadata {
                 let (key, kind) = (self.key.escape_ascii().to_string(), kind_name(kind));
                 log::warning(&format!("Reading key '{}' of type {kind}: integrity check failed", log::user_data(&key)));
             }
         })?;
         self.kind = None;
-        let Some(entry) = entry else {
+        let Some(mut entry) = entry else {
             let key = self.key.escape_ascii().to_string();
             log::notice(&format!("rdbLoadObject skipping empty key: {}", log::user_data(&key)));
             self.report.empty_keys_skipped += 1;
@@ -602,6 +636,7 @@ impl<'a> RdbLoader<'a> {
         } else {
             self.report.keys_loaded += 1;
         }
+        entry.edit().set_blessed(is_blessed);
         Ok(Some(LoadedKey::new(self.db, self.options.hasher.hash(&self.key), entry)))
     }
 

@@ -4,6 +4,7 @@
 
 pub mod build;
 pub mod check;
+mod commands;
 mod compressed;
 pub mod decode;
 pub mod encode;
@@ -12,8 +13,10 @@ pub mod indexes;
 pub mod legacy;
 pub mod load;
 pub mod module;
+pub(crate) mod newest;
 pub mod reader;
 pub(crate) mod released;
+mod roaring;
 pub mod save;
 mod skip;
 pub mod sliced_dump;
@@ -27,12 +30,12 @@ pub const VERSION_SET_LISTPACK: u16 = 11;
 /// The version that added fields with an expiry.
 pub const VERSION_FIELD_TTL: u16 = 12;
 /// The newest Redis RDB version that can be loaded.
-pub const VERSION_MAX: u16 = 15;
+pub const VERSION_MAX: u16 = 17;
 /// The version that added idempotency records and released pending entries to streams.
 pub const VERSION_STREAM_5: u16 = 15;
 /// The version of Valkey 9.0 and 9.1.
 pub const VERSION_VALKEY: u16 = 80;
-/// The version of Valkey 9.2. It adds path hashes, which are refused.
+/// The version of Valkey 9.2. It adds commands between the keys, and path hashes, which are refused.
 pub const VERSION_VALKEY_MAX: u16 = 81;
 
 /// Whether `head`, the start of a file, has the signature of an RDB file. Six bytes are enough to decide.
@@ -46,6 +49,7 @@ pub fn version_of(kind: u8) -> u16 {
         code::HASH_METADATA | code::HASH_LISTPACK_EX => VERSION_FIELD_TTL,
         code::SET_LISTPACK | code::STREAM_3 => VERSION_SET_LISTPACK,
         code::STREAM_4 | code::STREAM_5 | code::ARRAY => VERSION_STREAM_5,
+        code::SET_METADATA => newest::VERSION_NEWEST,
         _ => VERSION_OLDEST,
     }
 }
@@ -82,6 +86,9 @@ pub mod code {
     pub const HASH_TEMPLATE_LISTPACK_REF: u8 = 30;
     pub const HASH_TEMPLATE_ARRAY: u8 = 31;
     pub const HASH_TEMPLATE_ARRAY_REF: u8 = 32;
+    pub(crate) const BITMAP_ROARING: u8 = 33;
+    pub(crate) const SET_LISTPACK_EX: u8 = 34;
+    pub(crate) const SET_METADATA: u8 = 35;
 }
 
 /// How an element of an array is written.
@@ -94,7 +101,10 @@ pub mod element {
 
 /// Opcodes, which appear between values instead of a type byte.
 pub mod opcode {
+    pub(crate) const BLESSED: u8 = 0xf1;
     pub const HASH_TEMPLATE: u8 = 0xf2;
+    /// Valkey's meaning of the same byte.
+    pub(crate) const COMMAND: u8 = 0xf2;
     pub const ARRIVAL: u8 = 0xf3;
     pub const SLOT_INFO: u8 = 0xf4;
     pub const FUNCTION: u8 = 0xf5;

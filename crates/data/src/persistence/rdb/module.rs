@@ -24,9 +24,8 @@ const CONTIGUOUS_BYTES_MAX: usize = 64 * 1024;
 
 /// Appends the body of a module value.
 pub(super) fn write(out: &mut impl Out, entry: EntryRef<'_>, compression: Compression) {
-    let (module_type, value) =
-        ModuleType::for_type(entry.value_type()).zip(module::value(entry)).expect("a module value");
-    length(out, module_type.rdb_id);
+    let value = module::value(entry).expect("a module value");
+    length(out, rdb_id(entry.value_type(), value));
     value.save(&mut TaggedWriter { out, compression });
     length(out, END);
 }
@@ -39,9 +38,15 @@ pub(super) fn write_snapshot(
     compression: Compression,
     fidelity: Fidelity,
 ) {
-    length(out, ModuleType::for_type(type_).expect("a module type").rdb_id);
+    length(out, rdb_id(type_, &*value));
     value.save_snapshot(&mut TaggedWriter { out, compression }, fidelity);
     length(out, END);
+}
+
+/// The ID of the type, with the oldest encoding version that can hold the value.
+fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
+    ModuleType::for_type(type_).expect("a module type").rdb_id
+        + u64::from(russet_core::internal::has_sized_cells(value))
 }
 
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.

@@ -10,7 +10,7 @@ use crate::base::{crc, lzf};
 use crate::storage::module::TOO_LARGE;
 use crate::storage::paged::PagedBytes;
 
-use super::compressed::{self, Frame, FrameInput};
+use super::compressed::{Codec, Frame, FrameInput};
 use super::{BadFormat, UNEXPECTED_EOF};
 
 /// How much is read from a stream at a time.
@@ -26,7 +26,7 @@ const CORRUPT: &str = "corrupt compressed string";
 /// A buffered input with its read offset.
 pub struct Reader<'a> {
     source: Option<Box<dyn Read + Send + 'a>>,
-    /// The LZ4 decoder that replaces `source` while a compressed frame is read. Offsets then count decompressed bytes.
+    /// The decoder that replaces `source` while a compressed frame is read. Offsets then count decompressed bytes.
     frame: Option<Box<Frame<'a>>>,
     window: Cow<'a, [u8]>,
     at: usize,
@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
 
     /// Like `offset`, but counts compressed bytes within a frame.
     pub(super) fn file_offset(&self) -> u64 {
-        self.frame.as_ref().map_or(self.offset(), |frame| frame.get_ref().offset)
+        self.frame.as_ref().map_or(self.offset(), |frame| frame.offset())
     }
 
     /// Consumes `prefix` if the input continues with it. Returns whether it did.
@@ -106,22 +106,22 @@ impl<'a> Reader<'a> {
         is_next
     }
 
-    /// Continues with the content of the LZ4 frame that comes next.
-    pub(super) fn enter_frame(&mut self) {
+    /// Continues with the content of the compressed frame that comes next.
+    pub(super) fn enter_frame(&mut self, codec: Codec) {
         let offset = self.offset();
         let (rest, source) = std::mem::replace(self, Reader::of_bytes(&[])).into_rest();
         let file = Box::new(std::io::Cursor::new(rest).chain(source.unwrap_or_else(|| Box::new(std::io::empty()))));
-        (self.frame, self.end) = (Some(Box::new(Frame::new(FrameInput { file, offset }))), None);
+        (self.frame, self.end) = (Some(Box::new(Frame::new(codec, FrameInput { file, offset }))), None);
     }
 
-    /// Verifies that the current LZ4 frame has no unread content, and continues with the input after the frame. Returns
+    /// Verifies that the current frame has no unread content, and continues with the input after the frame. Returns
     /// false if no frame is being read.
     pub(super) fn leave_frame(&mut self) -> Result<bool, BadFormat> {
         if self.frame.is_some() && !self.is_at_end() {
-            return Err(self.bad("trailing bytes in the LZ4 frame"));
+            return Err(self.bad("trailing bytes in the compressed frame"));
         }
         let Some(frame) = self.frame.take() else { return Ok(false) };
-        let FrameInput { file, offset } = frame.into_inner();
+        let FrameInput { file, offset } = frame.into_input();
         *self = Reader { start: offset, ..Reader::of_stream(file, None) };
         Ok(true)
     }
@@ -163,7 +163,7 @@ impl<'a> Reader<'a> {
             window.resize(from + step, 0);
             let read = match (&mut self.source, &mut self.frame) {
                 (Some(source), _) => source.read(&mut window[from..]),
-                (_, Some(frame)) => compressed::read(frame, &mut window[from..]),
+                (_, Some(frame)) => frame.read(&mut window[from..]),
                 _ => Ok(0),
             };
             window.truncate(from + read.as_ref().copied().unwrap_or(0));

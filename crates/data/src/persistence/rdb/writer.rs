@@ -5,7 +5,7 @@
 //! FA name value ...                 AUX fields
 //! F5 code ...                       libraries of functions
 //! FE db  FB keys expires            a database, and how large its tables will be
-//! [FC expiry ms] [F8 idle s | F9 frequency] type key value
+//! [FC expiry ms] [F8 idle s | F9 frequency] [F1 blessed] type key value
 //! FF crc64
 //! ```
 //! Databases may alternate: a snapshot first takes the keys that are about to change, in any database.
@@ -29,6 +29,7 @@ use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
 
 use super::encode::{self, Compression, Form, Out};
+use super::newest::{FEATURES_FIELD, VERSION_NEWEST};
 use super::{
     VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, functions, indexes,
     opcode,
@@ -107,6 +108,9 @@ impl RdbOptions {
     pub fn signature(&self) -> String {
         match (self.form, self.size.has_field_expiry) {
             (Form::Redis70, _) => format!("REDIS{VERSION_OLDEST:04}"),
+            (Form::Redis, _) if self.aux.iter().any(|(name, _)| *name == FEATURES_FIELD) => {
+                format!("REDIS{VERSION_NEWEST:04}")
+            }
             (Form::Redis, _) if self.size.has_stream_extras || self.size.has_arrays => {
                 format!("REDIS{VERSION_STREAM_5:04}")
             }
@@ -198,6 +202,13 @@ impl Out for RdbWriter {
 impl RdbWriter {
     /// A writer of a file that goes to `sink`.
     pub fn new(mut options: RdbOptions, sink: Box<dyn ByteSink>) -> RdbWriter {
+        let is_omitted = |(name, _): &mut (&str, Vec<u8>)| *name == FEATURES_FIELD && options.form != Form::Redis;
+        for (_, features) in options.aux.extract_if(.., is_omitted) {
+            log::warning(&format!(
+                "The data use features that need rdb-dialect redis ({}): member expiries and blessings are omitted.",
+                features.escape_ascii()
+            ));
+        }
         if !options.size.pinned.is_empty() {
             options.aux.push((pinned::AUX_FIELD, options.size.pinned.to_string().into_bytes()));
         }
@@ -344,6 +355,9 @@ impl KeyOptions {
                 let counter = lru::lfu_counter(entry.lru(), &self.policy, self.now);
                 out.buffer().extend_from_slice(&[opcode::FREQUENCY, counter]);
             }
+        }
+        if entry.is_blessed() && self.form == Form::Redis {
+            out.buffer().push(opcode::BLESSED);
         }
         let kind = encode::kind_of(entry, self.form);
         out.buffer().push(kind);

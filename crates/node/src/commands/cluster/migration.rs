@@ -120,10 +120,12 @@ pub(super) const CLUSTER_MIGRATESLOTS: Command = Command {
     handler: Handler::Server(migrateslots),
 };
 fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
+    let (argv, mut at) = (cx.argv, 2);
+    let is_auth = |at: usize| argv.get(at).is_some_and(|word| word.eq_ignore_ascii_case(b"AUTH"));
+    (4..argv.len()).filter(|&at| is_auth(at - 1) || is_auth(at - 2)).for_each(|at| cx.redact(at));
     cluster_of(cx)?;
     import::check_can_begin(cx.server)?;
-    let (argv, mut at) = (cx.argv, 2);
-    let mut groups: Vec<(SlotSet, NodeKey)> = Vec::new();
+    let mut groups: Vec<(SlotSet, NodeKey, _)> = Vec::new();
     while let Some(word) = argv.get(at) {
         if !word.eq_ignore_ascii_case(b"SLOTSRANGE") {
             return Err(CommandError::Syntax);
@@ -136,20 +138,25 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
             _ => return Err(CommandError::Syntax),
         };
         at += 2;
+        let login = match argv.get(at + 1..at + 3) {
+            Some([user, password]) if is_auth(at) => Some([user.to_vec(), password.to_vec()]),
+            _ => None,
+        };
+        at += if login.is_some() { 3 } else { 0 };
         if owner != MYSELF {
             return Err(CommandError::err("Slots are not served by this node."));
         }
         if target == MYSELF {
             return Err(CommandError::err("Target node can not be this node."));
         }
-        if groups.iter().any(|(others, _)| others.iter().any(|slot| slots.has(slot))) {
+        if groups.iter().any(|(others, ..)| others.iter().any(|slot| slots.has(slot))) {
             return Err(CommandError::err("Slot ranges in migrations overlap"));
         }
         let exports = &cx.server.slot_moves.exports;
         if let Some(slot) = slots.iter().find(|slot| exports.values().any(|export| export.about.slots.has(*slot))) {
             return Err(CommandError::err(format!("I am already migrating slot {slot}.")));
         }
-        groups.push((slots, target));
+        groups.push((slots, target, login));
     }
     let mut task =
         cx.server.slot_moves.next_name.take().filter(|(client, _)| *client == cx.client).map(|(_, task)| task);
@@ -157,8 +164,8 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
         tasks::check_not_called_off(cx.server, task)?;
     }
     // Start the migrations in reverse order, because listings show the most recently started one first.
-    for (slots, target) in groups.into_iter().rev() {
-        export::begin(cx.server, slots, target, task.take());
+    for (slots, target, login) in groups.into_iter().rev() {
+        export::begin_as(cx.server, slots, target, task.take(), login);
     }
     cx.reply.ok();
     Ok(Outcome::Done)

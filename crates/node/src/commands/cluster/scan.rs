@@ -121,7 +121,8 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
 /// `_PROXY SCAN`: scans from the cursor's slot up to the next slot that this node does not hold completely.
 pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> CommandResult {
     let from = parse_u64(cx.argv[2]).ok_or_else(|| CommandError::err("invalid cursor"))?;
-    let (mut walk, db) = (Walk::parse(Args::new(cx.argv, 3))?, cx.db_index());
+    let (mut args, db) = (Args::new(cx.argv, 3), cx.db_index());
+    let mut walk = if args.take_word("NO-EVICT") { Walk::parse_blessed(args)? } else { Walk::parse(args)? };
     let pinned = cx.server.keyspace.pinned_slot(db);
     let Some(slot) = cursor::slot_of(from).map(|slot| pinned.unwrap_or(slot)) else {
         return reply_empty_page(cx, None);

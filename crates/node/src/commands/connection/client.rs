@@ -32,6 +32,7 @@ pub(super) const CLIENT: Command = Command {
         tracking::CLIENT_GETREDIR,
         CLIENT_HELP,
         CLIENT_ID,
+        CLIENT_IMPORT_SOURCE,
         CLIENT_INFO,
         CLIENT_KILL,
         CLIENT_LIST,
@@ -141,6 +142,7 @@ fn client_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("LIST [<option> <value> [...]]", &["Describes each connection in one line. Accepts the filters of KILL."]),
             ("NO-EVICT (ON|OFF)", &["Controls whether this connection is exempt from client eviction."]),
             ("ASYNC-REPLICATION (ON|OFF)", &["ON makes this connection opt out of sync-replication."]),
+            ("IMPORT-SOURCE (ON|OFF)", &["Lets the connection see expired keys while the server is in import-mode."]),
             (
                 "NO-TOUCH (ON|OFF)",
                 &["ON makes this connection's commands leave the LRU and LFU data of keys unchanged."],
@@ -373,6 +375,30 @@ const CLIENT_NO_TOUCH: Command = Command {
 };
 fn client_no_touch(cx: &mut ServerContext<'_>) -> CommandResult {
     set_flag(cx, ClientFlags::NO_TOUCH)
+}
+
+const CLIENT_IMPORT_SOURCE: Command = Command {
+    info: CommandInfo {
+        name: "import-source",
+        since: "8.1.0",
+        summary: "Lets the connection see expired keys while the server is in import-mode.",
+        ..CLIENT_NO_TOUCH.info
+    },
+    handler: Handler::Server(client_import_source),
+};
+fn client_import_source(cx: &mut ServerContext<'_>) -> CommandResult {
+    let is_on = cx.argv[2].eq_ignore_ascii_case(b"on");
+    if !is_on && !cx.argv[2].eq_ignore_ascii_case(b"off") {
+        return Err(CommandError::Syntax);
+    }
+    if is_on && !cx.server.config.import_mode {
+        return Err(CommandError::err("Server is not in import mode"));
+    }
+    if let Some(ext) = cx.server.clients.index_of(cx.client).and_then(|index| cx.server.clients.ext_mut(index)) {
+        ext.is_import_source = is_on;
+    }
+    cx.reply.ok();
+    Ok(Outcome::Done)
 }
 
 const CLIENT_ASYNC_REPLICATION: Command = Command {

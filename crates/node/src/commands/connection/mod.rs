@@ -6,6 +6,7 @@ mod tracking;
 
 use crate::acl::{Context, DEFAULT_USER};
 use crate::base::shown::shown;
+use crate::prelude::*;
 use crate::resp::{CommandError, Proto};
 use crate::server::client::transaction;
 use crate::server::{self, context, permission};
@@ -286,6 +287,9 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let id = cx.client;
     if let Some(index) = cx.server.clients.index_of(id) {
         transaction::discard(cx.server, index);
+        if cx.server.clients.ext(index).is_some() {
+            cx.server.clients.ext_mut(index).into_iter().for_each(|ext| ext.is_import_source = false);
+        }
     }
     cx.server.monitors.retain(|&monitor| monitor != id);
     pubsub::unsubscribe_from_all(&mut cx.server.clients, &mut cx.server.pubsub, id);

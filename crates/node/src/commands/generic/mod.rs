@@ -1,5 +1,6 @@
 //! Keys of any type: deleting, renaming, copying, moving, expiring, finding, sorting, and whole databases.
 
+mod bless;
 mod expire;
 mod flush;
 mod migrate;
@@ -26,6 +27,7 @@ pub const COMMANDS: &[Command] = &[
     TOUCH,
     TYPE,
     UNLINK,
+    bless::BLESS,
     expire::EXPIRE,
     expire::EXPIREAT,
     expire::EXPIRETIME,
@@ -339,9 +341,18 @@ fn move_(cx: &mut DataContext<'_>) -> CommandResult {
     if !exists {
         cx.db.invalidate_missing(key);
     }
-    if !exists || cx.db.at(target).exists(key) {
+    // A fourth argument is Valkey's REPLACE.
+    let replaces = exists && cx.db.at(target).exists(key);
+    if !exists || replaces && cx.argv.len() == 3 {
         cx.reply.int(0);
         return Ok(Outcome::Done);
+    }
+    if replaces {
+        cx.db.at(target).delete(key);
+        cx.propagation.instead(target, &[b"DEL", key]);
+    }
+    if cx.argv.len() > 3 {
+        cx.propagate_as(&cx.argv[..3]);
     }
     if let Some(entry) = cx.db.take(key) {
         let mut other = cx.db.at(target);
@@ -400,6 +411,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let mut other = cx.db.at(target);
     let replaced = other.peek(to).map(|entry| entry.value_type());
+    let is_blessed = other.view(to).is_some_and(|entry| entry.is_blessed());
     if replaced.is_some() {
         if !replace {
             cx.reply.int(0);
@@ -416,6 +428,9 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     }
     if is_raw && let Some(mut entry) = other.lookup_write(to) {
         entry.set_raw(true);
+    }
+    if is_blessed {
+        other.set_blessed(to, true);
     }
     other.modified(to);
     other.notify(Notify::GENERIC, "copy_to", to);

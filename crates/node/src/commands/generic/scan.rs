@@ -74,7 +74,7 @@ fn keys(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(keys_sliced(cx.db.index(), pattern.to_vec()));
     }
     let all = pattern == b"*";
-    let now = cx.now.0;
+    let now = cx.db.field_clock().0;
     let mark = cx.reply.mark();
     let mut count = 0;
     let reply = &mut cx.reply;
@@ -110,12 +110,24 @@ fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn scan(cx: &mut DataContext<'_>) -> CommandResult {
-    let cursor = parse_u64(cx.argv[1]).ok_or_else(|| CommandError::err("invalid cursor"))?;
-    let mut walk = Walk::parse(Args::new(cx.argv, 2))?;
+    let argv = cx.argv;
+    reply_page(cx, argv[1], || Walk::parse(Args::new(argv, 2)))
+}
+
+/// Scans from `cursor` with the options that `parse` returns, and replies with the next cursor and the keys.
+#[inline]
+pub(super) fn reply_page<'a>(
+    cx: &mut DataContext<'_>,
+    cursor: &[u8],
+    parse: impl FnOnce() -> Result<Walk<'a>, CommandError>,
+) -> CommandResult {
+    let cursor = parse_u64(cursor).ok_or_else(|| CommandError::err("invalid cursor"))?;
+    let mut walk = parse()?;
     // A cursor beyond the last position finishes the scan, as an unknown cursor does in Redis.
     let mut cursor = if cursor >> 48 == 0 { Some(cursor) } else { None };
     while let Some(at) = cursor.filter(|_| walk.continues()) {
-        cursor = Some(walk.step(&mut cx.db, at, cx.now)).filter(|next| *next != 0);
+        let now = cx.db.field_clock();
+        cursor = Some(walk.step(&mut cx.db, at, now)).filter(|next| *next != 0);
     }
     cx.reply.array(2);
     cx.reply.bulk_int(cursor.unwrap_or(0) as i64);
@@ -138,6 +150,7 @@ pub(in crate::commands) struct Walk<'a> {
     pub pattern: Option<&'a [u8]>,
     /// The value of the TYPE option.
     pub type_: Option<&'a [u8]>,
+    is_blessed_only: bool,
     /// The approximate number of keys to visit.
     wanted: i64,
     looked_at: i64,
@@ -152,7 +165,17 @@ impl Default for Walk<'_> {
     fn default() -> Self {
         // The initial capacity is enough for the default COUNT.
         let (found, found_lens) = (Vec::with_capacity(1024), Vec::with_capacity(32));
-        Walk { pattern: None, type_: None, wanted: 10, looked_at: 0, buckets: 0, found, found_lens, due: Vec::new() }
+        Walk {
+            pattern: None,
+            type_: None,
+            is_blessed_only: false,
+            wanted: 10,
+            looked_at: 0,
+            buckets: 0,
+            found,
+            found_lens,
+            due: Vec::new(),
+        }
     }
 }
 
@@ -166,6 +189,12 @@ impl<'a> Walk<'a> {
             }
         }
         Ok(walk)
+    }
+
+    /// Parses the options of BLESS SCAN. Blessed keys are usually rare, so more keys are visited.
+    pub fn parse_blessed(args: Args<'a>) -> Result<Walk<'a>, CommandError> {
+        let walk = Walk::parse(args)?;
+        Ok(Walk { is_blessed_only: true, wanted: walk.wanted.saturating_mul(10), ..walk })
     }
 
     /// Parses the next option with its value. False if it is not a scan option.
@@ -197,7 +226,7 @@ impl<'a> Walk<'a> {
             self.looked_at += 1;
             let is_wanted = self.pattern.is_none_or(|pattern| glob::is_match(pattern, entry.key(), Case::Sensitive))
                 && self.type_.is_none_or(|name| name.eq_ignore_ascii_case(entry.value_type().name().as_bytes()));
-            if !is_wanted {
+            if !is_wanted || self.is_blessed_only && !entry.is_blessed() {
                 return;
             }
             let key = entry.key();

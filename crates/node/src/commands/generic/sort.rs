@@ -155,7 +155,9 @@ impl<'a> Options<'a> {
 /// The elements of a list, set or sorted set, in its own order.
 fn elements_of(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(Option<Type>, Texts), CommandError> {
     let (mut elements, mut digits) = (Texts::default(), itoa::Buffer::new());
+    let copy = cx.db.set_without_expired(key);
     let Some(entry) = cx.db.lookup_read(key) else { return Ok((None, elements)) };
+    let entry = copy.as_ref().map_or(entry, crate::storage::OwnedEntry::read);
     if let Some(list) = ListRef::of(entry) {
         list.for_range(0, list.len(), |element| elements.push(element.as_bytes(&mut digits)));
     } else if let Some(set) = SetRef::of(entry) {

@@ -4,18 +4,17 @@ use std::borrow::Cow;
 
 use crate::base::number;
 use crate::base::shown::shown;
-use crate::keyspace::{Notify, OnDue};
+use crate::commands::subkey_expiry::{
+    Condition, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
+};
+use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::types::hash::{self, Field, FieldTtl, HashRef};
+use crate::types::hash::{self, FieldTtl, HashRef};
 
 use super::read::{reply_value, reply_values};
-use super::{delete_if_empty, limits, lookup, lookup_before_write, write};
-
-/// The latest possible expiry time of a field, in milliseconds since the epoch. Redis stores it in 46 bits.
-const FIELD_EXPIRE_MAX: i64 = (1 << 46) - 1;
+use super::{delete_if_empty, limits, lookup_before_write, write};
 
 pub(super) const HEXPIRE: Command = Command {
     info: CommandInfo {
@@ -147,7 +146,7 @@ pub(super) const HTTL: Command = Command {
         tips: &["nondeterministic_output"],
         ..INFO
     },
-    handler: Handler::Data(httl),
+    handler: Handler::Data(|cx| FIELDS.reply_expiries(cx, SECONDS)),
 };
 
 pub(super) const HPTTL: Command = Command {
@@ -168,7 +167,7 @@ pub(super) const HPTTL: Command = Command {
         tips: &["nondeterministic_output"],
         ..INFO
     },
-    handler: Handler::Data(hpttl),
+    handler: Handler::Data(|cx| FIELDS.reply_expiries(cx, MILLISECONDS)),
 };
 
 pub(super) const HEXPIRETIME: Command = Command {
@@ -188,7 +187,7 @@ pub(super) const HEXPIRETIME: Command = Command {
         ],
         ..INFO
     },
-    handler: Handler::Data(hexpiretime),
+    handler: Handler::Data(|cx| FIELDS.reply_expiries(cx, SECONDS_AT)),
 };
 
 pub(super) const HPEXPIRETIME: Command = Command {
@@ -208,7 +207,7 @@ pub(super) const HPEXPIRETIME: Command = Command {
         ],
         ..INFO
     },
-    handler: Handler::Data(hpexpiretime),
+    handler: Handler::Data(|cx| FIELDS.reply_expiries(cx, MILLISECONDS_AT)),
 };
 
 pub(super) const HGETEX: Command = Command {
@@ -295,104 +294,6 @@ pub(super) const HGETDEL: Command = Command {
     handler: Handler::Data(hgetdel),
 };
 
-/// The unit of a time argument, and whether the time is relative or absolute.
-#[derive(Clone, Copy)]
-struct TimeUnit {
-    ms: i64,
-    is_absolute: bool,
-}
-
-const SECONDS: TimeUnit = TimeUnit { ms: 1000, is_absolute: false };
-const MILLISECONDS: TimeUnit = TimeUnit { ms: 1, is_absolute: false };
-const SECONDS_AT: TimeUnit = TimeUnit { ms: 1000, is_absolute: true };
-const MILLISECONDS_AT: TimeUnit = TimeUnit { ms: 1, is_absolute: true };
-
-impl TimeUnit {
-    /// The unit that an option of HGETEX and HSETEX names.
-    fn of_option(word: &[u8]) -> Option<TimeUnit> {
-        let units: [(&[u8], TimeUnit); 4] =
-            [(b"EX", SECONDS), (b"PX", MILLISECONDS), (b"EXAT", SECONDS_AT), (b"PXAT", MILLISECONDS_AT)];
-        units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, unit)| unit)
-    }
-
-    /// Parses a time argument into milliseconds since the epoch. A master may allow later times than this server does.
-    fn parse(self, cx: &mut DataContext<'_>, arg: &[u8], name: &'static str) -> Result<i64, CommandError> {
-        let time = context::integer(arg)?;
-        if time < 0 {
-            return Err(CommandError::err("invalid expire time, must be >= 0"));
-        }
-        let base = if self.is_absolute { 0 } else { cx.now.0 };
-        let at = time.checked_mul(self.ms).and_then(|ms| ms.checked_add(base));
-        let at = at.filter(|&at| at <= FIELD_EXPIRE_MAX || cx.is_repeated());
-        at.map(|at| at.min(hash::EXPIRE_AT_MAX)).ok_or(CommandError::InvalidExpire(name))
-    }
-}
-
-/// The condition under which a field's expiry is changed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Condition {
-    Always,
-    Nx,
-    Xx,
-    Gt,
-    Lt,
-    /// Valkey's `XX LT`.
-    XxLt,
-}
-
-impl Condition {
-    fn parse(word: &[u8]) -> Option<Condition> {
-        let words: [(&[u8], Condition); 4] =
-            [(b"NX", Condition::Nx), (b"XX", Condition::Xx), (b"GT", Condition::Gt), (b"LT", Condition::Lt)];
-        words.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, condition)| condition)
-    }
-
-    /// The condition of both words together. None if they conflict.
-    fn and(self, other: Condition) -> Option<Condition> {
-        use Condition::{Always, Gt, Lt, Xx, XxLt};
-        match (self, other) {
-            (Always, _) => Some(other),
-            (Xx, Gt) | (Gt, Xx) => Some(Gt),
-            (Xx | XxLt, Lt) | (Lt | XxLt, Xx) => Some(XxLt),
-            _ => (self == other).then_some(self),
-        }
-    }
-
-    /// No expiry counts as an infinite TTL.
-    fn allows(self, old: Option<i64>, new: i64) -> bool {
-        match self {
-            Condition::Always => true,
-            Condition::Nx => old.is_none(),
-            Condition::Xx => old.is_some(),
-            Condition::Gt => old.is_some_and(|old| new > old),
-            Condition::Lt => old.is_none_or(|old| new < old),
-            Condition::XxLt => old.is_some_and(|old| new < old),
-        }
-    }
-}
-
-const NUM_FIELDS: &str = "Number of fields must be a positive integer";
-
-/// Parses `FIELDS numfields field ...`, from argument `at` to the end of the request. A count above `most` gets the
-/// same error as a count below one.
-fn parse_fields<'a>(
-    argv: &'a [&'a [u8]],
-    at: usize,
-    most: i64,
-    not_positive: &'static str,
-) -> Result<&'a [&'a [u8]], CommandError> {
-    if argv.get(at).is_none_or(|word| !word.eq_ignore_ascii_case(b"FIELDS")) {
-        return Err(CommandError::err("Mandatory argument FIELDS is missing or not at the right position"));
-    }
-    let count = argv.get(at + 1).and_then(|count| number::parse_i64(count)).filter(|&count| count > 0);
-    let count = count.filter(|&count| count <= most).ok_or(CommandError::err(not_positive))?;
-    let names = &argv[at + 2..];
-    if names.len() != count as usize {
-        return Err(CommandError::err("The `numfields` parameter must match the number of arguments"));
-    }
-    Ok(names)
-}
-
 /// The request with any options that follow its fields moved before them. Each field takes `width` arguments.
 fn with_fields_last<'a>(argv: &'a [&'a [u8]], width: usize) -> Cow<'a, [&'a [u8]]> {
     const OPTIONS: [&str; 12] =
@@ -409,102 +310,17 @@ fn with_fields_last<'a>(argv: &'a [&'a [u8]], width: usize) -> Cow<'a, [&'a [u8]
     reordered().map_or(Cow::Borrowed(argv), Cow::Owned)
 }
 
-/// Would a field with this expiry be deleted immediately? Never when a master controls expiration.
-fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
-    let decides = cx.db.keyspace().policy.on_due == OnDue::Delete;
-    decides && at <= cx.now.0
-}
-
-/// Removes these fields because their new expiry time is in the past.
-fn remove_fields(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
-    cx.db.change_hash(key, |entry| {
-        names.iter().for_each(|name| {
-            hash::remove(entry, name);
-        })
-    });
-    record_removed(cx, key, names);
-}
-
-/// Counts fields that were removed because their new expiry time is in the past, and emits the keyspace event.
-fn record_removed(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
-    cx.db.keyspace().stats.expired_subkeys += names.len() as u64;
-    for name in names {
-        cx.propagate_as(&[b"HDEL", key, name]);
-    }
-    cx.db.notify_subkeys(Notify::HASH, "hdel", key, || names.iter().map(|name| name.to_vec()).collect());
-}
-
-/// Propagates an expiry change with an absolute time.
-fn propagate_expiry(cx: &mut DataContext<'_>, key: &[u8], at: i64, condition: Option<&[u8]>, names: &[&[u8]]) {
-    if !cx.propagates() {
-        return;
-    }
-    let (at, count) = (at.to_string(), names.len().to_string());
-    let mut argv: Vec<&[u8]> = vec![b"HPEXPIREAT", key, at.as_bytes()];
-    argv.extend(condition);
-    argv.extend([b"FIELDS".as_slice(), count.as_bytes()]);
-    argv.extend(names);
-    cx.propagate_as(&argv);
-}
-
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     let (argv, key) = (&*with_fields_last(cx.argv, 1), cx.argv[1]);
     lookup_before_write(&mut cx.db, key)?;
-    let at = unit.parse(cx, argv[2], name)?;
+    let at = FIELDS.parse_time(cx, unit, argv[2], name)?;
     let (mut condition, mut fields_at) = (Condition::Always, 3);
     while let Some(both) = argv.get(fields_at).and_then(|word| condition.and(Condition::parse(word)?)) {
         (condition, fields_at) = (both, fields_at + 1);
     }
     let not_positive = "Parameter `numFields` should be greater than 0";
-    let names = parse_fields(argv, fields_at, i64::from(i32::MAX), not_positive)?;
-    cx.db.expire_fields(key, names.iter().copied());
-    if !cx.db.exists(key) {
-        reply_missing(cx, names.len());
-        return Ok(Outcome::Done);
-    }
-    let past = is_past(cx, at);
-    let mut answers = Vec::with_capacity(names.len());
-    let mut changed: Vec<&[u8]> = Vec::new();
-    cx.db.change_hash(key, |entry| {
-        hash::make_expirable(entry);
-        for &name in names {
-            let found = HashRef::of(entry.read()).and_then(|hash| hash.get(name)).map(|field| field.expire_at);
-            answers.push(match found {
-                None => -2,
-                // The field is named twice, and its first occurrence deleted it.
-                Some(_) if past && changed.contains(&name) => -2,
-                Some(old) if !condition.allows(old, at) => 0,
-                Some(_) => {
-                    changed.push(name);
-                    if past {
-                        2
-                    } else {
-                        hash::set_expire(entry, name, Some(at));
-                        1
-                    }
-                }
-            });
-        }
-    });
-    cx.reply.array(answers.len());
-    answers.iter().for_each(|&answer| cx.reply.int(answer));
-    if changed.is_empty() {
-        return Ok(Outcome::Done);
-    }
-    cx.db.modified_times(key, changed.len() as u64);
-    if past {
-        remove_fields(cx, key, &changed);
-        delete_if_empty(cx, key);
-    } else {
-        propagate_expiry(cx, key, at, (fields_at > 3).then_some(argv[3]), &changed);
-        cx.db.notify_subkeys(Notify::HASH, "hexpire", key, || changed.iter().map(|name| name.to_vec()).collect());
-    }
-    Ok(Outcome::Done)
-}
-
-fn reply_missing(cx: &mut DataContext<'_>, count: usize) {
-    cx.reply.array(count);
-    (0..count).for_each(|_| cx.reply.int(-2));
+    let names = FIELDS.parse(argv, fields_at, i64::from(i32::MAX), not_positive)?;
+    FIELDS.expire(cx, at, condition, (fields_at > 3).then_some(argv[3]), names)
 }
 
 fn hexpire(cx: &mut DataContext<'_>) -> CommandResult {
@@ -524,84 +340,8 @@ fn hpexpireat(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
-    lookup_before_write(&mut cx.db, key)?;
-    let names = parse_fields(argv, 2, i64::MAX, NUM_FIELDS)?;
-    cx.db.expire_fields(key, names.iter().copied());
-    if !cx.db.exists(key) {
-        reply_missing(cx, names.len());
-        return Ok(Outcome::Done);
-    }
-    let persisted = persist(cx, key, names);
-    cx.reply.array(names.len());
-    persisted.iter().for_each(|&answer| cx.reply.int(answer));
-    let changed = persisted.iter().filter(|&&answer| answer == 1).count();
-    record_persisted(cx, key, names, &persisted, changed);
-    Ok(Outcome::Done)
-}
-
-/// Removes the expiry of these fields. Returns HPERSIST's reply code for each field.
-fn persist(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) -> Vec<i64> {
-    let answers = cx.db.change_hash(key, |entry| {
-        let mut answers = Vec::with_capacity(names.len());
-        for name in names {
-            let found = HashRef::of(entry.read()).and_then(|hash| hash.get(name)).map(|field| field.expire_at);
-            answers.push(match found {
-                None => -2,
-                Some(None) => -1,
-                Some(Some(_)) => {
-                    hash::set_expire(entry, name, None);
-                    1
-                }
-            });
-        }
-        answers
-    });
-    answers.unwrap_or_default()
-}
-
-fn record_persisted(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]], answers: &[i64], changed: usize) {
-    if changed > 0 {
-        cx.db.modified_times(key, changed as u64);
-        cx.db.notify_subkeys(Notify::HASH, "hpersist", key, || {
-            names.iter().zip(answers).filter(|(_, answer)| **answer == 1).map(|(name, _)| name.to_vec()).collect()
-        });
-    }
-}
-
-/// Replies for each named field with -2 if it is missing, -1 if it has no expiry, and otherwise the result of `show`
-/// for its expiry time.
-fn reply_expiry(cx: &mut DataContext<'_>, show: impl Fn(i64, i64) -> i64) -> CommandResult {
-    let (key, now, clock) = (cx.argv[1], cx.now.0, cx.db.field_clock());
-    let hash = lookup(&mut cx.db, key)?;
-    let names = parse_fields(cx.argv, 2, i64::MAX, NUM_FIELDS)?;
-    cx.reply.array(names.len());
-    for name in names {
-        let found = hash.and_then(|hash| hash.get(name));
-        cx.reply.int(match found {
-            None => -2,
-            Some(Field { expire_at: None, .. }) => -1,
-            Some(Field { expire_at: Some(at), .. }) if clock.0 > at => -2,
-            Some(Field { expire_at: Some(at), .. }) => show(at, now),
-        });
-    }
-    Ok(Outcome::Done)
-}
-
-fn httl(cx: &mut DataContext<'_>) -> CommandResult {
-    reply_expiry(cx, |at, now| ((at - now).max(0) + 999) / 1000)
-}
-
-fn hpttl(cx: &mut DataContext<'_>) -> CommandResult {
-    reply_expiry(cx, |at, now| (at - now).max(0))
-}
-
-fn hexpiretime(cx: &mut DataContext<'_>) -> CommandResult {
-    reply_expiry(cx, |at, _| (at + 999) / 1000)
-}
-
-fn hpexpiretime(cx: &mut DataContext<'_>) -> CommandResult {
-    reply_expiry(cx, |at, _| at)
+    lookup_before_write(&mut cx.db, cx.argv[1])?;
+    FIELDS.reply_persisted(cx)
 }
 
 fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
@@ -609,9 +349,9 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     lookup_before_write(&mut cx.db, key)?;
     let unit = TimeUnit::of_option(argv[2]);
     let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
-    let expire_at = unit.map(|unit| unit.parse(cx, argv[3], "hgetex")).transpose()?;
+    let expire_at = unit.map(|unit| FIELDS.parse_time(cx, unit, argv[3], "hgetex")).transpose()?;
     let fields_at = 2 + usize::from(is_persist) + 2 * usize::from(unit.is_some());
-    let names = parse_fields(argv, fields_at, i64::MAX, NUM_FIELDS)?;
+    let names = FIELDS.parse_counted(argv, fields_at)?;
     cx.db.expire_fields(key, names.iter().copied());
     if is_persist || expire_at.is_some() {
         cx.db.change_hash(key, hash::make_expirable);
@@ -620,21 +360,15 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
         let removed = take_values(cx, key, names);
         if !removed.is_empty() {
             cx.db.modified_times(key, removed.len() as u64);
-            record_removed(cx, key, &removed);
+            FIELDS.record_removed(cx, key, &removed);
             delete_if_empty(cx, key);
         }
         return Ok(Outcome::Done);
     }
     reply_values(cx, key, names, lookup_before_write)?;
     if is_persist {
-        let answers = persist(cx, key, names);
-        let changed = answers.iter().filter(|&&answer| answer == 1).count();
-        record_persisted(cx, key, names, &answers, changed);
-        if changed > 0 && cx.propagates() {
-            let count = names.len().to_string();
-            let mut rewritten: Vec<&[u8]> = vec![b"HPERSIST", key, b"FIELDS", count.as_bytes()];
-            rewritten.extend(names);
-            cx.propagate_as(&rewritten);
+        if FIELDS.persist(cx, key, names).contains(&1) {
+            FIELDS.propagate(cx, &[b"HPERSIST", key], names);
         }
         return Ok(Outcome::Done);
     }
@@ -643,7 +377,7 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.change_hash(key, |entry| present.extend(names.iter().filter(|name| hash::set_expire(entry, name, Some(at)))));
     if !present.is_empty() {
         cx.db.modified_times(key, present.len() as u64);
-        propagate_expiry(cx, key, at, None, names);
+        FIELDS.propagate_expiry(cx, key, at, None, names);
         cx.db.notify_subkeys(Notify::HASH, "hexpire", key, || present.iter().map(|name| name.to_vec()).collect());
     }
     Ok(Outcome::Done)
@@ -713,7 +447,7 @@ impl<'a> SetEx<'a> {
                 Some(unit) => {
                     let Some(time) = argv.get(at + 1) else { break };
                     at += 1;
-                    FieldTtl::At(unit.parse(cx, time, "hsetex")?)
+                    FieldTtl::At(FIELDS.parse_time(cx, unit, time, "hsetex")?)
                 }
             };
             at += 1;
@@ -784,8 +518,7 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.notify_subkeys(Notify::HASH, "hset", key, names);
     if past {
         let names: Vec<&[u8]> = request.names().collect();
-        remove_fields(cx, key, &names);
-        delete_if_empty(cx, key);
+        FIELDS.remove(cx, key, &names);
         return Ok(Outcome::Done);
     }
     if matches!(request.ttl, FieldTtl::At(_)) {
@@ -820,7 +553,7 @@ fn take_values<'n>(cx: &mut DataContext<'_>, key: &[u8], names: &[&'n [u8]]) -> 
 fn hgetdel(cx: &mut DataContext<'_>) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
     lookup_before_write(&mut cx.db, key)?;
-    let names = parse_fields(argv, 2, i64::MAX, NUM_FIELDS)?;
+    let names = FIELDS.parse_counted(argv, 2)?;
     cx.db.expire_fields(key, names.iter().copied());
     let removed = take_values(cx, key, names);
     if removed.is_empty() {

@@ -221,11 +221,18 @@ fn json_clear(cx: &mut DataContext<'_>) -> CommandResult {
 fn write(
     cx: &mut DataContext<'_>,
     exists: bool,
-    value: Document,
+    mut value: Document,
     write: Write,
     condition: Condition,
 ) -> Result<bool, CommandError> {
-    let (key, path, mut budget) = (cx.argv[1], Path::parse(cx.argv[2])?, budget(cx));
+    let (key, mut path, mut budget) = (cx.argv[1], Path::parse(cx.argv[2])?, budget(cx));
+    if cx.settings().json_auto_create_deep_paths && write == Write::Replace && condition != Condition::IfPresent {
+        let root = cx.db.view(key).and_then(crate::types::json::read).map(Document::value);
+        if path.create_parents(root, &mut value)? {
+            // The resulting document is propagated, because a replica or a later start may lack the directive.
+            (budget.is_ambiguous, budget.is_legacy) = (true, false);
+        }
+    }
     let is_written = match (exists, path.is_root()) {
         (false, _) if condition == Condition::IfPresent => false,
         (false, false) => return Err(not_at_root()),

@@ -156,6 +156,7 @@ pub(super) fn rewrite_file(
     let mut owned = Vec::new();
     // If an ACL file is configured, the users are stored there instead.
     if config.aclfile.is_empty() {
+        owned.push(Owned { name: "role", lines: russet_server::internal::role_config_lines(acl), key: |_| 0 });
         owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }
     let new = rewrite::rewrite_file(name, &old, config, &owned, extent).map_err(|why| rewrite_error(&why))?;

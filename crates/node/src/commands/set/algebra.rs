@@ -9,10 +9,10 @@ use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::Type;
+use crate::storage::{OwnedEntry, Type};
 use crate::types::set::{SetBuilder, SetRef};
 
-use super::{limits, lookup};
+use super::{expire, limits, lookup};
 
 pub(super) const SINTER: Command = Command {
     info: CommandInfo {
@@ -192,13 +192,42 @@ enum Operation {
     Diff,
 }
 
-/// Looks up the sets of these keys. A missing key gives None.
-fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>, CommandError> {
+/// Looks up the sets of these keys, without expired members. A missing key gives None. `copies` holds the sets whose
+/// expired members this server may not delete.
+fn lookup_all<'a>(
+    db: &'a mut Db<'_>,
+    keys: &[&[u8]],
+    copies: &'a mut Vec<Option<OwnedEntry>>,
+) -> Result<Vec<Option<SetRef<'a>>>, CommandError> {
+    if db.has_expiring_sets() {
+        copies.extend(keys.iter().map(|key| db.set_without_expired(key)));
+    }
     for key in keys {
         lookup(db, key)?;
     }
-    let db = &*db;
-    Ok(keys.iter().map(|key| db.view(key).and_then(SetRef::of)).collect())
+    let (db, copies) = (&*db, &*copies);
+    let entry = |(index, key): (usize, &&[u8])| {
+        copies.get(index).and_then(Option::as_ref).map(OwnedEntry::read).or_else(|| db.view(key))
+    };
+    Ok(keys.iter().enumerate().map(|key| entry(key).and_then(SetRef::of)).collect())
+}
+
+/// The expiring members of a result. Each expires when it would leave the result of the same operation: in a union with
+/// the last set that has it, in an intersection with the first.
+fn expiries_of(operation: Operation, sets: &[Option<SetRef<'_>>], result: SetRef<'_>) -> Vec<(Vec<u8>, i64)> {
+    if !sets.iter().any(|set| matches!(set, Some(SetRef::Dict(dict)) if dict.next_expiry().is_some())) {
+        return Vec::new();
+    }
+    let mut digits = itoa::Buffer::new();
+    let expiry = |member: &[u8]| {
+        let times = sets.iter().flatten().filter_map(|set| match set {
+            SetRef::Dict(dict) => dict.get(member).map(|member| member.expire_at.unwrap_or(i64::MAX)),
+            _ => set.contains(member).then_some(i64::MAX),
+        });
+        let at = if operation == Operation::Union { times.max() } else { times.min() };
+        at.filter(|&at| at < i64::MAX).map(|at| (member.to_vec(), at))
+    };
+    result.iter().filter_map(|member| expiry(member.as_bytes(&mut digits))).collect()
 }
 
 /// Calls `show` for each member of the intersection until it returns false.
@@ -274,7 +303,8 @@ fn combine(operation: Operation, sets: &[Option<SetRef<'_>>], result: &mut SetBu
 
 fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResult {
     let mut result = SetBuilder::new(limits(cx), cx.db.keyspace().hash_seed());
-    let sets = lookup_all(&mut cx.db, &cx.argv[1..])?;
+    let mut copies = Vec::new();
+    let sets = lookup_all(&mut cx.db, &cx.argv[1..], &mut copies)?;
     if operation == Operation::Inter {
         let (mark, mut count) = (cx.reply.mark(), 0);
         intersect(&sets, |member| {
@@ -295,11 +325,15 @@ fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResu
 fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let destination = cx.argv[1];
     let mut result = SetBuilder::new(limits(cx), cx.db.keyspace().hash_seed());
-    let sets = lookup_all(&mut cx.db, &cx.argv[2..])?;
+    let mut copies = Vec::new();
+    let sets = lookup_all(&mut cx.db, &cx.argv[2..], &mut copies)?;
     combine(operation, &sets, &mut result);
-    let count = result.view().len();
+    let (count, expiries) = (result.view().len(), expiries_of(operation, &sets, result.view()));
     if count > 0 {
         result.store(|value| cx.db.set_key(destination, Type::Set, value, KeepTtl::Clear));
+        if !expiries.is_empty() {
+            expire::set_expiries(cx, destination, expiries.into_iter());
+        }
         cx.db.modified(destination);
         cx.db.notify(Notify::SET, event, destination);
     } else {
@@ -328,7 +362,8 @@ fn reply_cardinality(cx: &mut DataContext<'_>, operation: Operation) -> CommandR
     }
     let limit = if limit == 0 { usize::MAX } else { limit };
     let mut united = SetBuilder::new(limits(cx), cx.db.keyspace().hash_seed());
-    let sets = lookup_all(&mut cx.db, &cx.argv[2..2 + count])?;
+    let mut copies = Vec::new();
+    let sets = lookup_all(&mut cx.db, &cx.argv[2..2 + count], &mut copies)?;
     let mut found = 0;
     let mut tally = |_: &[u8]| {
         found += 1;

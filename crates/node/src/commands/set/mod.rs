@@ -1,11 +1,15 @@
 //! Set commands that work on the members of a single set. Operations on several sets are in `algebra`.
 
 mod algebra;
+mod expire;
+
+use russet_core::internal::subkey;
 
 use crate::base::texts::Texts;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_scan, scan_cursor,
 };
+use crate::keyspace::db::is_due;
 use crate::keyspace::{Db, Notify};
 use crate::prelude::*;
 use crate::resp::CommandError;
@@ -31,6 +35,16 @@ pub const COMMANDS: &[Command] = &[
     SPOP,
     SRANDMEMBER,
     SSCAN,
+    expire::SADDEX,
+    expire::SEXPIRE,
+    expire::SPEXPIRE,
+    expire::SEXPIREAT,
+    expire::SPEXPIREAT,
+    expire::STTL,
+    expire::SPTTL,
+    expire::SEXPIRETIME,
+    expire::SPEXPIRETIME,
+    expire::SPERSIST,
     algebra::SINTER,
     algebra::SINTERSTORE,
     algebra::SINTERCARD,
@@ -245,6 +259,23 @@ fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetR
     }
 }
 
+/// Is this a member that has not expired by `clock`?
+#[inline]
+fn is_live(set: SetRef<'_>, member: &[u8], clock: i64) -> bool {
+    match set {
+        SetRef::Dict(dict) => dict.get(member).is_some_and(|member| !is_due(member.expire_at, clock)),
+        _ => set.contains(member),
+    }
+}
+
+/// Deletes those of `members` that have expired, before a command changes them.
+#[inline]
+fn expire_members(db: &mut Db<'_>, key: &[u8], members: &[&[u8]]) {
+    if db.has_expiring_sets() && db.peek(key).and_then(SetRef::of).is_some() {
+        db.expire_fields(key, members.iter().copied());
+    }
+}
+
 fn limits(cx: &DataContext<'_>) -> SetLimits {
     let packed = Limits::new(cx.config.set_max_listpack_entries, cx.config.set_max_listpack_value);
     SetLimits { intset: cx.config.set_max_intset_entries.min(1 << 27) as usize, packed }
@@ -282,16 +313,17 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
 
 /// Removes members from a key's set. Returns the number removed.
 fn remove_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Result<u64, CommandError> {
-    let Some(mut entry) = cx.db.lookup_write(key) else { return Ok(0) };
-    if entry.value_type() != Type::Set {
-        return Err(CommandError::WrongType);
-    }
-    Ok(members.iter().map(|member| u64::from(set::remove(&mut entry, member))).sum())
+    let removed = cx.db.change_hash(key, |entry| {
+        (entry.value_type() == Type::Set)
+            .then(|| members.iter().map(|member| u64::from(set::remove(entry, member))).sum())
+    });
+    removed.unwrap_or(Some(0)).ok_or(CommandError::WrongType)
 }
 
 fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
+    expire_members(&mut cx.db, key, &cx.argv[2..]);
     let added = add_members(cx, key, &cx.argv[2..])?;
     if added > 0 {
         cx.db.modified_times(key, added);
@@ -304,6 +336,7 @@ fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
 fn srem(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
+    expire_members(&mut cx.db, key, &cx.argv[2..]);
     let removed = remove_members(cx, key, &cx.argv[2..])?;
     if removed > 0 {
         cx.db.modified_times(key, removed);
@@ -316,6 +349,7 @@ fn srem(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn smove(cx: &mut DataContext<'_>) -> CommandResult {
     let (source, destination, member) = (cx.argv[1], cx.argv[2], cx.argv[3]);
+    [source, destination].into_iter().for_each(|key| expire_members(&mut cx.db, key, &[member]));
     let Some(is_member) = lookup_before_write(&mut cx.db, source)?.map(|set| set.contains(member)) else {
         cx.reply.int(0);
         return Ok(Outcome::Done);
@@ -325,11 +359,15 @@ fn smove(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.int(i64::from(is_member));
         return Ok(Outcome::Done);
     }
+    let expiry = cx.db.view(source).and_then(|entry| subkey::expiry(entry, member)).flatten();
     remove_members(cx, source, &[member])?;
     cx.db.notify(Notify::SET, "srem", source);
     delete_if_empty(cx, source);
     cx.db.modified(source);
     if add_members(cx, destination, &[member])? > 0 {
+        if let Some(at) = expiry {
+            expire::set_expiries(cx, destination, [(member, at)].into_iter());
+        }
         cx.db.modified(destination);
         cx.db.notify(Notify::SET, "sadd", destination);
     }
@@ -338,17 +376,20 @@ fn smove(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn sismember(cx: &mut DataContext<'_>) -> CommandResult {
-    let is_member = lookup(&mut cx.db, cx.argv[1])?.is_some_and(|set| set.contains(cx.argv[2]));
-    cx.reply.int(i64::from(is_member));
+    // A fourth argument is Valkey's XX.
+    let (clock, without_key) = (cx.db.field_clock().0, if cx.argv.len() > 3 { -1 } else { 0 });
+    let set = lookup(&mut cx.db, cx.argv[1])?;
+    cx.reply.int(set.map_or(without_key, |set| is_live(set, cx.argv[2], clock).into()));
     Ok(Outcome::Done)
 }
 
 fn smismember(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
+    let clock = cx.db.field_clock().0;
     let set = lookup(&mut cx.db, cx.argv[1])?;
     cx.reply.array(cx.argv.len() - 2);
     for member in &cx.argv[2..] {
-        cx.reply.int(i64::from(set.is_some_and(|set| set.contains(member))));
+        cx.reply.int(i64::from(set.is_some_and(|set| is_live(set, member, clock))));
     }
     Ok(Outcome::Done)
 }
@@ -360,10 +401,12 @@ fn scard(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn smembers(cx: &mut DataContext<'_>) -> CommandResult {
+    let copy = cx.db.set_without_expired(cx.argv[1]);
     let Some(set) = lookup(&mut cx.db, cx.argv[1])? else {
         cx.reply.set(0);
         return Ok(Outcome::Done);
     };
+    let set = copy.as_ref().and_then(|copy| SetRef::of(copy.read())).unwrap_or(set);
     let count = set.len();
     cx.reply.set(count);
     if count >= SLICED_ELEMENTS_MIN && matches!(set, SetRef::Dict(_)) {
@@ -376,10 +419,13 @@ fn smembers(cx: &mut DataContext<'_>) -> CommandResult {
 #[cold]
 fn smembers_sliced(cx: &DataContext<'_>) -> Outcome {
     let (mut cursor, mut done) = (DictCursor::default(), 0);
+    let clock = cx.db.field_clock().0;
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         let SetRef::Dict(dict) = SetRef::of(entry)? else { return None };
         dict.visit_from(&mut cursor, |member| {
-            reply.bulk(member.field);
+            if !is_due(member.expire_at, clock) {
+                reply.bulk(member.field);
+            }
             done += 1;
             !reply.is_slice_full()
         });
@@ -397,6 +443,7 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
             Some(count.ok_or(CommandError::NotPositive)?)
         }
     };
+    cx.db.set_without_expired(key);
     let size = lookup_before_write(&mut cx.db, key)?.map_or(0, SetRef::len);
     if size == 0 || count == Some(0) {
         if count.is_some() {
@@ -449,20 +496,21 @@ fn pop_all(cx: &mut DataContext<'_>, key: &[u8], size: usize) -> Result<(), Comm
 fn pop_some(cx: &mut DataContext<'_>, key: &[u8], count: usize) -> Vec<Vec<u8>> {
     let mut rng = fork_rng(cx);
     let mut popped = Vec::with_capacity(count);
-    let Some(mut entry) = cx.db.lookup_write(key) else { return popped };
-    for _ in 0..count {
-        if let Some(Object::Dict(dict)) = entry.object_mut() {
-            popped.extend(dict.take_random(&mut rng, |member| member.field.to_vec()));
-            continue;
+    cx.db.change_hash(key, |entry| {
+        for _ in 0..count {
+            if let Some(Object::Dict(dict)) = entry.object_mut() {
+                popped.extend(dict.take_random(&mut rng, |member| member.field.to_vec()));
+                continue;
+            }
+            let Some(set) = SetRef::of(entry.read()).filter(|set| !set.is_empty()) else { break };
+            let mut member = Vec::new();
+            if let Some(element) = set.nth(rng.below(set.len() as u64) as usize) {
+                element.write_to(&mut member);
+            }
+            set::remove(entry, &member);
+            popped.push(member);
         }
-        let Some(set) = SetRef::of(entry.read()).filter(|set| !set.is_empty()) else { break };
-        let mut member = Vec::new();
-        if let Some(element) = set.nth(rng.below(set.len() as u64) as usize) {
-            element.write_to(&mut member);
-        }
-        set::remove(&mut entry, &member);
-        popped.push(member);
-    }
+    });
     popped
 }
 
@@ -472,7 +520,9 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let count = cx.argv.get(2).map(|count| random_count(count)).transpose()?;
     let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
-    let Some(entry) = cx.db.lookup_read(cx.argv[1]) else {
+    let copy = cx.db.set_without_expired(cx.argv[1]);
+    let entry = cx.db.lookup_read(cx.argv[1]).map(|entry| copy.as_ref().map_or(entry, OwnedEntry::read));
+    let Some(entry) = entry.filter(|&entry| !subkey::is_emptied(entry)) else {
         reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
@@ -499,7 +549,7 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
-    let cursor = scan_cursor(cx.argv[2])?;
+    let (cursor, clock) = (scan_cursor(cx.argv[2])?, cx.db.field_clock().0);
     let Some(set) = lookup(&mut cx.db, cx.argv[1])? else {
         reply_scan(&mut cx.reply, 0, &Texts::default());
         return Ok(Outcome::Done);
@@ -512,7 +562,11 @@ fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
         }
     };
     let next = match set {
-        SetRef::Dict(dict) => dict.scan(cursor, options.count, |entry| visit(entry.field)),
+        SetRef::Dict(dict) => dict.scan(cursor, options.count, |entry| {
+            if !is_due(entry.expire_at, clock) {
+                visit(entry.field);
+            }
+        }),
         _ => {
             set.iter().for_each(|member| visit(member.as_bytes(&mut itoa::Buffer::new())));
             0

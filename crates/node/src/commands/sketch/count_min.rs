@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 
 use crate::base::number::{parse_f64, parse_i64};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::types::sketch::CreateError;
-use crate::types::sketch::count_min::CountMin;
+use crate::types::sketch::count_min::{CELL_SIZE, CountMin};
 
 use super::{
     MERGE_KEYS, MemoryLimit, READ, READ_WRITE_KEYS, WRITE, after_keyword, create, error, lookup, lookup_before_write,
@@ -22,17 +23,21 @@ pub const COMMANDS: &[Command] = &[CMS_INCRBY, CMS_INFO, CMS_INITBYDIM, CMS_INIT
 const READS: Categories = Categories::CMS.or(Categories::READ);
 const WRITES: Categories = Categories::CMS.or(Categories::WRITE);
 
+const CELL_SIZE_OPTION: Argument = integer("size").token("CELL_SIZE").optional();
+/// The name of the feature in the error for an older replica.
+pub(in crate::commands) const CELL_SIZES: &str = "CELL_SIZE";
+
 const NO_KEY: &str = "CMS: key does not exist";
 const MERGE_OVERFLOW: &str = "CMS: MERGE overflow";
 
 const CMS_INITBYDIM: Command = Command {
     info: CommandInfo {
         name: "cms.initbydim",
-        arity: Arity::Exactly(4),
+        arity: Arity::AtLeast(4),
         since: "2.0.0",
         summary: "Creates a count-min sketch with a width and a depth.",
         categories: WRITES.or(Categories::FAST),
-        arguments: &[key("key", 0), integer("width"), integer("depth")],
+        arguments: &[key("key", 0), integer("width"), integer("depth"), CELL_SIZE_OPTION],
         ..WRITE
     },
     handler: Handler::Data(cms_initbydim),
@@ -47,11 +52,11 @@ fn cms_initbydim(cx: &mut DataContext<'_>) -> CommandResult {
 const CMS_INITBYPROB: Command = Command {
     info: CommandInfo {
         name: "cms.initbyprob",
-        arity: Arity::Exactly(4),
+        arity: Arity::AtLeast(4),
         since: "2.0.0",
         summary: "Creates a count-min sketch for an error bound and the probability of exceeding it.",
         categories: WRITES.or(Categories::FAST),
-        arguments: &[key("key", 0), double("error"), double("probability")],
+        arguments: &[key("key", 0), double("error"), double("probability"), CELL_SIZE_OPTION],
         ..WRITE
     },
     handler: Handler::Data(cms_initbyprob),
@@ -71,7 +76,7 @@ const CMS_INCRBY: Command = Command {
         arity: Arity::AtLeast(4),
         since: "2.0.0",
         complexity: "O(D) for each item, D the depth",
-        summary: "Increases the counts of items in a count-min sketch.",
+        summary: "Changes the counts of items in a count-min sketch.",
         categories: WRITES,
         keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0), block("items", &[string("item"), integer("increment")]).multiple()],
@@ -81,17 +86,19 @@ const CMS_INCRBY: Command = Command {
 };
 fn cms_incrby(cx: &mut DataContext<'_>) -> CommandResult {
     let (pairs, []) = cx.argv[2..].as_chunks::<2>() else { return Err(wrong_arity(cx.argv)) };
+    let parse = |[_, increment]: &[&[u8]; 2]| parse_i64(increment).ok_or(error("CMS: Cannot parse number"));
+    let increments = pairs.iter().map(parse).collect::<Result<SmallVec<[i64; 16]>, _>>();
+    if increments.iter().flatten().any(|&increment| increment < 0) {
+        cx.use_newest("A negative increment")?;
+    }
     let increment_all = |sketch: &mut CountMin| {
-        let parse = |[_, increment]: &[&[u8]; 2]| {
-            let increment = parse_i64(increment).ok_or(error("CMS: Cannot parse number"))?;
-            u64::try_from(increment).map_err(|_| error("CMS: Number cannot be negative"))
-        };
-        let increments = pairs.iter().map(parse).collect::<Result<SmallVec<[u64; 16]>, _>>()?;
+        let increments = increments?;
         cx.reply.array(pairs.len());
         for ([item, _], increment) in pairs.iter().zip(increments) {
             match sketch.increment(item, increment) {
-                u32::MAX => cx.reply.error("CMS: INCRBY overflow"),
-                count => cx.reply.int(count.into()),
+                Some(count) => cx.reply.int(count as i64),
+                None if increment < 0 => cx.reply.error("CMS: INCRBY underflow"),
+                None => cx.reply.error("CMS: INCRBY overflow"),
             }
         }
         Ok::<(), CommandError>(())
@@ -117,7 +124,7 @@ const CMS_QUERY: Command = Command {
 fn cms_query(cx: &mut DataContext<'_>) -> CommandResult {
     let sketch = lookup::<CountMin>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.int(sketch.query(item).into()));
+    cx.argv[2..].iter().for_each(|item| cx.reply.int(sketch.query(item) as i64));
     Ok(Outcome::Done)
 }
 
@@ -143,7 +150,8 @@ const CMS_MERGE: Command = Command {
 };
 fn cms_merge(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
-    let dimensions = lookup_before_write::<CountMin>(&mut cx.db, key)?.ok_or(error(NO_KEY))?.dimensions();
+    let destination = lookup_before_write::<CountMin>(&mut cx.db, key)?.ok_or(error(NO_KEY))?;
+    let (dimensions, cell_size) = (destination.dimensions(), destination.cell_size());
     let count = parse_i64(cx.argv[2]).ok_or(error("CMS: invalid numkeys"))?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0);
     let (count, args) = (count.ok_or(error("CMS: Number of keys must be positive"))?, &cx.argv[3..]);
@@ -161,6 +169,9 @@ fn cms_merge(cx: &mut DataContext<'_>) -> CommandResult {
         let sketch = lookup::<CountMin>(&mut cx.db, source)?.ok_or(error(NO_KEY))?;
         if sketch.dimensions() != dimensions {
             return Err(error("CMS: width/depth is not equal"));
+        }
+        if sketch.cell_size() != cell_size {
+            return Err(error("CMS: cell size is not equal"));
         }
         let (_, sum) = sources.entry(source).or_insert_with(|| (sketch.clone(), 0i64));
         *sum = sum.checked_add(weight).ok_or(error(MERGE_OVERFLOW))?;
@@ -190,22 +201,41 @@ const CMS_INFO: Command = Command {
 fn cms_info(cx: &mut DataContext<'_>) -> CommandResult {
     let sketch = lookup::<CountMin>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
     let (width, depth) = sketch.dimensions();
-    reply_fields(&mut cx.reply, &[("width", width), ("depth", depth), ("count", sketch.total())]);
+    let fields = [("width", width), ("depth", depth), ("count", sketch.total()), ("cell_size", sketch.cell_size())];
+    // Older clients read the reply by position, and know only the default size.
+    reply_fields(&mut cx.reply, &fields[..3 + usize::from(sketch.cell_size() != CELL_SIZE)]);
     Ok(Outcome::Done)
 }
 
 fn check_absent(cx: &mut DataContext<'_>) -> Result<(), CommandError> {
+    if !matches!(cx.argv.len(), 4 | 6) {
+        return Err(wrong_arity(cx.argv));
+    }
     if cx.db.lookup_before_write(cx.argv[1]).is_some() { Err(error("CMS: key already exists")) } else { Ok(()) }
 }
 
 /// Creates a sketch. The computed dimensions are propagated, so that they do not depend on a replica's floating-point
 /// logarithms.
 fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandResult {
-    let sketch = CountMin::new(width, depth, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
+    let cell_size = match cx.argv[4..] {
+        [word, size] if word.eq_ignore_ascii_case(b"CELL_SIZE") => {
+            parse_i64(size).filter(|size| matches!(size, 1 | 2 | 4 | 8)).ok_or(error("CMS: invalid cell size"))? as u64
+        }
+        [] => CELL_SIZE,
+        _ => return Err(wrong_arity(cx.argv)),
+    };
+    let sketch = CountMin::new(width, depth, cell_size, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
         CreateError::Invalid => error("CMS: invalid init arguments"),
         CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
     })?;
+    let (width, depth) = (width.to_string(), depth.to_string());
+    let mut argv = vec![&b"CMS.INITBYDIM"[..], cx.argv[1], width.as_bytes(), depth.as_bytes()];
+    if cell_size != CELL_SIZE {
+        cx.use_newest(CELL_SIZES)?;
+        cx.db.keyspace().features().has_sized_cells = true;
+        argv.extend(&cx.argv[4..]);
+    }
     create(cx, sketch);
-    cx.propagate_as(&[b"CMS.INITBYDIM", cx.argv[1], width.to_string().as_bytes(), depth.to_string().as_bytes()]);
+    cx.propagate_as(&argv);
     reply_ok(cx)
 }

@@ -7,7 +7,7 @@ use crate::types::string;
 
 /// A condition on the current string value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition<'a> {
+pub(in crate::commands) enum Condition<'a> {
     /// The value equals this string.
     Equals(&'a [u8]),
     /// The value differs from this string, or the key does not exist.

@@ -1,7 +1,7 @@
 //! String commands that read a value or change part of it. Setting whole strings is in `set`, and incrementing is in
 //! `number`.
 
-mod condition;
+pub(super) mod condition;
 pub(super) mod expiration;
 mod lcs;
 mod mget;

@@ -243,6 +243,8 @@ struct Increx<'a> {
     expiration: Option<Expiration<'a>>,
     persist: bool,
     only_without_expiry: bool,
+    /// Valkey's NX or XX.
+    must_exist: Option<bool>,
 }
 
 impl<'a> Increx<'a> {
@@ -259,6 +261,10 @@ impl<'a> Increx<'a> {
                 options.lower = args.next();
             } else if has_operand && options.upper.is_none() && args.take_word("UBOUND") {
                 options.upper = args.next();
+            } else if options.must_exist != Some(true) && args.take_word("NX") {
+                options.must_exist = Some(false);
+            } else if options.must_exist != Some(false) && args.take_word("XX") {
+                options.must_exist = Some(true);
             } else if !options.saturate && args.take_word("SATURATE") {
                 options.saturate = true;
             } else if !options.only_without_expiry && !options.persist && args.take_word("ENX") {
@@ -391,10 +397,15 @@ fn finish_increx(
 ) -> CommandResult {
     let key = cx.argv[1];
     cx.reply.array(2);
+    let unmet = options.must_exist.filter(|&must_exist| cx.db.exists(key) != must_exist);
     let (new, by) = match &sum {
-        Sum::New(new, by) => (new, by),
-        Sum::OutOfBounds => {
-            reply_number(cx, old);
+        Sum::New(new, by) if unmet.is_none() => (new, by),
+        _ => {
+            if unmet == Some(true) {
+                cx.reply.null()
+            } else {
+                reply_number(cx, old)
+            }
             match old {
                 Number::Int(_) => cx.reply.int(0),
                 Number::Float(_) => cx.reply.double_text(b"0"),

@@ -366,8 +366,11 @@ impl<'a> Request<'a> {
 /// Looks up every key, which applies expiry and updates the hit counters, and rejects keys of other types.
 fn lookup_sources(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
     for key in keys {
-        if db.lookup_read(key).is_some_and(|entry| Source::of(entry).is_none()) {
-            return Err(CommandError::WrongType);
+        if let Some(Source::Set(SetRef::Dict(dict))) =
+            db.lookup_read(key).map(|entry| Source::of(entry).ok_or(CommandError::WrongType)).transpose()?
+            && dict.next_expiry().is_some()
+        {
+            return Err(CommandError::err("a set with expiring members cannot be used as a sorted set"));
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ mod algebra;
 mod member_index;
 mod pop;
 pub(super) mod range;
+mod transfer;
 
 use crate::base::hash::HashSeed;
 use crate::base::number;
@@ -54,6 +55,9 @@ pub const COMMANDS: &[Command] = &[
     pop::BZPOPMIN,
     pop::BZPOPMAX,
     pop::BZMPOP,
+    transfer::ZMOVE,
+    transfer::BZMOVE,
+    transfer::ZMOVEMEMBER,
     algebra::ZUNION,
     algebra::ZUNIONSTORE,
     algebra::ZINTER,

@@ -128,13 +128,13 @@ pub(super) const BZMPOP: Command = Command {
 
 /// Which end members are taken from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+pub(super) enum End {
     Min,
     Max,
 }
 
 impl End {
-    fn parse(word: &[u8]) -> Result<End, CommandError> {
+    pub(super) fn parse(word: &[u8]) -> Result<End, CommandError> {
         if word.eq_ignore_ascii_case(b"MIN") {
             Ok(End::Min)
         } else if word.eq_ignore_ascii_case(b"MAX") {
@@ -144,7 +144,7 @@ impl End {
         }
     }
 
-    fn event(self) -> &'static str {
+    pub(super) fn event(self) -> &'static str {
         if self == End::Min { "zpopmin" } else { "zpopmax" }
     }
 
@@ -276,7 +276,7 @@ fn zmpop(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// The outcome of a command that waits for any of these keys to be a sorted set.
-fn wait_for(keys: &[&[u8]], timeout_ms: u64) -> Outcome {
+pub(super) fn wait_for(keys: &[&[u8]], timeout_ms: u64) -> Outcome {
     Outcome::Block(Box::new(Block {
         keys: keys.iter().map(|key| key.to_vec()).collect(),
         wanted: Some(Type::Zset.into()),

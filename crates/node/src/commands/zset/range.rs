@@ -344,6 +344,8 @@ struct RangeRequest<'a> {
     /// The LIMIT offset and count. A negative count means all.
     limit: (i64, i64),
     with_scores: bool,
+    /// Valkey's XX: a missing key gives null.
+    needs_key: bool,
 }
 
 /// The settings that a command variant fixes or leaves to its options.
@@ -358,11 +360,13 @@ impl<'a> RangeRequest<'a> {
     /// Parses a request whose first bound is argument `at`.
     fn parse(argv: &'a [&'a [u8]], at: usize, defaults: Defaults) -> Result<RangeRequest<'a>, CommandError> {
         let (mut by, mut direction) = (defaults.by, defaults.direction);
-        let (mut limit, mut with_scores) = (None, false);
+        let (mut limit, mut with_scores, mut needs_key) = (None, false, false);
         let mut args = Args::new(argv, at + 2);
         while args.left() > 0 {
             if !defaults.is_store && args.take_word("WITHSCORES") {
                 with_scores = true;
+            } else if !defaults.is_store && args.take_word("XX") {
+                needs_key = true;
             } else if args.left() > 2 && args.take_word("LIMIT") {
                 limit = Some((args.integer()?, args.integer()?));
             } else if direction.is_none() && args.take_word("REV") {
@@ -389,7 +393,7 @@ impl<'a> RangeRequest<'a> {
         let (min, max) = if is_swapped { (argv[at + 1], argv[at]) } else { (argv[at], argv[at + 1]) };
         let bounds = Bounds::parse(by, min, max)?;
         let limit = limit.filter(|_| by != By::Rank).unwrap_or((0, -1));
-        Ok(RangeRequest { bounds, direction, limit, with_scores })
+        Ok(RangeRequest { bounds, direction, limit, with_scores, needs_key })
     }
 
     /// The ranks that the request selects.
@@ -408,7 +412,11 @@ impl<'a> RangeRequest<'a> {
 fn reply_range(cx: &mut DataContext<'_>, defaults: Defaults) -> CommandResult {
     let request = RangeRequest::parse(cx.argv, 2, defaults)?;
     let Some(zset) = lookup(&mut cx.db, cx.argv[1])? else {
-        cx.reply.array(0);
+        if request.needs_key {
+            cx.reply.null_array()
+        } else {
+            cx.reply.array(0)
+        }
         return Ok(Outcome::Done);
     };
     let ranks = request.ranks(zset);

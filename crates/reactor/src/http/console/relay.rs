@@ -57,6 +57,7 @@ const UNSUPPORTED: &[&str] = &[
     "bzpopmin",
     "bzpopmax",
     "bzmpop",
+    "bzmove",
 ];
 /// Commands that may change the connection's state, so that the connection is not reused after them.
 const STATEFUL: &[&str] = &["client", "readonly", "asking", "debug"];

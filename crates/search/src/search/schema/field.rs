@@ -191,6 +191,9 @@ fn take_vector(args: &mut Arguments<'_, '_>) -> Result<VectorSpec, CommandError>
             (b"INITIAL_CAP", _) => _ = take_count(options, "INITIAL_CAP")?,
             (b"BLOCK_SIZE", _) => _ = take_count(options, "BLOCK_SIZE")?,
             (b"EPSILON", Algorithm::Hnsw { .. }) => _ = take_number(options, "EPSILON")?,
+            // Vectors are stored without compression, which only makes distances more exact.
+            (b"COMPRESSION", Algorithm::Hnsw { .. }) => take_choice(options, "COMPRESSION", &[("SQ8", ())])?,
+            (b"TRAINING_THRESHOLD", Algorithm::Hnsw { .. }) => _ = take_count(options, "TRAINING_THRESHOLD")?,
             (b"RERANK", Algorithm::Hnsw { .. }) => take_choice(options, "RERANK", &[("TRUE", ()), ("FALSE", ())])?,
             _ => {
                 let option = excerpt(option);

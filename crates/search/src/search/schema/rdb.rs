@@ -23,8 +23,8 @@ use crate::storage::module::{FieldReader, FieldWriter};
 
 /// The record's encoding version in RediSearch 2.8 and 2.10, which Redis 8 loads too.
 pub const VERSION_WRITTEN: u64 = 23;
-/// The encoding versions that `load` reads: those of RediSearch 2.2 to Redis 8.10.
-pub const VERSIONS_LOADED: RangeInclusive<u64> = 18..=27;
+/// The encoding versions that `load` reads: those of RediSearch 2.2 to Redis 8.12.
+pub const VERSIONS_LOADED: RangeInclusive<u64> = 18..=28;
 
 const MALFORMED: &str = "a malformed search index definition";
 const NO_SORT_POSITION: u64 = u64::MAX;
@@ -368,7 +368,8 @@ impl Loader<'_> {
                 if self.version >= 25 {
                     self.fields.double()?;
                 }
-                self.skip_numbers(usize::from(self.version >= 27))?;
+                // The rerank flag; since version 28 also the compression and its training threshold.
+                self.skip_numbers(usize::from(self.version >= 27) + 2 * usize::from(self.version >= 28))?;
                 Algorithm::Hnsw {
                     m: m.clamp(2, M_MAX as u64) as usize,
                     ef_construction: ef_construction.clamp(1, EF_CONSTRUCTION_MAX as u64) as usize,

@@ -599,6 +599,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "expired_time_cap_reached_count": keyspace.expired_time_cap_reached_count;
         "expire_cycle_cpu_milliseconds": keyspace.expire_cycle_cpu_us / 1000;
         "evicted_keys": keyspace.evicted_keys;
+        "blessed_keys": server.keyspace.blessed_keys();
         "evicted_clients": stats.evicted_clients;
         "client_output_pauses": stats.client_output_pauses;
         "delayed_writes": stats.delayed_writes;

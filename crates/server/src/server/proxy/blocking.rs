@@ -26,6 +26,7 @@ impl Timeout {
             "xread" | "xreadgroup" => (stream_options(argv).0?, 1.0),
             "cache.get" => (argv.iter().rposition(|word| word.eq_ignore_ascii_case(b"WAIT"))? + 1, 1.0),
             "blmpop" | "bzmpop" => (1, 1000.0),
+            "bzmove" => (4, 1000.0),
             "blmovem" => (5, 1000.0),
             _ => (argv.len() - 1, 1000.0),
         };

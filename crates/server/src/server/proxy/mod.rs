@@ -295,7 +295,7 @@ impl Proxy {
         }
         let mut planner = Planner { view, session, backend, bigs };
         let plan = match entry.route {
-            Route::Exec => planner.transaction(call.commands, queue),
+            Route::Exec => planner.transaction(call.commands, queue, call.argv),
             _ => planner.command(entry, call.argv),
         };
         // A published message must not overtake earlier writes of the same connection.

@@ -19,7 +19,7 @@ use crate::scripting::Sha;
 use crate::server::client::QueuedCommand;
 use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
-use crate::server::{CommandTable, KeyPlace};
+use crate::server::{CommandTable, KeyPlace, exec_conditions};
 use crate::spec::{Flags, Group, KeyFlags};
 use crate::storage::Shared;
 
@@ -108,6 +108,11 @@ impl Planner<'_> {
             (Route::Database(_) | Route::AnyMaster, _) => keyless(self.default_slot(), argv),
             (Route::FirstMaster, _) => keyless(first_slot(self.view.nodes), argv),
             (Route::Scan, _) => {
+                let is_bless = entry.parent.is_some();
+                let argv = &argv[usize::from(is_bless)..];
+                if is_bless != argv.get(2).is_some_and(|flag| flag.eq_ignore_ascii_case(b"NO-EVICT")) {
+                    return Err(CommandError::Syntax);
+                }
                 let slot = pinned.or_else(|| cursor::slot_of(parse_u64(argv[1])?));
                 keyless(slot.unwrap_or_default(), &[&[&b"_PROXY"[..], b"SCAN"], &argv[1..]].concat())
             }
@@ -117,7 +122,12 @@ impl Planner<'_> {
     }
 
     /// Plans a transaction. Each queued command is freed as soon as it is encoded.
-    pub fn transaction(&mut self, commands: &CommandTable, queue: Vec<QueuedCommand>) -> Result<Plan, CommandError> {
+    pub fn transaction(
+        &mut self,
+        commands: &CommandTable,
+        queue: Vec<QueuedCommand>,
+        exec: &[&[u8]],
+    ) -> Result<Plan, CommandError> {
         let (watched, count) = (self.session.watch.as_ref().map(|watch| watch.slot), queue.len());
         let first = queue.iter().find_map(|queued| {
             let argv: SmallVec<[&[u8]; 8]> = queued.argv.iter().map(Vec::as_slice).collect();
@@ -127,13 +137,19 @@ impl Planner<'_> {
                 _ => slot_of(pinned, entry, &argv).ok()?,
             }
         });
-        let first = first.or(watched);
+        let pinned = self.session.identity.pinned;
+        let tested: Vec<Slot> =
+            exec_conditions::keys(exec).map(|key| pinned.unwrap_or_else(|| Slot::of_key(key))).collect();
+        let first = first.or(watched).or(tested.first().copied());
+        if tested.iter().any(|&slot| Some(slot) != first) {
+            return Err(spans_slots("a transaction and its conditions"));
+        }
         let condition = if first.is_some() { Condition::Any } else { Condition::Owner };
         let begin = |slot| Part::new(slot, &[b"MULTI"], false).with_condition(condition.clone());
         let mut slot = first.unwrap_or_else(|| self.default_slot());
         let mut parts: SmallVec<[Part; 1]> = smallvec![begin(slot)];
         let (mut indexes, mut merges) = (BTreeMap::from([(slot, 0)]), Vec::new());
-        let mut may_split = self.view.config.proxy_split_transactions && watched.is_none();
+        let mut may_split = self.view.config.proxy_split_transactions && watched.is_none() && tested.is_empty();
         let mut messages = Vec::new();
         for mut queued in queue {
             let long = queued.argv.iter_mut().enumerate().filter(|(_, arg)| arg.len() >= CHUNK_BYTES);
@@ -182,7 +198,7 @@ impl Planner<'_> {
                  without WATCH and scripts, proxy-split-transactions",
             ));
         }
-        parts.iter_mut().for_each(|part| part.push(&[b"EXEC"]));
+        parts.iter_mut().for_each(|part| part.push(&[&[&b"EXEC"[..]], &exec[1..]].concat()));
         if watched.is_some() || parts.len() == 1 && (count > SHARED_ELEMENTS_MAX || is_too_long_to_share(&parts[0])) {
             parts[0].lane = Lane::Exclusive;
             let aborted = if self.session.identity.proto == Proto::Resp3 { "_\r\n" } else { "*-1\r\n" };

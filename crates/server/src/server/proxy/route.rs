@@ -50,6 +50,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Local, "client|async-replication client|capa client|getname client|getredir client|id client|info"),
     (Route::Local, "client|no-evict client|no-touch client|reply client|setinfo client|setname client|trackinginfo"),
     (Route::Local, "acl|cat acl|dryrun acl|genpass acl|getuser acl|list acl|users acl|whoami config|get module|list"),
+    (Route::Local, "acl|getrole acl|roles"),
     // These commands concern this process. Only the keyspace section of INFO covers the cluster.
     (Route::Local, "info lastsave slowlog commandlog latency acl|log client|list client|kill"),
     (Route::Local, "memory|doctor memory|malloc-stats memory|purge memory|stats"),
@@ -61,12 +62,13 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Split { step: 2, aggregate: Aggregate::First }, "mset"),
     (Route::Split { step: 1, aggregate: Aggregate::Sum }, "del unlink exists touch"),
     // `blocking::Timeout` must know the position of the timeout argument of each of these commands.
-    (Route::Blocking, "blmove blmovem blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xread xreadgroup"),
+    (Route::Blocking, "blmove blmovem blmpop blpop brpop brpoplpush bzmove bzmpop bzpopmax bzpopmin"),
+    (Route::Blocking, "xread xreadgroup"),
     (Route::CacheGet, "cache.get"),
     (Route::Script, "eval eval_ro evalsha evalsha_ro fcall fcall_ro"),
     (Route::Watch, "watch"),
     (Route::Exec, "exec"),
-    (Route::Scan, "scan"),
+    (Route::Scan, "scan bless|scan"),
     (Route::Wait, "wait waitaof"),
     (Route::Database(Aggregate::Concatenation), "keys"),
     (Route::Database(Aggregate::Sum), "dbsize"),
@@ -90,7 +92,10 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Unsupported, "migrate restore-asking himport swapdb trimslots client|caching client|tracking script|debug"),
     (Route::Unsupported, "acl|deluser acl|load acl|save acl|setuser client|pause client|unblock client|unpause"),
     (Route::Unsupported, "backup bgrewriteaof bgsave config debug failover hotkeys module monitor pfdebug pfselftest"),
-    (Route::Unsupported, "psync replconf replicaof save shutdown slaveof sync"),
+    (
+        Route::Unsupported,
+        "acl|delrole acl|setrole client|import-source psync replconf replicaof save shutdown slaveof sync",
+    ),
 ];
 
 static BY_NAME: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {

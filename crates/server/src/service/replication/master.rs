@@ -108,9 +108,20 @@ pub fn begin_stream(
     aof::write_now(server);
     // The log beyond the backlog is guaranteed only to replicas for which it was retained.
     let backlog = server.config.repl_backlog_size as u64;
+    let would_skip = server.keyspace.features().were_used
+        && server
+            .replication
+            .replicas
+            .get(client)
+            .is_none_or(|replica| super::older_replicas::is_older(server, replica));
     let replication = &mut server.replication;
     replication.trim(backlog);
-    let wanted = offset.map(|offset| (offset, replication.continue_from(replid, offset)));
+    let wanted = offset.map(|offset| match would_skip {
+        true => {
+            (offset, Err("Partial resynchronization not accepted: the replica lacks features of Redis 8.12".to_owned()))
+        }
+        false => (offset, replication.continue_from(replid, offset)),
+    });
     let name = name_of(&server.replication, &server.clients, client);
     log::notice(&format!("Replica {name} asks for synchronization"));
     let replication = &mut server.replication;
@@ -153,6 +164,7 @@ pub fn begin_stream(
     if answer.is_some() {
         sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
+    super::older_replicas::update(server);
     answer
 }
 
@@ -570,6 +582,7 @@ pub fn cron(server: &mut Server) {
     enforce_output_limits(&mut ReplicationContext::of(server), now);
     let backlog = server.config.repl_backlog_size as u64;
     server.replication.trim(backlog);
+    super::older_replicas::update(server);
     if server.replication.replicas.is_empty() {
         return;
     }
@@ -742,6 +755,7 @@ pub fn begin_snapshot(server: &mut Server) {
     }
     let has_newer = server.keyspace.has_stream_extras
         || server.keyspace.has_arrays
+        || !server.keyspace.stored_features().is_empty()
         || (0..server.keyspace.databases()).any(|db| server.keyspace.keys_with_field_expiry(DbIndex(db as u16)) > 0);
     let form = form_for(all[0], has_newer);
     let by_length = !config.repl_diskless_sync;

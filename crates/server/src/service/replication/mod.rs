@@ -9,6 +9,7 @@ pub mod full_sync;
 pub mod in_sync;
 pub mod lost_data;
 pub mod master;
+pub(crate) mod older_replicas;
 pub(super) mod recovery;
 pub mod replica;
 pub(super) mod retention;

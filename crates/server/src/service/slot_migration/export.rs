@@ -64,9 +64,16 @@ pub(crate) fn connect(cx: &mut MigrationContext<'_>, to: NodeKey) -> Option<u64>
 }
 
 /// Authenticates a link and sends its first requests. Returns the number of expected replies.
-pub(crate) fn greet(actions: &mut Vec<Action>, config: &Config, number: u64, requests: &[&[&[u8]]]) -> usize {
+pub(crate) fn greet(
+    actions: &mut Vec<Action>,
+    config: &Config,
+    number: u64,
+    login: Option<[Vec<u8>; 2]>,
+    requests: &[&[&[u8]]],
+) -> usize {
     let mut bytes = Vec::new();
-    let replies = usize::from(peer::write_auth(config, &mut bytes)) + requests.len();
+    login.iter().for_each(|[user, password]| write_request(&mut bytes, &[b"AUTH", user, password]));
+    let replies = usize::from(login.is_some() || peer::write_auth(config, &mut bytes)) + requests.len();
     requests.iter().for_each(|request| write_request(&mut bytes, request));
     actions.push(Action::Send { link: link(number), bytes });
     replies
@@ -120,6 +127,11 @@ pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMigration, 
 
 /// Starts migrating slots to another master. `task` is the target's name for the migration, if the target requested it.
 pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<NodeId>) {
+    begin_as(server, slots, to, task, None);
+}
+
+/// Like `begin`. If `login` is given, the connection uses that user and password instead of `masterauth`.
+pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<NodeId>, login: Option<[Vec<u8>; 2]>) {
     let Some(cluster) = &server.cluster else { return };
     let Some(target) = cluster.nodes().get(to).map(|node| node.id) else { return };
     let source = cluster.nodes().myself().id;
@@ -135,6 +147,9 @@ pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<Node
             "Unable to connect to target node: no address",
         );
     };
+    let migrations = &mut server.slot_moves;
+    migrations.logins.retain(|number, _| migrations.exports.contains_key(number));
+    migrations.logins.extend(login.map(|login| (number, login)));
     start(server, number, about, None);
 }
 
@@ -192,11 +207,12 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
     }
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let target = cx.cluster.as_ref().and_then(|cluster| cluster.nodes().get(cluster.nodes().find(&about.target)?));
+    let login = cx.slot_moves.logins.remove(&number);
     let replies_due = match target.and_then(|target| slot_transfer::functions_for(cx.libraries, target)) {
         Some(payload) => {
-            greet(cx.actions, cx.config, number, &[&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"], &words])
+            greet(cx.actions, cx.config, number, login, &[&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"], &words])
         }
-        None => greet(cx.actions, cx.config, number, &[&words]),
+        None => greet(cx.actions, cx.config, number, login, &[&words]),
     };
     if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
         (export.replies_due, export.about.state) = (replies_due, MoveState::AwaitingAnswer);
@@ -291,6 +307,11 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         Some(export) if is_understood => export.requests = requests,
         // The target may already own the slots, so the migration is not aborted.
         Some(export) if export.about.state == MoveState::Granted => {}
+        Some(_) if !server.keyspace.stored_features().is_empty() => abort(
+            server,
+            number,
+            "The target rejected the data. Upgrade it if it lacks member expiry, blessed keys or count-min cell sizes",
+        ),
         Some(_) => abort(server, number, "The target sent a request that does not fit the state of the migration"),
         None => {}
     }

@@ -79,7 +79,7 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     // Valkey nodes reject the task name, and give the migration a name of their own.
     let task = pull.about.name.clone();
     let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
-    let replies_due = export::greet(cx.actions, cx.config, number, &[&naming]) + 1;
+    let replies_due = export::greet(cx.actions, cx.config, number, None, &[&naming]) + 1;
     let mut bytes = Vec::new();
     write_request(&mut bytes, &words);
     cx.actions.push(Action::Send { link: export::link(number), bytes });

@@ -15,7 +15,10 @@ pub(crate) const DELETE_NS: usize = 1000;
 
 /// Would the gates of a master postpone a write?
 pub(crate) fn must_postpone(server: &Server) -> bool {
-    server.keyspace.policy.on_due != OnDue::Delete || server.lacks_lease()
+    server.keyspace.policy.on_due == OnDue::Ignore
+        || server.may_delete_nothing()
+        || server.slot_moves.is_handing_over()
+        || server.lacks_lease()
 }
 
 /// Like `must_postpone`, for deleting keys. Deletions also wait while MIGRATE is sending keys, or while writers are

@@ -184,6 +184,36 @@ impl Path {
         })
     }
 
+    /// Shortens a path whose parents are missing in `root`, and wraps `value` in an object for each removed name.
+    /// Returns whether it did. Arrays are not created.
+    pub(crate) fn create_parents(&mut self, root: Option<Value<'_>>, value: &mut Document) -> Result<bool, Error> {
+        let Expression::Query(_, segments) = &mut self.expression else { return Ok(false) };
+        if !segments.iter().all(Segment::is_static) {
+            return Ok(false);
+        }
+        let mut budget = Budget::UNLIMITED;
+        let kept = root.map_or(0, |root| {
+            let mut exists = |len: usize| {
+                Evaluator::new(root, &mut budget).select(root, &segments[..len], None).is_ok_and(|all| !all.is_empty())
+            };
+            1 + (1..segments.len()).take_while(|&len| exists(len)).count()
+        });
+        let missing = segments.get(kept..).unwrap_or_default();
+        let mut text = Vec::new();
+        for segment in missing {
+            let Selector::Names(names) = &segment.selector else { return Ok(false) };
+            text.extend([b"{", &Value::String(&names[0]).to_text()[..], b":"].concat());
+        }
+        if text.is_empty() {
+            return Ok(false);
+        }
+        text.extend(value.value().to_text());
+        text.resize(text.len() + missing.len(), b'}');
+        *value = Document::parse(&text).map_err(|_| Error::TooDeep)?;
+        segments.truncate(kept);
+        Ok(true)
+    }
+
     fn segments(&self) -> Result<&[Segment], Error> {
         if let Expression::Query(_, segments) = &self.expression { Ok(segments) } else { Err(Error::Projection) }
     }

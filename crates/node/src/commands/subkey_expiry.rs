@@ -1,0 +1,313 @@
+//! What the commands for expiring hash fields and expiring set members share. Both are called subkeys.
+
+use russet_core::internal::subkey;
+
+use crate::base::number;
+use crate::keyspace::{Notify, OnDue};
+use crate::prelude::*;
+use crate::resp::CommandError;
+use crate::server::{CommandResult, DataContext, Outcome, context};
+use crate::storage::Type;
+use crate::types::hash;
+
+/// The subkeys of one type, and the names of their commands and events.
+pub(super) struct Subkeys {
+    type_: Type,
+    /// The word that precedes their count.
+    keyword: &'static str,
+    not_positive: &'static str,
+    /// The latest expiry time that a client may set, in milliseconds since the epoch.
+    expire_at_max: i64,
+    expire_command: &'static [u8],
+    remove_command: &'static [u8],
+    /// The events for a new expiry, a removed expiry, and a removed subkey.
+    events: [&'static str; 3],
+}
+
+pub(super) const FIELDS: Subkeys = Subkeys {
+    type_: Type::Hash,
+    keyword: "FIELDS",
+    not_positive: "Number of fields must be a positive integer",
+    expire_at_max: (1 << 46) - 1,
+    expire_command: b"HPEXPIREAT",
+    remove_command: b"HDEL",
+    events: ["hexpire", "hpersist", "hdel"],
+};
+
+pub(super) const MEMBERS: Subkeys = Subkeys {
+    type_: Type::Set,
+    keyword: "MEMBERS",
+    not_positive: "Number of members must be a positive integer",
+    expire_at_max: hash::EXPIRE_AT_MAX,
+    expire_command: b"SPEXPIREAT",
+    remove_command: b"SREM",
+    events: ["sexpire", "spersist", "srem"],
+};
+
+/// The name of the feature in the error for an older replica.
+pub(super) const MEMBER_EXPIRY: &str = "Expiry of set members";
+
+/// The unit of a time argument, and whether the time is relative or absolute.
+#[derive(Clone, Copy)]
+pub(super) struct TimeUnit {
+    ms: i64,
+    is_absolute: bool,
+}
+
+pub(super) const SECONDS: TimeUnit = TimeUnit { ms: 1000, is_absolute: false };
+pub(super) const MILLISECONDS: TimeUnit = TimeUnit { ms: 1, is_absolute: false };
+pub(super) const SECONDS_AT: TimeUnit = TimeUnit { ms: 1000, is_absolute: true };
+pub(super) const MILLISECONDS_AT: TimeUnit = TimeUnit { ms: 1, is_absolute: true };
+
+impl TimeUnit {
+    /// The unit that an option such as EX names.
+    pub(super) fn of_option(word: &[u8]) -> Option<TimeUnit> {
+        let units: [(&[u8], TimeUnit); 4] =
+            [(b"EX", SECONDS), (b"PX", MILLISECONDS), (b"EXAT", SECONDS_AT), (b"PXAT", MILLISECONDS_AT)];
+        units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, unit)| unit)
+    }
+}
+
+/// The condition under which a subkey's expiry is changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Condition {
+    Always,
+    Nx,
+    Xx,
+    Gt,
+    Lt,
+    /// Valkey's `XX LT`.
+    XxLt,
+}
+
+impl Condition {
+    pub(super) fn parse(word: &[u8]) -> Option<Condition> {
+        let words: [(&[u8], Condition); 4] =
+            [(b"NX", Condition::Nx), (b"XX", Condition::Xx), (b"GT", Condition::Gt), (b"LT", Condition::Lt)];
+        words.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, condition)| condition)
+    }
+
+    /// The condition of both words together. None if they conflict.
+    pub(super) fn and(self, other: Condition) -> Option<Condition> {
+        use Condition::{Always, Gt, Lt, Xx, XxLt};
+        match (self, other) {
+            (Always, _) => Some(other),
+            (Xx, Gt) | (Gt, Xx) => Some(Gt),
+            (Xx | XxLt, Lt) | (Lt | XxLt, Xx) => Some(XxLt),
+            _ => (self == other).then_some(self),
+        }
+    }
+
+    /// No expiry counts as an infinite TTL.
+    fn allows(self, old: Option<i64>, new: i64) -> bool {
+        match self {
+            Condition::Always => true,
+            Condition::Nx => old.is_none(),
+            Condition::Xx => old.is_some(),
+            Condition::Gt => old.is_some_and(|old| new > old),
+            Condition::Lt => old.is_none_or(|old| new < old),
+            Condition::XxLt => old.is_some_and(|old| new < old),
+        }
+    }
+}
+
+/// Would a subkey with this expiry be deleted immediately? Never when a master controls expiration.
+pub(super) fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
+    let decides = cx.db.keyspace().policy.on_due == OnDue::Delete;
+    decides && at <= cx.now.0
+}
+
+impl Subkeys {
+    /// Parses a time argument into milliseconds since the epoch. A master may allow later times than this server does.
+    pub(super) fn parse_time(
+        &self,
+        cx: &mut DataContext<'_>,
+        unit: TimeUnit,
+        arg: &[u8],
+        name: &'static str,
+    ) -> Result<i64, CommandError> {
+        let time = context::integer(arg)?;
+        if time < 0 {
+            return Err(CommandError::err("invalid expire time, must be >= 0"));
+        }
+        let base = if unit.is_absolute { 0 } else { cx.now.0 };
+        let at = time.checked_mul(unit.ms).and_then(|ms| ms.checked_add(base));
+        let at = at.filter(|&at| at <= self.expire_at_max || cx.is_repeated());
+        at.map(|at| at.min(hash::EXPIRE_AT_MAX)).ok_or(CommandError::InvalidExpire(name))
+    }
+
+    /// Parses the keyword, a count and that many names, from argument `at` to the end of the request. A count above
+    /// `most` gets the same error as a count below one.
+    pub(super) fn parse<'a>(
+        &self,
+        argv: &'a [&'a [u8]],
+        at: usize,
+        most: i64,
+        not_positive: &'static str,
+    ) -> Result<&'a [&'a [u8]], CommandError> {
+        let keyword = self.keyword;
+        if argv.get(at).is_none_or(|word| !word.eq_ignore_ascii_case(keyword.as_bytes())) {
+            return Err(CommandError::err(format!(
+                "Mandatory argument {keyword} is missing or not at the right position"
+            )));
+        }
+        let count = argv.get(at + 1).and_then(|count| number::parse_i64(count)).filter(|&count| count > 0);
+        let count = count.filter(|&count| count <= most).ok_or(CommandError::err(not_positive))?;
+        let names = &argv[at + 2..];
+        if names.len() != count as usize {
+            let noun = keyword.to_ascii_lowercase();
+            return Err(CommandError::err(format!("The `num{noun}` parameter must match the number of arguments")));
+        }
+        Ok(names)
+    }
+
+    /// Like `parse`, with the error of the commands that set no expiry.
+    pub(super) fn parse_counted<'a>(&self, argv: &'a [&'a [u8]], at: usize) -> Result<&'a [&'a [u8]], CommandError> {
+        self.parse(argv, at, i64::MAX, self.not_positive)
+    }
+
+    /// Sets the expiry of the subkeys that meet the condition, and replies. The caller has checked the key's type.
+    /// `word` is the condition as it is propagated.
+    pub(super) fn expire(
+        &self,
+        cx: &mut DataContext<'_>,
+        at: i64,
+        condition: Condition,
+        word: Option<&[u8]>,
+        names: &[&[u8]],
+    ) -> CommandResult {
+        let (key, past, seed) = (cx.argv[1], is_past(cx, at), cx.db.keyspace().hash_seed());
+        if self.type_ == Type::Set && !past {
+            cx.use_newest(MEMBER_EXPIRY)?;
+        }
+        cx.db.expire_fields(key, names.iter().copied());
+        let (mut answers, mut changed) = (vec![-2; names.len()], Vec::new());
+        cx.db.change_hash(key, |entry| {
+            if self.type_ == Type::Hash {
+                hash::make_expirable(entry);
+            }
+            for (&name, answer) in names.iter().zip(&mut answers) {
+                *answer = match subkey::expiry(entry.read(), name) {
+                    None => continue,
+                    Some(old) if !condition.allows(old, at) => 0,
+                    Some(_) if past => 2 * i64::from(subkey::remove(entry, name)),
+                    Some(_) => subkey::set_expiry(entry, name, Some(at), seed).into(),
+                };
+                changed.extend((*answer > 0).then_some(name));
+            }
+        });
+        cx.reply.array(answers.len());
+        answers.iter().for_each(|&answer| cx.reply.int(answer));
+        if changed.is_empty() {
+            return Ok(Outcome::Done);
+        }
+        cx.db.modified_times(key, changed.len() as u64);
+        if past {
+            self.record_removed(cx, key, &changed);
+            delete_if_emptied(cx, key);
+        } else {
+            self.propagate_expiry(cx, key, at, word, &changed);
+            self.notify(cx, self.events[0], key, &changed);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Removes these subkeys because their new expiry time is in the past, and the key if none remains.
+    pub(super) fn remove(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
+        cx.db.change_hash(key, |entry| names.iter().for_each(|name| _ = subkey::remove(entry, name)));
+        self.record_removed(cx, key, names);
+        delete_if_emptied(cx, key);
+    }
+
+    /// Counts, propagates and announces subkeys that were removed because their new expiry time is in the past.
+    pub(super) fn record_removed(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
+        cx.db.keyspace().stats.expired_subkeys += names.len() as u64;
+        names.iter().for_each(|name| cx.propagate_as(&[self.remove_command, key, name]));
+        self.notify(cx, self.events[2], key, names);
+    }
+
+    /// Propagates an expiry change with an absolute time.
+    pub(super) fn propagate_expiry(
+        &self,
+        cx: &mut DataContext<'_>,
+        key: &[u8],
+        at: i64,
+        condition: Option<&[u8]>,
+        names: &[&[u8]],
+    ) {
+        let mut digits = itoa::Buffer::new();
+        let head = [self.expire_command, key, digits.format(at).as_bytes(), condition.unwrap_or_default()];
+        self.propagate(cx, &head[..3 + usize::from(condition.is_some())], names);
+    }
+
+    /// Propagates a command that ends in the keyword, a count and the names.
+    pub(super) fn propagate(&self, cx: &mut DataContext<'_>, head: &[&[u8]], names: &[&[u8]]) {
+        if cx.propagates() {
+            let mut count = itoa::Buffer::new();
+            cx.propagate_as(&[head, &[self.keyword.as_bytes(), count.format(names.len()).as_bytes()], names].concat());
+        }
+    }
+
+    /// HPERSIST and SPERSIST. The caller has checked the key's type.
+    pub(super) fn reply_persisted(&self, cx: &mut DataContext<'_>) -> CommandResult {
+        let (key, names) = (cx.argv[1], self.parse_counted(cx.argv, 2)?);
+        cx.db.expire_fields(key, names.iter().copied());
+        let answers = self.persist(cx, key, names);
+        cx.reply.array(answers.len());
+        answers.iter().for_each(|&answer| cx.reply.int(answer));
+        Ok(Outcome::Done)
+    }
+
+    /// Removes the expiry of these subkeys, and reports the change. Returns HPERSIST's reply code for each.
+    pub(super) fn persist(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) -> Vec<i64> {
+        let (mut answers, mut changed, seed) = (vec![-2; names.len()], Vec::new(), cx.db.keyspace().hash_seed());
+        cx.db.change_hash(key, |entry| {
+            for (&name, answer) in names.iter().zip(&mut answers) {
+                *answer = match subkey::expiry(entry.read(), name) {
+                    None => continue,
+                    Some(None) => -1,
+                    Some(Some(_)) => subkey::set_expiry(entry, name, None, seed).into(),
+                };
+                changed.extend((*answer > 0).then_some(name));
+            }
+        });
+        if !changed.is_empty() {
+            cx.db.modified_times(key, changed.len() as u64);
+            self.notify(cx, self.events[1], key, &changed);
+        }
+        answers
+    }
+
+    /// Replies for each named subkey with -2 if it is missing, -1 if it has no expiry, and otherwise with that expiry.
+    pub(super) fn reply_expiries(&self, cx: &mut DataContext<'_>, unit: TimeUnit) -> CommandResult {
+        let (base, clock) = (if unit.is_absolute { 0 } else { cx.now.0 }, cx.db.field_clock());
+        let entry = cx.db.lookup_read(cx.argv[1]);
+        if entry.is_some_and(|entry| entry.value_type() != self.type_) {
+            return Err(CommandError::WrongType);
+        }
+        let names = self.parse_counted(cx.argv, 2)?;
+        cx.reply.array(names.len());
+        for name in names {
+            cx.reply.int(match entry.and_then(|entry| subkey::expiry(entry, name)) {
+                Some(None) => -1,
+                Some(Some(at)) if at >= clock.0 => ((at - base).max(0) + unit.ms - 1) / unit.ms,
+                _ => -2,
+            });
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn notify(&self, cx: &mut DataContext<'_>, event: &'static str, key: &[u8], names: &[&[u8]]) {
+        match self.type_ {
+            Type::Set => cx.db.notify(Notify::SET, event, key),
+            _ => cx.db.notify_subkeys(Notify::HASH, event, key, || names.iter().map(|name| name.to_vec()).collect()),
+        }
+    }
+}
+
+fn delete_if_emptied(cx: &mut DataContext<'_>, key: &[u8]) {
+    if cx.db.peek(key).is_some_and(subkey::is_emptied) {
+        cx.db.delete(key);
+        cx.db.notify(Notify::GENERIC, "del", key);
+    }
+}

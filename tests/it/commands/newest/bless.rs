@@ -1,0 +1,81 @@
+use super::check;
+use crate::runner::{TestNode, run};
+
+#[test]
+fn a_blessing_follows_the_key_until_it_is_deleted() {
+    let long = "k".repeat(300);
+    check(
+        &[],
+        &format!(
+            "
+            > BLESS SET k NO-EVICT
+            (error) ERR no such key
+            > MSET k v other v
+            OK
+            > BLESS SET k NO-EVICT
+            (int) 1
+            > BLESS SET k no-evict
+            (int) 0
+            > SET k {long} EX 100
+            OK
+            > COPY other k REPLACE
+            (int) 1
+            > RENAME k {long}
+            OK
+            > RENAME {long} renamed
+            OK
+            > BLESS SCAN 0 NO-EVICT
+            [0 [renamed]]
+            > BLESS CLEAR renamed NO-EVICT
+            (int) 1
+            > BLESS SET other NO-EVICT
+            (int) 1
+            > DEL other
+            (int) 1
+            > SET other v
+            OK
+            > BLESS GET other
+            []"
+        ),
+    );
+}
+
+#[test]
+fn no_policy_evicts_a_blessed_key_and_each_finds_the_others() {
+    let policies = "allkeys-lru allkeys-lfu allkeys-random allkeys-s3fifo allkeys-adaptive volatile-lru volatile-ttl volatile-random";
+    for policy in policies.split(' ') {
+        let mut node = TestNode::new(&[("maxmemory-policy", policy)]);
+        node.ask("EVAL \"for n = 1, 3000 do redis.call('SET', n, n) if n % 100 > 0 then redis.call('BLESS', 'SET', n, 'NO-EVICT') end redis.call('EXPIRE', n, 1000) end\" 0");
+        node.ask("CONFIG SET maxmemory 1");
+        (0..50).for_each(|_| node.advance_ms(100));
+        assert!(node.ask("SET new v").starts_with("(error) OOM"), "{policy}");
+        assert_eq!(node.ask("DBSIZE"), "(int) 2970", "{policy}");
+        assert!(node.ask("INFO stats").contains("blessed_keys:2970"), "{policy}");
+    }
+}
+
+#[test]
+fn files_carry_the_features_and_return_to_the_old_version_without_them() {
+    for preamble in ["yes", "no"] {
+        let mut node = TestNode::new(&[
+            ("enable-debug-command", "yes"),
+            ("appendonly", "yes"),
+            ("aof-use-rdb-preamble", preamble),
+        ]);
+        for request in ["SADDEX s EX 50 MEMBERS 2 a 1", "SADD s b", "BLESS SET s NO-EVICT", "BGREWRITEAOF"] {
+            node.ask(request);
+        }
+        (0..20).for_each(|_| node.advance_ms(50));
+        let signature =
+            |node: &TestNode| russet::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).unwrap()[..9].to_vec();
+        for reload in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
+            assert_eq!(node.ask(reload), "OK");
+            run(&mut node, "> BLESS GET s\n[NO-EVICT]\n> STTL s MEMBERS 3 a 1 b\n[(int) 49 (int) 49 (int) -1]");
+        }
+        assert_eq!(signature(&node), b"REDIS0017");
+        for request in ["SPERSIST s MEMBERS 2 a 1", "BLESS CLEAR s NO-EVICT", "SAVE"] {
+            node.ask(request);
+        }
+        assert_eq!(signature(&node), b"REDIS0011");
+    }
+}

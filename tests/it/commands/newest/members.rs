@@ -1,0 +1,131 @@
+use super::check;
+use crate::runner::{TestNode, run};
+
+#[test]
+fn members_expire_under_their_conditions() {
+    check(
+        &[],
+        "
+        > SADD s a b c 1
+        (int) 4
+        > SEXPIRE s 10 MEMBERS 2 a nosuch
+        [(int) 1 (int) -2]
+        > SPEXPIRE s 20000 MEMBERS 2 a b gt
+        [(int) 1 (int) 0]
+        > SEXPIRE s 5 LT MEMBERS 1 b
+        [(int) 1]
+        > STTL s MEMBERS 4 a b c nosuch
+        [(int) 20 (int) 5 (int) -1 (int) -2]
+        > SEXPIREAT s 1 MEMBERS 2 1 1
+        [(int) 2 (int) -2]
+        > SPERSIST s MEMBERS 3 a c nosuch
+        [(int) 1 (int) -1 (int) -2]
+        > ZUNION 1 s
+        (error) ERR a set with expiring members cannot be used as a sorted set
+        ~ 5001
+        > SORT s ALPHA
+        [a c]
+        > SEXPIRE s 1 NX XX MEMBERS 1 a
+        (error) ERR Multiple condition flags specified
+        > SEXPIRE s 1 MEMBERS 2 a
+        (error) ERR The `nummembers` parameter must match the number of arguments
+        > SADDEX s MNX EX 1 MEMBERS 2 a new
+        (int) 0
+        > SADDEX s KEEPTTL MEMBERS 1 a
+        (int) 0
+        > SADDEX s MXX PX 10 MEMBERS 2 a c
+        (int) 1
+        ~ 200
+        > DBSIZE
+        (int) 0",
+    );
+}
+
+#[test]
+fn stored_results_and_moved_members_keep_their_expiries() {
+    check(
+        &[],
+        "
+        > SADDEX one EX 10 MEMBERS 3 a b c
+        (int) 1
+        > SADDEX two EX 20 MEMBERS 1 a
+        (int) 1
+        > SADD two b
+        (int) 1
+        > SUNIONSTORE d one two
+        (int) 3
+        > STTL d MEMBERS 3 a b c
+        [(int) 20 (int) -1 (int) 10]
+        > SINTERSTORE d one two
+        (int) 2
+        > STTL d MEMBERS 2 a b
+        [(int) 10 (int) 10]
+        > SMOVE one other c
+        (int) 1
+        > STTL other MEMBERS 1 c
+        [(int) 10]",
+    );
+}
+
+#[test]
+fn a_server_that_may_not_delete_hides_expired_members() {
+    check(
+        &[],
+        "
+        > SADDEX s PX 100 MEMBERS 2 a b
+        (int) 1
+        > SADD s c
+        (int) 1
+        > SADDEX all PX 100 MEMBERS 1 a
+        (int) 1
+        > REPLICAOF 127.0.0.1 1
+        OK
+        ~ 500
+        > SCARD s
+        (int) 3
+        > SMEMBERS s
+        [c]
+        > SMISMEMBER s a c
+        [(int) 0 (int) 1]
+        > SSCAN s 0
+        [0 [c]]
+        > SRANDMEMBER s -2
+        [c c]
+        > SRANDMEMBER all
+        (nil)
+        > SUNION all s
+        [c]
+        > SORT_RO s ALPHA
+        [c]",
+    );
+}
+
+#[test]
+fn new_data_features_are_refused_only_while_an_older_replica_may_be_promoted() {
+    let writes = [
+        "SEXPIRE s 9 MEMBERS 1 a",
+        "SADDEX s EX 9 MEMBERS 1 b",
+        "BLESS SET s NO-EVICT",
+        "CMS.INITBYDIM m 9 2 CELL_SIZE 1",
+    ];
+    for (capa, assumed, is_refused) in
+        [("russet", "17", true), ("eof", "10", true), ("eof", "17", false), ("redis-8.12", "10", false)]
+    {
+        let mut node = TestNode::new(&[("replica-assumed-rdb-version", assumed)]);
+        node.send("r", format!("REPLCONF capa eof capa {capa}\r\nPSYNC ? -1\r\n").as_bytes());
+        run(&mut node, "> SADDEX s MEMBERS 2 a c\n(int) 1\n> SEXPIRE s 0 MEMBERS 1 c\n[(int) 2]");
+        for write in writes {
+            assert_eq!(node.ask(write).contains("a replica whose version lacks it"), is_refused, "{capa}: {write}");
+        }
+        node.ask("CLIENT KILL TYPE replica");
+        node.advance_ms(2000);
+        assert_eq!(node.ask("BLESS SET s NO-EVICT").contains("lacks it"), is_refused, "{capa}: it may reconnect");
+        node.advance_ms(60_000);
+        node.ask("SADD s a");
+        assert_eq!(node.ask("SEXPIRE s 9 MEMBERS 1 a"), "[(int) 1]");
+        if is_refused {
+            node.ask(&format!("REPLCONF capa eof capa {capa}"));
+            assert!(node.ask("PSYNC ? -1").contains("lacks (member-expiry)"), "{capa}");
+        }
+    }
+}

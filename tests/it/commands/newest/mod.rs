@@ -1,0 +1,15 @@
+//! What Redis 8.12 and Valkey 9.2 added. No reference server has it, so the transcripts run in-process only.
+
+mod bless;
+mod files;
+mod members;
+mod others;
+mod roles;
+
+pub use files::{VALUES, file_with_commands, zstd_file};
+
+use crate::runner::{TestNode, run};
+
+fn check(config: &[(&str, &str)], transcript: &str) {
+    run(&mut TestNode::new(config), transcript);
+}
