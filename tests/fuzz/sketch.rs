@@ -115,8 +115,8 @@ fn use_cuckoo(mut cuckoo: Cuckoo) {
 fn use_count_min(original: &CountMin) {
     let mut sketch = original.clone();
     for item in ITEMS {
-        let expected = sketch.query(item) + 3;
-        assert!(sketch.increment(item, 3).is_none_or(|count| count == expected));
+        let expected = sketch.estimate(item) + 3;
+        assert!(sketch.change(item, 3).is_none_or(|count| count == expected));
     }
     // Counters of eight bytes may be loaded with values that no command produces.
     if sketch.merge(0, &[(original.clone(), 1)]).is_err() {

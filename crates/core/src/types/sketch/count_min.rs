@@ -43,11 +43,19 @@ pub fn has_sized_cells(value: &dyn ModuleValue) -> bool {
 }
 
 impl CountMin {
+    /// An empty sketch with counters of four bytes.
+    ///
+    /// # Errors
+    /// As for `with_cell_size`.
+    pub fn new(width: u64, depth: u64, budget: Budget) -> Result<CountMin, CreateError> {
+        CountMin::with_cell_size(width, depth, CELL_SIZE, budget)
+    }
+
     /// An empty sketch.
     ///
     /// # Errors
     /// If the dimensions are out of range, or the sketch exceeds the budget.
-    pub fn new(width: u64, depth: u64, cell_size: u64, mut budget: Budget) -> Result<CountMin, CreateError> {
+    pub fn with_cell_size(width: u64, depth: u64, cell_size: u64, mut budget: Budget) -> Result<CountMin, CreateError> {
         let counters = budget.zeroed(counter_bytes(width, depth, cell_size).ok_or(CreateError::Invalid)?)?;
         Ok(CountMin { width, depth: depth as u32, cell_size: cell_size as usize, total: 0, counters })
     }
@@ -73,15 +81,26 @@ impl CountMin {
         self.total
     }
 
+    /// Like `estimate`, but at most `u32::MAX`.
+    pub fn query(&self, item: &[u8]) -> u32 {
+        self.estimate(item).try_into().unwrap_or(u32::MAX)
+    }
+
+    /// Raises the count of an item, and returns the result of `query`.
+    pub fn increment(&mut self, item: &[u8], increment: u64) -> u32 {
+        self.change(item, increment.try_into().unwrap_or(i64::MAX));
+        self.query(item)
+    }
+
     /// The estimated count of an item.
-    pub fn query(&self, item: &[u8]) -> u64 {
+    pub fn estimate(&self, item: &[u8]) -> u64 {
         (0..self.depth).map(|row| self.counter(self.offset(item, row))).fold(self.count_max(), u64::min)
     }
 
     /// Changes the count of an item, and returns the new estimate. None if a counter would leave its range; nothing is
     /// changed then. But counters of four bytes saturate instead of overflowing, as in the servers that know no other
     /// size, and None then means that all of the item's counters are saturated.
-    pub fn increment(&mut self, item: &[u8], increment: i64) -> Option<u64> {
+    pub fn change(&mut self, item: &[u8], increment: i64) -> Option<u64> {
         let (count_max, saturates) = (self.count_max(), self.cell_size() == CELL_SIZE && increment >= 0);
         let fits = |row| {
             self.counter(self.offset(item, row)).checked_add_signed(increment).is_some_and(|count| count <= count_max)

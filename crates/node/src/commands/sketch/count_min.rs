@@ -95,7 +95,7 @@ fn cms_incrby(cx: &mut DataContext<'_>) -> CommandResult {
         let increments = increments?;
         cx.reply.array(pairs.len());
         for ([item, _], increment) in pairs.iter().zip(increments) {
-            match sketch.increment(item, increment) {
+            match sketch.change(item, increment) {
                 Some(count) => cx.reply.int(count as i64),
                 None if increment < 0 => cx.reply.error("CMS: INCRBY underflow"),
                 None => cx.reply.error("CMS: INCRBY overflow"),
@@ -124,7 +124,7 @@ const CMS_QUERY: Command = Command {
 fn cms_query(cx: &mut DataContext<'_>) -> CommandResult {
     let sketch = lookup::<CountMin>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.int(sketch.query(item) as i64));
+    cx.argv[2..].iter().for_each(|item| cx.reply.int(sketch.estimate(item) as i64));
     Ok(Outcome::Done)
 }
 
@@ -224,10 +224,11 @@ fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandRes
         [] => CELL_SIZE,
         _ => return Err(wrong_arity(cx.argv)),
     };
-    let sketch = CountMin::new(width, depth, cell_size, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
-        CreateError::Invalid => error("CMS: invalid init arguments"),
-        CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
-    })?;
+    let sketch =
+        CountMin::with_cell_size(width, depth, cell_size, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
+            CreateError::Invalid => error("CMS: invalid init arguments"),
+            CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
+        })?;
     let (width, depth) = (width.to_string(), depth.to_string());
     let mut argv = vec![&b"CMS.INITBYDIM"[..], cx.argv[1], width.as_bytes(), depth.as_bytes()];
     if cell_size != CELL_SIZE {
