@@ -83,6 +83,11 @@ fn check_rdb_tells_what_a_file_holds() {
     assert_eq!(folder.russet(&["check-rdb"]).0, Some(1));
 }
 
+/// Removes the advice that Russet appends to Redis's message about an unknown version.
+fn without_remedy(text: &str) -> String {
+    text.lines().flat_map(|line| [line.split_once(". Upgrade Russet").map_or(line, |parts| parts.0), "\n"]).collect()
+}
+
 #[test]
 fn check_rdb_says_what_the_real_one_says() {
     let Some(real) = environment::reference_server("RUSSET_TEST_REDIS_7")
@@ -104,6 +109,7 @@ fn check_rdb_says_what_the_real_one_says() {
         let (code, text) = folder.russet(&["check-rdb", "t.rdb"]);
         let (wanted_code, wanted) = folder.run(&real, &["t.rdb"]);
         // Newer ones count expiring fields too.
+        let text = without_remedy(&text);
         let ours: Vec<&str> = text.lines().filter(|line| !line.ends_with("subexpires")).collect();
         // The tools differ in which layer reports the unexpected EOF.
         let same = |line: &&str| !line.contains("Internal error") && !line.contains("Unexpected EOF");
@@ -143,6 +149,7 @@ fn check_aof_tells_of_an_rdb_file_what_check_rdb_tells() {
         folder.put("t.aof", &content);
         for name in ["t.aof", "m"] {
             let (code, text) = folder.russet(&["check-aof", name]);
+            let text = without_remedy(&text);
             let (wanted_code, wanted) = folder.run(&real, &[name]);
             // Newer versions also count expiring fields, and the tools differ in which layer reports the unexpected
             // EOF.
