@@ -106,7 +106,7 @@ impl Queues {
         [self.small.tick, self.main.tick]
     }
 
-    /// Sets the clocks to those of the master. They then stand still until this server evicts a key itself.
+    /// Sets the clocks to those of the master. They then do not advance until this server evicts a key itself.
     pub(super) fn adopt_ticks(&mut self, ticks: [u32; 2]) {
         [self.small, self.main] = ticks.map(|tick| Clock { tick: tick & TICKS, entered: 0 });
         self.tick_keys = usize::MAX;

@@ -22,7 +22,7 @@ pub(crate) struct DbState {
     indexes: Indexes,
 }
 
-/// What a database knows of expiry times and blessings, besides the order of keys that its table keeps.
+/// A database's records of expiry times and blessings, besides the order of keys that its table keeps.
 #[derive(Default)]
 struct Indexes {
     /// The hashes and sets with subkeys that expire, ordered by time.
@@ -365,7 +365,7 @@ impl<'s> Found<'s> {
     }
 }
 
-/// One if the entry, whose first subkey expires at `first`, is a set with expiring members; otherwise zero.
+/// Returns 1 if the entry, whose first subkey expires at `first`, is a set with expiring members; otherwise zero.
 #[inline]
 fn is_expiring_set(entry: EntryRef<'_>, first: Option<i64>) -> usize {
     usize::from(first.is_some() && entry.value_type() == Type::Set)

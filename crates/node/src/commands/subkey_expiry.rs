@@ -1,4 +1,4 @@
-//! What the commands for expiring hash fields and expiring set members share. Both are called subkeys.
+//! Code shared by the commands for expiring hash fields and set members. Both are called subkeys.
 
 use russet_core::internal::subkey;
 

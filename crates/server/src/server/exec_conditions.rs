@@ -1,6 +1,6 @@
 //! The conditions of Valkey's `EXEC [IFEQ key value | IFNE key value | NX key | XX key] ...`.
 
-/// What must hold for a key.
+/// A condition on a key.
 #[derive(Clone, Copy)]
 pub enum ExecCondition<'a> {
     Equals(&'a [u8]),

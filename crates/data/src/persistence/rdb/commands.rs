@@ -20,7 +20,7 @@ pub(super) fn read(reader: &mut Reader<'_>, db: DbIndex) -> Result<CommandBatch,
     let select = vec![b"SELECT".to_vec(), db.0.to_string().into_bytes()];
     let commands = match argv.first().map(|name| name.to_ascii_uppercase()).as_deref() {
         None => return Err(reader.bad(MALFORMED)),
-        // It is not known whether such a SELECT would also apply to the following keys.
+        // The effect of such a SELECT on the following keys is unknown.
         Some(b"SELECT") if argv[1..] != select[1..] => return Err(reader.bad("a SELECT command between the keys")),
         Some(b"MULTI" | b"EXEC") => Vec::new(),
         Some(_) => vec![select, argv],

@@ -1,4 +1,4 @@
-//! What other crates need to know of the formats of Redis 8.12 and Valkey 9.2.
+//! Helpers that other crates use for the formats of Redis 8.12 and Valkey 9.2.
 
 use super::encode::{self, Form};
 use super::{VERSION_STREAM_5, VERSION_VALKEY, VERSION_VALKEY_MAX, opcode};
