@@ -19,6 +19,7 @@ pub use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed, wid
 pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;
 pub use crate::types::bit_operation::combine_bits;
+pub use crate::types::geo_circle::Circle;
 pub use crate::types::geo_polygon::Polygon;
 pub use crate::types::hash_template::TemplateRange;
 pub use crate::types::list_compression::compress_list;
@@ -49,9 +50,9 @@ pub fn merge_hyperloglog(union: &mut [u8], bytes: &[u8]) -> Result<(), crate::ty
     crate::types::hyperloglog::merge(union, bytes)
 }
 
-/// Overwrites the registers of the dense HyperLogLog `bytes`.
-pub fn set_hyperloglog_registers(bytes: &mut [u8], registers: &[u8]) {
-    crate::types::hyperloglog::set_registers(bytes, registers);
+/// A dense HyperLogLog with the header of `old` and these registers.
+pub fn dense_hyperloglog(old: &[u8], registers: &[u8]) -> Vec<u8> {
+    crate::types::hyperloglog::dense(old, registers)
 }
 
 /// The number of hash templates, and the bytes of their names.

@@ -46,7 +46,28 @@ pub(crate) fn combine_bytes(target: &mut [u8], source: &[u8], combine: impl Fn(u
     portable::combine_bytes(target, source, combine);
 }
 
+/// Bit `i` of the result is set if `words[i]` equals `wanted`. SSE2 suffices, which every x86-64 CPU has.
+#[inline]
+pub(crate) fn equal_words(words: &[[u8; 4]; 16], wanted: u32) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: the CPU has SSE2. Both types consist of 64 bytes, for which every value is valid.
+    unsafe {
+        use std::arch::x86_64::*;
+        let fours = std::mem::transmute::<[[u8; 4]; 16], [__m128i; 4]>(*words);
+        let equal = |index: usize| _mm_cmpeq_epi32(fours[index], _mm_set1_epi32(wanted as i32));
+        _mm_movemask_epi8(_mm_packs_epi16(_mm_packs_epi32(equal(0), equal(1)), _mm_packs_epi32(equal(2), equal(3))))
+            as u32
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    portable::equal_words(words, wanted)
+}
+
 mod portable {
+    #[cfg(any(test, not(target_arch = "x86_64")))]
+    pub(super) fn equal_words(words: &[[u8; 4]; 16], wanted: u32) -> u32 {
+        words.iter().rev().fold(0, |mask, word| mask << 1 | u32::from(u32::from_le_bytes(*word) == wanted))
+    }
+
     pub(super) fn count_ones(bytes: &[u8]) -> u64 {
         let (words, rest) = bytes.as_chunks();
         let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
@@ -206,6 +227,14 @@ mod tests {
             portable::raise_to_sixes(&mut expected, &bytes);
             portable::combine_bytes(&mut expected, &bytes, |a, b| a ^ b);
             assert_eq!(values, expected, "{len}");
+        }
+    }
+
+    #[test]
+    fn equal_words_agrees_with_the_portable_version() {
+        for mask in (0..1 << 16).step_by(251) {
+            let words = std::array::from_fn(|index| if mask >> index & 1 == 1 { [1, 2, 3, 200] } else { [1, 2, 3, 4] });
+            assert_eq!((equal_words(&words, 0xc803_0201), portable::equal_words(&words, 0xc803_0201)), (mask, mask));
         }
     }
 }

@@ -11,7 +11,7 @@ pub const LONGITUDE_MAX: f64 = 180.0;
 /// Bounds of latitude: those of the Web Mercator projection (EPSG:3857), whose map is a square.
 pub const LATITUDE_MAX: f64 = 85.051_128_78;
 
-const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
+pub(super) const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// Half the Earth's circumference in the Mercator projection, in metres. This is the span of one cell in the coarsest
 /// grid.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;

@@ -148,8 +148,11 @@ pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
     if index == REGISTERS { Ok(()) } else { Err(Invalid::Corrupted) }
 }
 
-/// Overwrites the registers of a dense HyperLogLog.
-pub(crate) fn set_registers(bytes: &mut [u8], registers: &[u8]) {
+/// A dense HyperLogLog with the header of `old` and these registers.
+pub(crate) fn dense(old: &[u8], registers: &[u8]) -> Vec<u8> {
+    let mut bytes = vec![0; DENSE_LEN];
+    bytes[..HEADER].copy_from_slice(&old[..HEADER]);
+    bytes[4] = 0;
     for (six, eight) in bytes[HEADER..].as_chunks_mut::<6>().0.iter_mut().zip(registers.as_chunks().0) {
         // Close the gaps within pairs of registers, then within fours, then between the halves.
         let ones = u64::from_le_bytes(*eight);
@@ -157,6 +160,7 @@ pub(crate) fn set_registers(bytes: &mut [u8], registers: &[u8]) {
         let fours = pairs & 0x0000_0fff_0000_0fff | pairs >> 4 & 0x00ff_f000_00ff_f000;
         six.copy_from_slice(&(fours & 0xff_ffff | fours >> 32 << 24).to_le_bytes()[..6]);
     }
+    bytes
 }
 
 /// Converts the sparse encoding to the dense one.
@@ -167,12 +171,7 @@ pub fn to_dense(bytes: &mut Vec<u8>) -> Result<(), Invalid> {
     if layout(bytes)? == Layout::Dense {
         return Ok(());
     }
-    let all = registers(bytes)?;
-    let mut dense = vec![0; DENSE_LEN];
-    dense[..HEADER].copy_from_slice(&bytes[..HEADER]);
-    dense[4] = 0;
-    set_registers(&mut dense, &all);
-    *bytes = dense;
+    *bytes = dense(bytes, &registers(bytes)?);
     Ok(())
 }
 

@@ -8,6 +8,7 @@ pub mod compression;
 pub mod digest;
 pub mod filter;
 pub mod geo;
+pub(crate) mod geo_circle;
 pub(crate) mod geo_polygon;
 pub mod hash;
 pub(crate) mod hash_template;

@@ -1,6 +1,6 @@
 //! Geospatial indexes: sorted sets whose scores are geohashes (`types::geo`), and searches among them.
 
-use russet_core::internal::Polygon;
+use russet_core::internal::{Circle, Polygon};
 use smallvec::SmallVec;
 
 use std::ops::Bound;
@@ -506,8 +506,7 @@ struct Search<'a> {
 struct SearchResult {
     member: SmallVec<[u8; 24]>,
     score: f64,
-    point: Point,
-    /// The distance from the centre, in the unit of the search.
+    /// The distance from the centre, in the unit of the search. It may be 0 if the search does not use it.
     distance: f64,
 }
 
@@ -673,6 +672,8 @@ impl<'a> Search<'a> {
         let limit = if self.any { self.count } else { usize::MAX };
         let mut found = Vec::new();
         let mut digits = itoa::Buffer::new();
+        let circle = if let Shape::Circle(radius) = shape { Some(Circle::new(centre, radius)) } else { None };
+        let uses_distance = self.sort.is_some() || self.with_dist || self.store_dist;
         for scores in shape.score_ranges(centre) {
             let ranks = zset.score_range(Bound::Included(scores.start as f64), Bound::Excluded(scores.end as f64));
             for (member, score) in zset.range(ranks, Direction::Forward) {
@@ -680,11 +681,16 @@ impl<'a> Search<'a> {
                     break;
                 }
                 let point = Point::from_score(score);
-                if let Some(distance) = shape.distance_within(centre, point)
+                let distance = match circle.as_ref().and_then(|circle| circle.contains(point)) {
+                    Some(false) => None,
+                    Some(true) if !uses_distance => Some(0.0),
+                    _ => shape.distance_within(centre, point),
+                };
+                if let Some(distance) = distance
                     && self.polygon.as_ref().is_none_or(|polygon| polygon.contains(point))
                 {
                     let member = SmallVec::from_slice(member.as_bytes(&mut digits));
-                    found.push(SearchResult { member, score, point, distance: distance / self.unit });
+                    found.push(SearchResult { member, score, distance: distance / self.unit });
                 }
             }
         }
@@ -720,7 +726,7 @@ impl<'a> Search<'a> {
                 cx.reply.int(location.score as i64);
             }
             if self.with_coord {
-                reply_point(cx, location.point);
+                reply_point(cx, Point::from_score(location.score));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use russet_core::internal::{merge_hyperloglog, set_hyperloglog_registers};
+use russet_core::internal::{dense_hyperloglog, merge_hyperloglog};
 
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
@@ -230,13 +230,14 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let sparse_max = sparse_max(cx);
     let (union, dense) = union_of(cx, &cx.argv[1..])?;
-    let mut bytes = read_before_write(cx, key)?.unwrap_or_else(hll::new);
-    if dense {
-        hll::to_dense(&mut bytes).map_err(invalid_error)?;
-        set_hyperloglog_registers(&mut bytes, &union);
-    } else {
-        for (index, &value) in union.iter().enumerate().filter(|(_, value)| **value > 0) {
-            hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
+    let old = bytes_of(cx.db.lookup_before_write(key))?.unwrap_or_else(|| hll::new().into());
+    let mut bytes = if dense { dense_hyperloglog(&old, &union) } else { old.into_owned() };
+    if !dense {
+        // Most registers of a sparse union are zero.
+        for (block, values) in union.as_chunks::<16>().0.iter().enumerate().filter(|(_, values)| **values != [0; 16]) {
+            for (index, &value) in (16 * block..).zip(values).filter(|(_, value)| **value > 0) {
+                hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
+            }
         }
     }
     hll::invalidate_cache(&mut bytes);

@@ -123,6 +123,15 @@ impl Zset {
     /// grows with the range: a caller that must not block removes it in slices.
     pub fn remove_range(&mut self, ranks: Range<u64>, mut removed: impl FnMut(f64, &[u8])) -> u64 {
         let Zset { tree, index, seed } = self;
+        // Indexing a member in bulk takes less time than removing one.
+        if ranks.end.min(tree.len()).saturating_sub(ranks.start) > tree.len() / 2 {
+            *index = ScoreIndex::new();
+            let count = tree.remove_range(ranks, removed);
+            let mut entries: Vec<(u64, f64)> = tree.iter().map(|(score, member)| (seed.hash(member), score)).collect();
+            entries.sort_unstable_by_key(|entry| entry.0);
+            *index = ScoreIndex::from_sorted(&entries);
+            return count;
+        }
         tree.remove_range(ranks, |score, member| {
             index.remove(seed.hash(member), score);
             removed(score, member);
@@ -274,6 +283,10 @@ mod tests {
                 assert!(zset.tree().iter().all(|(score, member)| model.get(member) == Some(&score)));
             }
         }
+        let count = zset.len();
+        zset.remove_range(count / 5..count - count / 5, |_, member| assert!(model.remove(member).is_some()));
+        zset.check_invariants();
+        assert!(model.iter().all(|(member, score)| zset.score(member) == Some(*score)));
         zset.remove_range(0..u64::MAX, |_, _| {});
         zset.check_invariants();
         assert!(zset.is_empty() && zset.memory_bytes() < 400);

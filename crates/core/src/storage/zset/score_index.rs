@@ -16,6 +16,7 @@ use crate::storage::block::{Block, Contents, capacity_for};
 use crate::storage::directory::{Directory, Segment, bit, end_of};
 use crate::storage::mover::{Mover, TreePath};
 use crate::storage::segment_view::{put_u16, u16_at};
+use crate::storage::simd;
 
 const ENTRIES_MAX: usize = 128;
 const HEAD: usize = 4;
@@ -213,18 +214,15 @@ impl IndexSegment {
     fn find(&self, hash: u64, from: usize) -> Option<usize> {
         self.block.prefetch(HEAD + 4 * ENTRIES_MAX);
         let (wanted, count) = ((hash >> 32) as u32, self.count());
-        let is_it = |four: &[u8; 4]| u32::from_le_bytes(*four) == wanted;
         let (words, mut at) = (self.block.bytes()[HEAD..].as_chunks().0, from);
-        // Compare sixteen words at a time without branching, so that the compiler vectorizes the loop. The last sixteen
-        // may extend beyond the fingerprints.
-        while at < count
-            && words[at..]
-                .first_chunk::<16>()
-                .is_some_and(|words| !words.iter().fold(false, |any, four| any | is_it(four)))
-        {
-            at += 16;
+        // The last sixteen words may extend beyond the fingerprints.
+        while let Some(sixteen) = words.get(at..)?.first_chunk().filter(|_| at < count) {
+            match simd::equal_words(sixteen, wanted) {
+                0 => at += 16,
+                mask => return Some(at + mask.trailing_zeros() as usize).filter(|&index| index < count),
+            }
         }
-        words.get(at..count)?.iter().position(is_it).map(|index| at + index)
+        words.get(at..count)?.iter().position(|four| u32::from_le_bytes(*four) == wanted).map(|index| at + index)
     }
 
     fn position(&self, hash: u64, score: f64) -> Option<usize> {

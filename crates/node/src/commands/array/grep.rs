@@ -132,6 +132,9 @@ impl<'a> Query<'a> {
                 Predicate::Match(Box::new(Finder::new(&text.to_ascii_lowercase()).into_owned()))
             }
             RawPredicate::Match(text) => Predicate::Match(Box::new(Finder::new(text))),
+            RawPredicate::Regex(text) if self.case == Case::Sensitive && text.iter().all(u8::is_ascii_alphanumeric) => {
+                Predicate::Match(Box::new(Finder::new(text)))
+            }
             RawPredicate::Regex(pattern) => {
                 let regex = PosixRegex::new(pattern, self.case == Case::Ignored, regexes);
                 Predicate::Regex(regex.map_err(|why| {

@@ -419,7 +419,7 @@ fn intersect(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, mut sh
 fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, seed: HashSeed) -> Vec<Scored> {
     /// A hash join is considered only if the size of the smallest source is in this range. The upper bound limits the
     /// join's temporary memory.
-    const HASH_JOIN_SIZES: std::ops::Range<usize> = 1 << 12..1 << 22;
+    const HASH_JOIN_SIZES: std::ops::Range<usize> = 1 << 7..1 << 22;
     let mut members = Vec::new();
     let mut add = |member: &[u8], score| {
         members.push((score, Member::from_slice(member)));
@@ -443,6 +443,21 @@ fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, see
         }
     }
     members
+}
+
+/// The size of the intersection, or `limit` if that is less.
+fn count_intersection(sources: &[(Option<Source<'_>>, f64)], limit: usize, seed: HashSeed) -> usize {
+    /// Bounds the memory that is spent on a mere count.
+    const COPIED_MAX: usize = 1 << 15;
+    if sources.iter().any(|(source, _)| source.is_some_and(|source| source.len() <= limit.min(COPIED_MAX))) {
+        return intersection(sources, Aggregate::Sum, seed).len();
+    }
+    let mut count = 0;
+    intersect(sources, Aggregate::Sum, |_, _| {
+        count += 1;
+        count < limit
+    });
+    count
 }
 
 /// Retains the members that `source` has, and merges its scores into theirs. Reading a source sequentially causes far
@@ -501,12 +516,7 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, outpu
     let views = request.keys.iter().map(|key| db.view(key).and_then(Source::of));
     let sources: Vec<(Option<Source<'_>>, f64)> = views.zip(request.weights.iter().copied()).collect();
     if output == Output::Count {
-        let mut count = 0;
-        intersect(&sources, Aggregate::Sum, |_, _| {
-            count += 1;
-            count < request.limit
-        });
-        cx.reply.int(count as i64);
+        cx.reply.int(count_intersection(&sources, request.limit, seed) as i64);
         return Ok(Outcome::Done);
     }
     let members = match operation {
