@@ -129,6 +129,29 @@ fn an_orphaned_master_gets_a_replica_of_another() {
     });
 }
 
+#[test]
+fn a_new_master_gets_a_spare_replica_with_its_first_slot() {
+    let mut network = Network::new(6, 9, |_| {});
+    let slots: Vec<Slot> = Slot::all().collect();
+    for place in 0..6 {
+        network.ask(place, |cluster, now| cluster.set_config_epoch(now, place as u64 + 1)).expect("a new node");
+        network.ask(place, |cluster, now| cluster.meet(now, super::network::ip_of(0).to_string(), 7000, 17000));
+    }
+    for (place, share) in slots[1..].chunks(6000).enumerate() {
+        network.ask(place, |cluster, now| cluster.add_slots(now, share)).expect("free slots");
+    }
+    network.run_until(20_000, "all know each other", |network| network.alive().all(|(_, own)| own.nodes().len() == 6));
+    let id = network.cluster(0).nodes().myself().id;
+    for place in [3, 4] {
+        network.ask(place, |cluster, now| cluster.replicate(now, id.as_bytes(), false)).expect("an empty node");
+    }
+    network.run(20_000);
+    network.ask(5, |cluster, now| cluster.add_slots(now, &slots[..1])).expect("a free slot");
+    network.run_until(30_000, "node 5 has a replica", |network| {
+        network.cluster(5).nodes().replicas_of(russet::cluster::node::MYSELF).count() == 1
+    });
+}
+
 /// `RUSSET_BUS_SEEDS` is a count (`1000`) or a range that excludes its end (`100-2000`).
 fn seeds() -> std::ops::Range<u64> {
     let Some(text) = environment::text("RUSSET_BUS_SEEDS") else { return 0..environment::seed_count(30) };

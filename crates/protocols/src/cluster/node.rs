@@ -93,7 +93,7 @@ impl NodeFlags {
     pub const NOADDR: NodeFlags = NodeFlags(64);
     /// The peer is sent MEET, so that it adds this node to its cluster.
     pub const MEET: NodeFlags = NodeFlags(128);
-    /// A master that has had replicas, and is a target for replica migration when it has none left.
+    /// A master that has had replicas or has joined a cluster with some, and receives a spare one if it has none.
     pub const MIGRATE_TO: NodeFlags = NodeFlags(256);
     /// The node never starts an automatic failover.
     pub const NOFAILOVER: NodeFlags = NodeFlags(512);
@@ -503,7 +503,13 @@ impl Nodes {
             node.slot_count -= 1;
             node.unclaimed.iter_mut().for_each(|unclaimed| unclaimed.remove(slot));
         }
+        // In a cluster with replicas, a master that receives its first slot may attract a spare one.
+        let is_first = to.and_then(|key| self.by_key.get(&key)).is_some_and(|node| node.slot_count == 0);
+        let attracts_replica = is_first && self.by_key.values().any(|node| node.master.is_some());
         if let Some(node) = to.and_then(|key| self.by_key.get_mut(&key)) {
+            if attracts_replica && node.is_master() {
+                node.flags = node.flags.or(NodeFlags::MIGRATE_TO);
+            }
             node.slots.insert(slot);
             node.slot_count += 1;
         }
