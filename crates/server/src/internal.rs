@@ -5,7 +5,9 @@ use crate::service::{PersistenceContext, commit, snapshot_queue};
 
 pub use crate::acl::file::{load as load_acl_file, role_config_lines};
 pub use crate::acl::roles::{new_role, parse_role, resolve_roles, role_text};
-pub use crate::server::exec_conditions::{ExecCondition, parse as parse_exec_conditions};
+pub use crate::server::exec_conditions::{
+    ExecCondition, parse as parse_exec_conditions, positions as exec_key_positions,
+};
 pub use crate::service::progress::log_progress;
 
 /// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could

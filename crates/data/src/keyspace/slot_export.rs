@@ -9,7 +9,7 @@ use super::piece::{Pieces, SnapshotPiece};
 use super::retention::Retention;
 use super::snapshot::{SnapshotState, SnapshotStep};
 use super::state::Keys;
-use super::{DbIndex, Keyspace};
+use super::{DbIndex, Keyspace, OnDue};
 use crate::base::account::Account;
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
@@ -66,7 +66,8 @@ impl Keyspace {
             slot,
             next: (0, first_hash_of(slot)),
             taken: BTreeSet::new(),
-            now: self.now.0,
+            // A master that only hides expired keys, as in import mode, leaves their deletion to the target.
+            now: if self.policy.on_due == OnDue::Hide { i64::MIN } else { self.now.0 },
             pieces: Pieces::new(Account::SlotMigration, &self.snapshot_in_flight),
         });
     }
@@ -131,6 +132,17 @@ mod tests {
     use crate::base::rng::Rng;
     use crate::keyspace::KeepTtl;
     use crate::storage::{NewValue, Type, Value};
+
+    #[test]
+    fn expired_keys_move_only_if_they_are_not_about_to_be_deleted() {
+        for (on_due, expected) in [(OnDue::Delete, 0), (OnDue::Hide, 1)] {
+            let mut keyspace = Keyspace::new(1, 1, KeyOrder::BySlot);
+            keyspace.db(DbIndex(0)).set_key(b"k", Type::String, NewValue::Int(1), KeepTtl::At(5));
+            (keyspace.now.0, keyspace.policy.on_due) = (10, on_due);
+            keyspace.begin_slot_walk(Slot::of_key(b"k"));
+            assert_eq!(keyspace.slot_walk_step().1.iter().flat_map(|piece| piece.iter()).count(), expected);
+        }
+    }
 
     #[test]
     fn a_walk_shows_every_key_of_its_slot_once_as_it_was() {

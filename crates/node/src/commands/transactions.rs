@@ -3,7 +3,6 @@
 use russet_server::internal::{ExecCondition, parse_exec_conditions};
 
 use super::string::condition::Condition;
-use crate::acl::Access;
 use crate::resp::CommandError;
 use crate::server::client::watch::Watched;
 use crate::server::client::{tracking, transaction};
@@ -86,20 +85,7 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
 /// Do all conditions of the EXEC request hold?
 fn conditions_hold(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
     let conditions = parse_exec_conditions(cx.argv).ok_or(CommandError::Syntax)?;
-    if conditions.is_empty() {
-        return Ok(true);
-    }
-    let (db, name) = (cx.db_index(), cx.client().user.clone());
-    let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
-    let may_read = |key: &[u8]| {
-        let mut selectors = cx.server.acl.user(&name).into_iter().flat_map(|user| user.all_selectors());
-        selectors.any(|selector| {
-            selector.allows_db(db.0.into()) && selector.allows_key(key, Access { reads: true, writes: false })
-        })
-    };
-    if is_restricted && !conditions.iter().all(|(key, _)| may_read(key)) {
-        return Err(CommandError::coded("NOPERM No permissions to access a key"));
-    }
+    let db = cx.db_index();
     let mut db = cx.server.keyspace.db(db);
     for (key, condition) in conditions {
         let holds = match condition {

@@ -25,6 +25,14 @@ pub fn parse<'a>(argv: &[&'a [u8]]) -> Option<Vec<(&'a [u8], ExecCondition<'a>)>
     Some(conditions)
 }
 
+/// The indexes of the keys in an EXEC request.
+pub fn positions(argv: &[&[u8]]) -> impl Iterator<Item = usize> {
+    parse(argv).into_iter().flatten().scan(2, |at, (_, condition)| {
+        let next = *at + if matches!(condition, ExecCondition::Exists(_)) { 2 } else { 3 };
+        Some(std::mem::replace(at, next))
+    })
+}
+
 /// The keys that the conditions of an EXEC request read.
 pub(crate) fn keys<'a>(argv: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
     parse(argv).into_iter().flatten().map(|(key, _)| key)

@@ -61,6 +61,11 @@ pub fn request_of<'a>(
         "publish" | "spublish" => request.channels.push((1, false)),
         "subscribe" | "ssubscribe" => request.channels.extend((1..argv.len()).map(|at| (at, false))),
         "psubscribe" => request.channels.extend((1..argv.len()).map(|at| (at, true))),
+        "exec" if argv.len() > 1 => {
+            let read = |at| (at, Access { reads: true, writes: false });
+            request.keys.extend(super::exec_conditions::positions(argv).map(read));
+            request.dbs.push((0, db));
+        }
         "select" => request.dbs.extend(number(1)),
         "move" => request.dbs.extend(number(2)),
         "swapdb" => request.dbs.extend([number(1), number(2)].into_iter().flatten()),

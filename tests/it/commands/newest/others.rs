@@ -118,7 +118,11 @@ fn exec_runs_only_if_all_conditions_hold() {
         > MULTI
         OK
         > EXEC NX k
-        (error) EXECABORT Transaction discarded because of: NOPERM ...",
+        (error) EXECABORT Transaction discarded because of: NOPERM ...
+        > ACL LOG 1
+        [[count (int) 1 reason key context multi object k ...
+        > COMMAND GETKEYS EXEC IFEQ a 1 NX b XX c
+        [a b c]",
     );
 }
 
@@ -164,6 +168,10 @@ fn in_import_mode_only_the_source_sees_expired_keys() {
         (nil)
         b> KEYS *
         [k]
+        b> EXPIREAT k -5
+        (int) 1
+        b> GET k
+        1
         b> SCAN 0
         [0 [k]]
         b> INCR k

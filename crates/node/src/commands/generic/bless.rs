@@ -74,7 +74,7 @@ const GET: Command = Command {
         name: "get",
         arity: Arity::Exactly(3),
         summary: "Lists the blessings of a key.",
-        flags: Flags::FAST.or(Flags::READONLY),
+        flags: Flags::FAST,
         keys: &[KeySpec::at(2, KeyFlags::RO)],
         arguments: &[key("key", 0)],
         ..SUBCOMMAND
@@ -96,13 +96,14 @@ const SCAN: Command = Command {
         arity: Arity::AtLeast(4),
         complexity: "O(1) for each call, O(N) for a whole iteration, N the number of keys",
         summary: "Iterates over the keys that are exempt from eviction.",
-        flags: Flags::READONLY,
         arguments: &[integer("cursor"), FLAG, integer("count").token("COUNT").optional()],
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         ..SUBCOMMAND
     },
     handler: Handler::Data(|cx| {
         check_flag(cx.argv[3])?;
+        // Only commands with the flag `readonly` are assumed to reveal every key.
+        cx.db.keyspace().unsynced.see_all();
         let argv = cx.argv;
         reply_page(cx, argv[2], || Walk::parse_blessed(Args::new(argv, 4)))
     }),

@@ -160,6 +160,10 @@ fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandErro
         id = table.lookup_sub(id, sub).ok_or(CommandError::err("Invalid command specified"))?;
     }
     let info = table.entry(id).info();
+    if info.name == "exec" && request.len() > 1 {
+        let positions = russet_server::internal::exec_key_positions(request);
+        return Ok(positions.map(|at| (at, KeyFlags::RO.or(KeyFlags::ACCESS))).collect());
+    }
     if info.keys.iter().all(|spec| spec.flags.has(KeyFlags::NOT_KEY)) {
         return Err(CommandError::err("The command has no key arguments"));
     }

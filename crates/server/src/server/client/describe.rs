@@ -32,6 +32,15 @@ pub fn describe(server: &Server, client: &Client) -> String {
         .as_ref()
         .map_or((0, 0, 0), |all| (all.channels.len(), all.patterns.len(), all.shard_channels.len()));
     let text = String::from_utf8_lossy;
+    let mut letters = flag_letters(client);
+    if server
+        .clients
+        .index_of(client.id)
+        .and_then(|index| server.clients.ext(index))
+        .is_some_and(|ext| ext.is_import_source)
+    {
+        letters = letters.replace('N', "") + "I";
+    }
     let list_bytes = client.out.limited_bytes();
     let buffer = client.out.len() - list_bytes;
     let list_bytes = client.out.unwritten_bytes_min().saturating_add((list_bytes + client.detached_bytes()) as u64);
@@ -52,7 +61,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
         text(&client.name),
         seconds(client.created),
         seconds(client.last_interaction),
-        flag_letters(client),
+        letters,
         client.db.0,
         queued.map_or(-1, |count| count as i64),
         client.watched.len(),
