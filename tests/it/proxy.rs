@@ -345,6 +345,17 @@ fn a_script_is_known_on_all_shards_and_cannot_cause_its_own_retry() {
 }
 
 #[test]
+fn the_slow_log_names_the_application() {
+    let mut cluster = Proxied::new(&[("slowlog-log-slower-than", "0")], "0");
+    cluster.pipeline("CLIENT SETNAME shop; SET a 1; SET b 1; SET c 1");
+    let logs = cluster.nodes.iter_mut().map(|node| node.ask("SLOWLOG GET -1")).collect::<String>();
+    for key in ["a", "b", "c"] {
+        let (_, rest) = logs.split_once(&format!("[SET {key} 1] ")).expect(&logs);
+        assert!(rest.split(']').next().is_some_and(|client| client.ends_with(" shop")), "{logs}");
+    }
+}
+
+#[test]
 fn the_callers_user_applies_on_the_master() {
     let mut cluster = Proxied::new(&[("masteruser", "node"), ("masterauth", "secret")], "0");
     for rule in ["app on >pw ~b +@all", "node on >secret +_proxy"] {

@@ -276,6 +276,7 @@ const OTHERS: &[&str] = &[
     "TRIMSLOTS RANGES 1 0 0",
     "_PROXY BEGIN",
     "_PROXY END",
+    "_PROXY FOR",
     "_PROXY HELLO",
     "_PROXY KEYSPACE",
     "_PROXY LOAD",

@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[Command {
         flags: Flags::NONE,
         ..SUBCOMMAND
     },
-    handler: Handler::Container(&[BEGIN, END, HELLO, KEYSPACE, LOAD, RESUME, SCAN]),
+    handler: Handler::Container(&[BEGIN, END, FOR, HELLO, KEYSPACE, LOAD, RESUME, SCAN]),
 }];
 
 const INTERNAL: Flags = Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::NO_MULTI);
@@ -126,6 +126,25 @@ fn begin(cx: &mut ServerContext<'_>) -> CommandResult {
 const END: Command = Command {
     info: CommandInfo { name: "end", arity: Arity::Exactly(2), summary: "Ends the scope of BEGIN.", ..SUBCOMMAND },
     handler: Handler::Server(|cx| change_guard(cx, |guard| guard.scope = None)),
+};
+
+const FOR: Command = Command {
+    info: CommandInfo {
+        name: "for",
+        arity: Arity::Exactly(4),
+        summary: "Names the application that has sent the following commands, for the slow log.",
+        arguments: &[string("host"), string("client-name")],
+        ..SUBCOMMAND
+    },
+    handler: Handler::Server(|cx| {
+        if cx.client().flags.has(ClientFlags::PROXY_LINK)
+            && let Some(index) = cx.server.clients.index_of(cx.client)
+            && let Some(ext) = cx.server.clients.ext_mut(index)
+        {
+            ext.application = (format!("{}:0", shown(cx.argv[2])), shown(cx.argv[3]).to_string().into_bytes());
+        }
+        change_guard(cx, |_| ())
+    }),
 };
 
 const RESUME: Command = Command {

@@ -122,10 +122,10 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
             cx.metrics.slot_stats.add(cx.keyspace.slot_in(call.db, key), usage);
         }
     }
-    let Some(client) = cx.clients.get(call.client) else { return };
+    let Some(index) = cx.clients.index_of(call.client) else { return };
     // Do not log the command twice: `call` has already logged it if the handler alone reached a threshold.
     let config = cx.config;
     let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
     let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);
-    statistics::log_command(cx.metrics, config, *cx.now, client, &argv, [us, None, reply_bytes]);
+    statistics::log_command(cx.metrics, config, *cx.now, cx.clients, index, &argv, [us, None, reply_bytes]);
 }

@@ -9,7 +9,7 @@ use crate::replication::Replication;
 use crate::server::metrics::Metrics;
 use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{Client, ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats};
+use crate::server::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats};
 use crate::spec::Flags;
 
 /// The statistics that a call updates. Functions that take this context cannot change or propagate data.
@@ -94,7 +94,8 @@ pub(super) fn count(
             cx.metrics,
             config,
             *cx.now,
-            client,
+            cx.clients,
+            index,
             argv,
             [us, request_bytes as u64, reply_bytes as u64].map(Some),
         );
@@ -107,11 +108,14 @@ pub(super) fn log_command(
     metrics: &mut Metrics,
     config: &Config,
     now: Now,
-    client: &Client,
+    clients: &Clients,
+    index: ClientIndex,
     argv: &[&[u8]],
     values: [Option<u64>; 3],
 ) {
-    let (addr, name) = (client.addr.clone(), client.name.clone());
+    let Some(client) = clients.get_at(index) else { return };
+    let application = clients.ext(index).map(|ext| &ext.application).filter(|(addr, _)| !addr.is_empty());
+    let (addr, name) = application.map_or((&client.addr, &client.name), |(addr, name)| (addr, name));
     let time = now.unix().seconds();
 
     let kinds = [

@@ -20,6 +20,8 @@ pub struct ClientExt {
     pub borrowed_in_flight: usize,
     /// Whether the scripts of this proxy link return their messages to the proxy, which publishes them.
     pub returns_messages: bool,
+    /// `_PROXY FOR`: the address and the name of the application for which this proxy link runs commands.
+    pub application: (String, Vec<u8>),
     /// `CLIENT IMPORT-SOURCE`: in `import-mode`, the client sees expired keys.
     pub is_import_source: bool,
 }

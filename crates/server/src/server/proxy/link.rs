@@ -62,6 +62,14 @@ pub(super) struct Identity {
     pub is_internal: bool,
 }
 
+/// The application for which a part is sent, as the master's slow log names it. It omits the client's port, so that
+/// the connections of one application can alternate on a link without announcements.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Application {
+    pub host: String,
+    pub name: Vec<u8>,
+}
+
 /// Identifies one part of a request within a client session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
@@ -144,6 +152,8 @@ pub(super) struct Link {
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,
+    /// The application that was last announced. None if the master lacks `_PROXY FOR`.
+    application: Option<Rc<Application>>,
     /// The entries of `CENSUS_COMMANDS` that the master has not refused.
     census_commands: &'static [&'static [u8]],
     socket_bytes: usize,
@@ -156,6 +166,7 @@ enum Awaited {
     Hello,
     Ignored,
     Census,
+    Application,
     Resume(Slot),
     Part { ticket: Ticket, replies: usize, embeds_messages: bool },
 }
@@ -194,6 +205,7 @@ impl Link {
             doubted_since: None,
             silent_us: 0,
             lane: Lane::Shared,
+            application: Some(Rc::default()),
             census_commands: CENSUS_COMMANDS,
             had_slots: view.nodes.get(node).is_some_and(|node| node.slot_count > 0),
             is_dirty: false,
@@ -244,11 +256,23 @@ impl Link {
     }
 
     /// Adds a part to the next batch.
-    pub fn push_part(&mut self, now: MonoTime, scripts: &Scripts, ticket: Ticket, part: &Part) {
+    pub fn push_part(
+        &mut self,
+        now: MonoTime,
+        scripts: &Scripts,
+        application: &Rc<Application>,
+        ticket: Ticket,
+        part: &Part,
+    ) {
         if self.is_idle() {
             self.active_at = now;
         }
         self.lane = part.lane;
+        if let Some(announced) = self.application.as_mut().filter(|announced| **announced != *application) {
+            *announced = application.clone();
+            write_command(&mut self.output, &[b"_PROXY", b"FOR", application.host.as_bytes(), &application.name]);
+            self.expect(Awaited::Application);
+        }
         for sha in part.options.iter().flat_map(|options| &options.scripts) {
             if self.loaded_scripts.len() >= LOADED_SCRIPTS_MAX {
                 self.loaded_scripts.clear();
@@ -476,7 +500,8 @@ impl Link {
             Awaited::Census => report(Event::Census(reply)),
             Awaited::Resume(slot) => _ = self.fenced.remove(slot),
             Awaited::Ignored if frame::is_error(reply) => self.loaded_scripts.clear(),
-            Awaited::Ignored => {}
+            Awaited::Application if reply.starts_with(b"-ERR unknown") => self.application = None,
+            Awaited::Ignored | Awaited::Application => {}
         }
         self.awaited.pop_front();
         Ok(())

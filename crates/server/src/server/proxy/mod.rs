@@ -51,7 +51,7 @@ use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::spec::Flags;
 use census::Census;
-use link::{Answer, Event, Failure, Identity, Link, Ticket};
+use link::{Answer, Application, Event, Failure, Identity, Link, Ticket};
 use outbox::{Message, Outbox};
 use part::Lane;
 use plan::Planner;
@@ -287,6 +287,7 @@ impl Proxy {
         let entry = call.commands.entry(call.id);
         if session.is_idle() {
             update_identity(&mut session.identity, call);
+            update_application(&mut session.application, call.client);
         } else if !(session.has_window(self.is_short_of_memory)
             || entry.info().flags.has(Flags::WRITE) && session.has_window_for_write(self.is_short_of_memory))
         {
@@ -694,6 +695,16 @@ impl Backend {
 #[inline]
 pub(crate) fn publishing_slot(pinned: Option<Slot>, client: &Client) -> Option<Slot> {
     pinned.filter(|_| client.subscriptions.is_none())
+}
+
+fn update_application(application: &mut Rc<Application>, client: &Client) {
+    /// Limits the bytes that precede a request on a link.
+    const NAME_BYTES_MAX: usize = 128;
+    let name = &client.name[..client.name.len().min(NAME_BYTES_MAX)];
+    if application.host.is_empty() || application.name != name {
+        let host = client.addr.rsplit_once(':').map_or(&*client.addr, |(host, _)| host);
+        *application = Rc::new(Application { host: host.to_owned(), name: name.to_vec() });
+    }
 }
 
 /// Updates the session's identity from its client. Commands that change the identity wait until the session is idle, so

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::chain::Chain;
-use super::link::{Answer, Identity, Ticket};
+use super::link::{Answer, Application, Identity, Ticket};
 use super::merge::Merge;
 use super::outages::Outages;
 use super::outbox::Outbox;
@@ -73,6 +73,7 @@ pub struct Session {
     pub(super) index: ClientIndex,
     pub(super) client: ClientId,
     pub(super) identity: Rc<Identity>,
+    pub(super) application: Rc<Application>,
     pub(super) watch: Option<Watch>,
     pub(super) writes: Writes,
     pub(super) relay: Option<Box<Relay>>,
@@ -182,6 +183,7 @@ impl Session {
             index,
             client,
             identity: Rc::default(),
+            application: Rc::default(),
             watch: None,
             writes: Writes::default(),
             relay: None,
@@ -572,7 +574,7 @@ impl Session {
             return part.fixed().into_iter().for_each(|(_, reply)| self.complete(at, reply));
         };
         let ticket = Ticket { index: self.index, client: self.client, part: self.first_part + at as u64 };
-        link.push_part(view.now, &backend.scripts, ticket, part);
+        link.push_part(view.now, &backend.scripts, &self.application, ticket, part);
         (part.state, self.in_flight, self.unsent) = (State::Sent(number), self.in_flight + 1, self.unsent - 1);
     }
 
