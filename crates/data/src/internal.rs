@@ -12,6 +12,8 @@ pub use crate::persistence::workers::Workers;
 /// The statistics that CACHE.STATS reports.
 pub mod cache_stats {
     pub use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
-    pub use crate::keyspace::cache_stats::{Limit, configure, cron, metrics, note_absent_deletion, report, reset};
+    pub use crate::keyspace::cache_stats::{
+        Limit, configure, cron, metrics, note_absent_deletion, report, reset, set_inspecting,
+    };
     pub use crate::keyspace::sizing::FACTORS;
 }

@@ -91,7 +91,12 @@ fn prefix_tables(report: &Report) -> String {
     if !causes.is_empty() {
         text += &(folded_table("PREFIX MISSES EVICTED EXPIRED DELETED NEVER-SEEN UNKNOWN", &causes) + "\n");
     }
-    text + "IDLE is the mean idle time of evicted keys. ~ marks a figure from few samples.\n\n"
+    text += "IDLE is the mean idle time of evicted keys. * stands for an ID. ~ marks a figure from few samples.\n";
+    let other = report.ranking().pop().filter(|(prefix, _)| prefix.is_none()).unwrap_or_default().1;
+    if other.reads() > total.reads() / 10 || other[Figure::Memory] > total[Figure::Memory] / 10 {
+        text += "To break (other) down, name its prefixes in the directive cache-stats-prefixes.\n";
+    }
+    text + "\n"
 }
 
 fn advice(sizing: Option<Curve>) -> String {

@@ -3,9 +3,13 @@
 pub const PREFIXES_MAX: usize = 32;
 pub const PREFIX_BYTES_MAX: usize = 64;
 
-/// Splits `text` at spaces, and returns the distinct prefixes in sorted order.
+/// Splits `text` at spaces, and returns the distinct prefixes in sorted order, without any final `*`.
 pub fn split_prefixes(text: &[u8]) -> Vec<&[u8]> {
-    let mut prefixes: Vec<&[u8]> = text.split(|&byte| byte == b' ').filter(|prefix| !prefix.is_empty()).collect();
+    let mut prefixes: Vec<&[u8]> = text
+        .split(|&byte| byte == b' ')
+        .map(|word| word.strip_suffix(b"*").unwrap_or(word))
+        .filter(|prefix| !prefix.is_empty())
+        .collect();
     prefixes.sort_unstable();
     prefixes.dedup();
     prefixes

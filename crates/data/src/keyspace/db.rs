@@ -261,8 +261,10 @@ impl Db<'_> {
             Lookup::Found(found) => {
                 if count {
                     stats.keyspace_hits += 1;
+                }
+                if count && touch {
                     cache_stats.note_hit(key);
-                    if cache_stats.wants_read(index, hash) && touch {
+                    if cache_stats.wants_read(index, hash) {
                         cache_stats.feed_read(index, hash, Some(found.entry.read()), *now, stats);
                     }
                 }
@@ -276,8 +278,10 @@ impl Db<'_> {
                 }
                 if count {
                     count_miss(stats, events, index, key, purpose);
+                }
+                if count && touch {
                     cache_stats.note_miss(index, hash, key, *now);
-                    if cache_stats.wants_read(index, hash) && touch {
+                    if cache_stats.wants_read(index, hash) {
                         cache_stats.feed_read(index, hash, None, *now, stats);
                     }
                 }
@@ -299,8 +303,10 @@ impl Db<'_> {
                 }
                 if count {
                     count_miss(stats, events, index, key, purpose);
+                }
+                if count && touch {
                     cache_stats.note_miss(index, hash, key, *now);
-                    if cache_stats.wants_read(index, hash) && touch {
+                    if cache_stats.wants_read(index, hash) {
                         cache_stats.feed_read(index, hash, None, *now, stats);
                     }
                 }

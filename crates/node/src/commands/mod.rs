@@ -35,8 +35,10 @@ pub mod transactions;
 pub mod vectors;
 pub mod zset;
 
+use russet_data::internal::cache_stats::set_inspecting;
+
 use crate::keyspace::Notify;
-use crate::server::{Command, DataContext};
+use crate::server::{Command, CommandResult, DataContext};
 
 /// Every command of the server, by family.
 pub const FAMILIES: &[&[Command]] = &[
@@ -108,4 +110,13 @@ fn store_empty_result(cx: &mut DataContext<'_>, destination: &[u8]) {
     } else {
         cx.db.invalidate_missing(destination);
     }
+}
+
+/// Runs a command that only measures a key. CACHE.STATS ignores its lookup, because `--bigkeys` measures every key.
+#[inline]
+fn inspect(cx: &mut DataContext<'_>, handler: fn(&mut DataContext<'_>) -> CommandResult) -> CommandResult {
+    set_inspecting(cx.db.keyspace(), true);
+    let result = handler(cx);
+    set_inspecting(cx.db.keyspace(), false);
+    result
 }

@@ -101,12 +101,66 @@ fn a_key_counts_under_its_longest_configured_prefix_or_else_up_to_its_first_colo
         &format!(r#"MSET a:1 v a:b:1 v a:b:c:1 v plain v :1:page:2 v "" v "\xff\r\n:1" v {}:1 v"#, "x".repeat(64)),
     );
     run(node, "GET a:1; GET a:2; HSET a:3 f v; SET a:1 w; CONFIG SET hz 20");
-    assert_eq!(prefixes(node), ["", ":1:page:", "a:", "a:b", "a:b:c", "unused", r"\xff\r\n:"]);
+    assert_eq!(prefixes(node), ["", "*:", ":1:page:", "a:", "a:b", "a:b:c", "unused", r"\xff\r\n:"]);
     let figures = row(node, "a:");
     assert_eq!([Figure::Hits, Figure::Misses, Figure::Keys, Figure::InsertedKeys].map(|of| figures[of]), [1, 1, 2, 2]);
     assert!(figures.uncertain(&report(node).total()).is_empty(), "exact figures are not marked");
     assert_near(figures[Figure::InsertedBytes], figures[Figure::Memory], 2);
-    assert_eq!(row(node, "")[Figure::Keys], 3);
+    assert_eq!(row(node, "")[Figure::Keys], 2);
+}
+
+#[test]
+fn keys_are_grouped_by_the_parts_that_many_share() {
+    let groups = [
+        (
+            ":1:views.decorators.cache.cache_page..GET.HEX.HEX.en-us.UTC",
+            ":1:views.decorators.cache.cache_page..GET.*.*.en-us.",
+        ),
+        (":1:django.contrib.sessions.cacheHEX", ":1:django.contrib.sessions."),
+        ("views/articles/show:HEX/articles/ID-20261230", "views/articles/show:*/articles/"),
+        ("laravel_database_laravel_cache_user.ID", "laravel_database_laravel_cache_user."),
+        ("spring:session:sessions:HEX", "spring:session:sessions:"),
+        ("spring:session:sessions:expires:HEX", "spring:session:sessions:expires:"),
+        ("users::ID", "users:"),
+        ("stat:processed:2026-ID", "stat:processed:"),
+        ("wp:posts:ID", "wp:posts:"),
+        ("wp:post_meta:ID", "wp:post_meta:"),
+        ("wp:userlogins:NAME", "wp:userlogins:"),
+        ("{ID}:cart", "{*}:cart"),
+        ("NAME:inbox", "*:inbox"),
+    ];
+    let (node, mut rng) = (&mut TestNode::new(&[]), Rng::new(1));
+    let mut write = |n: u64| {
+        let name: String = (0..7).map(|_| char::from(b'a' + rng.below(26) as u8)).collect();
+        let key = groups[n as usize % groups.len()].0.replace("HEX", &format!("{:016x}7f", rng.next_u64()));
+        format!("SET {0} v\r\nGET {0}", key.replace("ID", &n.to_string()).replace("NAME", &name))
+    };
+    repeat(node, 0..13_000, &mut write);
+    let all = report(node);
+    assert!(all.rows.len() < 50, "{:?}", prefixes(node));
+    for (_, name) in groups {
+        let rows = all.rows.iter().filter(|(own, _)| own.starts_with(name.as_bytes()) && own.len() <= name.len() + 3);
+        let figures = rows.map(|(_, figures)| figures).max_by_key(|figures| figures[Figure::Keys]);
+        assert!(figures.is_some_and(|figures| figures.reads() > 500), "{name}: {:?}", prefixes(node));
+        assert_near(figures.expect(name)[Figure::Keys], 1000, 40);
+    }
+}
+
+#[test]
+fn a_configured_prefix_may_have_wildcards() {
+    let node = &mut TestNode::new(&[("cache-stats-prefixes", "users:* {*}:ca*")]);
+    run(node, "MSET users:a:b v {7}:cart v");
+    assert_eq!(prefixes(node), ["users:", "{*}:ca"]);
+    assert_eq!([row(node, "users:")[Figure::Keys], row(node, "{*}:ca")[Figure::Keys]], [1, 1]);
+}
+
+#[test]
+fn inspections_are_neither_hits_nor_misses() {
+    let node = &mut TestNode::new(&[]);
+    run(node, "SET s v; RPUSH l v; TYPE s; STRLEN s; LLEN l; HLEN h; TTL s; EXISTS x; OBJECT ENCODING s; GET s; GET x");
+    run(node, "CLIENT NO-TOUCH ON; DUMP s; GET x");
+    let total = report(node).total();
+    assert_eq!([total[Figure::Hits], total[Figure::Misses], info(node, "keyspace_hits")], [1, 1, 7]);
 }
 
 #[test]
@@ -246,7 +300,7 @@ fn sizing_advice_predicts_uniform_reads_once_it_has_evidence() {
     for _ in 0..25_000 {
         let n = rng.below(3000);
         node.advance_ms(1);
-        if node.ask(&format!("STRLEN k:{n}")) == "(int) 0" {
+        if node.ask(&format!("GET k:{n}")) == "(nil)" {
             run(node, &format!("SET k:{n} {n:0900}"));
         }
     }

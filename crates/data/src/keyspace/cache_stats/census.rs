@@ -1,32 +1,34 @@
 //! Estimates the number of keys and their memory for each prefix, from a sample of the tables that is drawn for each
-//! report. No state is kept between reports, so loading, flushing or migrating keys cannot invalidate any.
+//! report. No figure is kept between reports, so loading, flushing or migrating keys cannot invalidate any.
 
-use super::report::{Figure, Figures, Report};
+use super::report::{Figure, Report};
 use crate::base::rng::Rng;
 use crate::keyspace::{Keyspace, footprint};
 use crate::storage::EntryRef;
+use crate::storage::table::Table;
 
 /// The number of sampled buckets, which hold up to seven keys each.
 const BUCKETS: usize = 192;
 /// Up to this number of keys, all keys are counted instead of a sample.
 const EXACT_KEYS_MAX: usize = 4 * BUCKETS;
 
-pub(super) fn add_to(report: &mut Report, keyspace: &Keyspace) {
-    let mut count = |entry: EntryRef<'_>, weight: usize| {
-        let add = |figures: &mut Figures| {
-            figures[Figure::Keys] += weight as u64;
-            let bytes = footprint::estimate(entry).saturating_mul(weight);
-            figures[Figure::Memory] = figures[Figure::Memory].saturating_add(bytes as u64);
-            figures[Figure::SampledKeys] += 1;
-        };
-        let name = keyspace.cache_stats.prefixes.prefix_of(entry.key());
-        match report.rows.get_mut(name) {
-            Some(figures) => add(figures),
-            None => add(report.rows.entry(name.to_vec()).or_default()),
-        }
-    };
-    let tables = keyspace.occupied.of(&keyspace.dbs).map(|(_, db)| db.table()).filter(|table| !table.is_empty());
-    let total = keyspace.total_keys();
+pub(super) fn add_to(report: &mut Report, keyspace: &mut Keyspace) {
+    let Keyspace { occupied, dbs, cache_stats, .. } = keyspace;
+    let tables = || occupied.of(dbs).map(|(_, db)| db.table()).filter(|table| !table.is_empty());
+    let total = tables().map(Table::len).sum();
+    // Learn the groups first, so that all keys of a group are counted in it.
+    sample(tables(), total, &mut |entry, _| cache_stats.prefixes.observe(entry.key()));
+    sample(tables(), total, &mut |entry, weight| {
+        let figures = report.rows.entry(cache_stats.prefixes.prefix_of(entry.key()).as_bytes().to_vec()).or_default();
+        figures[Figure::Keys] += weight as u64;
+        let bytes = footprint::estimate(entry).saturating_mul(weight);
+        figures[Figure::Memory] = figures[Figure::Memory].saturating_add(bytes as u64);
+        figures[Figure::SampledKeys] += 1;
+    });
+}
+
+/// Calls `count` for each sampled key, with the number of keys that it stands for.
+fn sample<'a>(tables: impl Iterator<Item = &'a Table>, total: usize, count: &mut dyn FnMut(EntryRef<'_>, usize)) {
     if total <= EXACT_KEYS_MAX {
         return tables.for_each(|table| table.for_each(|entry| count(entry, 1)));
     }

@@ -6,6 +6,7 @@
 
 mod census;
 mod countdown;
+mod groups;
 mod prefixes;
 mod removals;
 mod report;
@@ -33,6 +34,8 @@ const PERIOD_SECONDS: i64 = 120;
 
 pub(super) struct CacheStats {
     is_enabled: bool,
+    /// Whether the running command only measures a key.
+    is_inspecting: bool,
     /// One sampling countdown for each kind of `Event`.
     countdowns: [Countdown; 5],
     prefixes: Prefixes,
@@ -131,12 +134,17 @@ pub fn report(keyspace: &mut Keyspace) -> Option<Report> {
 /// reset, in the same order.
 pub fn metrics(keyspace: &mut Keyspace) -> Option<(Report, Vec<Figures>)> {
     let mut report = keyspace.cache_stats.report(keyspace.now)?;
-    let prefixes = &keyspace.cache_stats.prefixes;
-    if prefixes.configured().next().is_some() {
+    if keyspace.cache_stats.prefixes.configured().next().is_some() {
         census::add_to(&mut report, keyspace);
     }
+    let prefixes = &keyspace.cache_stats.prefixes;
     report.retain(|name| prefixes.configured().any(|configured| configured == name));
     Some((report, prefixes.lifetime_counts()))
+}
+
+/// While set, lookups count as neither hits nor misses in these statistics.
+pub fn set_inspecting(keyspace: &mut Keyspace, is_inspecting: bool) {
+    keyspace.cache_stats.is_inspecting = is_inspecting;
 }
 
 /// Records a request to delete a missing key. If the key had been evicted, later misses are attributed to this
@@ -157,6 +165,7 @@ impl CacheStats {
         let mut rng = Rng::new(seed);
         CacheStats {
             is_enabled: false,
+            is_inspecting: false,
             countdowns: Default::default(),
             prefixes: Prefixes::new(&[]),
             removals: Removals::default(),
@@ -173,13 +182,16 @@ impl CacheStats {
 
     #[inline(always)]
     pub(super) fn note_hit(&mut self, key: &[u8]) {
-        if self.is_due(Event::Hit) {
+        if !self.is_inspecting && self.is_due(Event::Hit) {
             self.count_read(Event::Hit, key, Figure::Hits);
         }
     }
 
     #[inline(always)]
     pub(super) fn note_miss(&mut self, db: DbIndex, hash: u64, key: &[u8], now: UnixMillis) {
+        if self.is_inspecting {
+            return;
+        }
         if self.is_due(Event::Miss) {
             self.count_read(Event::Miss, key, Figure::Misses);
         }
@@ -191,7 +203,7 @@ impl CacheStats {
     /// Whether a read of this key is sampled, and so must be passed to `feed_read`.
     #[inline(always)]
     pub(super) fn wants_read(&self, db: DbIndex, hash: u64) -> bool {
-        self.uses.wants_read(db, hash)
+        self.uses.wants_read(db, hash) && !self.is_inspecting
     }
 
     /// Records the insertion of a key. Keys from a file, a master or a slot import are ignored; for them, `on_due` is

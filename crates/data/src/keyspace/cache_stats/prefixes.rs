@@ -4,9 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::internal::PREFIX_BYTES_MAX;
-
 use super::KeyId;
+use super::groups::{Groups, Shape};
 use super::report::{Figure, Figures, Mean, SAMPLES_MIN};
 use crate::keyspace::footprint;
 
@@ -20,11 +19,11 @@ pub(super) struct Prefixes {
     /// The index of the automatic row that the most recent new prefix tried to replace.
     hand: usize,
     periods: u64,
+    groups: Groups,
 }
 
 struct Row {
-    name: [u8; PREFIX_BYTES_MAX],
-    name_len: usize,
+    name: Shape,
     fingerprint: u64,
     /// The row's recent event count, minus the events of the prefixes that have tried to replace it.
     score: u32,
@@ -49,33 +48,50 @@ struct Period {
 impl Prefixes {
     pub(super) fn new(configured: &[&[u8]]) -> Prefixes {
         let rows: Vec<Row> = [&b""[..]].iter().chain(configured).map(|name| Row::new(name)).collect();
-        Prefixes { first_automatic: rows.len(), rows, hand: 0, periods: 0 }
+        Prefixes { first_automatic: rows.len(), rows, hand: 0, periods: 0, groups: Groups::new() }
     }
 
     pub(super) fn configured(&self) -> impl Iterator<Item = &[u8]> {
         self.rows[OTHER + 1..self.first_automatic].iter().map(Row::name)
     }
 
-    /// The longest configured prefix of `key`. If none matches, returns the key up to the first colon that follows a
-    /// name, which skips the leading `:1:` of Django's keys. Empty if there is no such colon either.
-    pub(super) fn prefix_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
-        let configured = self.configured().filter(|name| name.first() == key.first() && key.starts_with(name));
-        let automatic = || {
-            let mut bytes =
-                key.iter().take(PREFIX_BYTES_MAX).enumerate().skip_while(|(_, byte)| matches!(byte, b'0'..=b':'));
-            bytes.find(|(_, byte)| **byte == b':').map_or(0, |(at, _)| at + 1)
-        };
-        &key[..configured.map(<[u8]>::len).max().unwrap_or_else(automatic)]
+    /// The name of a key's row: the longest configured prefix, or else the longest group that many keys share, or else
+    /// the part up to the first colon. Empty if there is no colon either.
+    pub(super) fn prefix_of(&self, key: &[u8]) -> Shape {
+        let shape = Shape::of(key);
+        let matches = |name: &&[u8]| key.starts_with(name) || shape.as_bytes().starts_with(name);
+        let configured = self.configured().filter(matches).max_by_key(|name| name.len());
+        let group = || self.group_of(&shape).or_else(|| self.group_of(&shape.with_leading_id()?));
+        configured.map(Shape::literal).or_else(group).unwrap_or_else(|| Shape::literal(shape.first_part()))
+    }
+
+    /// A group stays one while it has a row, so that its events are not split between two rows.
+    fn group_of(&self, shape: &Shape) -> Option<Shape> {
+        let is_group = |name: &&[u8]| self.groups.is_shared(name) || self.find(name).is_some();
+        shape.candidates().find(is_group).map(Shape::literal)
+    }
+
+    /// Lets a sampled key contribute to the groups.
+    pub(super) fn observe(&mut self, key: &[u8]) {
+        let shape = Shape::of(key);
+        self.groups.observe(&shape, key);
+        if !shape.candidates().any(|name| self.groups.is_shared(name)) {
+            shape.with_leading_id().inspect(|shape| self.groups.observe(shape, key));
+        }
     }
 
     /// Returns the index of the row in which to count `events` events of `key`.
     pub(super) fn row_of(&mut self, key: &[u8], events: u32) -> usize {
+        self.observe(key);
         let name = self.prefix_of(key);
-        let fingerprint = xxhash_rust::xxh3::xxh3_64(name);
-        let known = self.rows.iter().position(|row| row.fingerprint == fingerprint && row.name() == name);
-        let index = known.unwrap_or_else(|| self.admit(name, events));
+        let index = self.find(name.as_bytes()).unwrap_or_else(|| self.admit(name.as_bytes(), events));
         self.rows[index].score = self.rows[index].score.saturating_add(events);
         index
+    }
+
+    fn find(&self, name: &[u8]) -> Option<usize> {
+        let fingerprint = xxhash_rust::xxh3::xxh3_64(name);
+        self.rows.iter().position(|row| row.fingerprint == fingerprint && row.name() == name)
     }
 
     fn admit(&mut self, name: &[u8], events: u32) -> usize {
@@ -153,12 +169,9 @@ impl Prefixes {
 
 impl Row {
     fn new(prefix: &[u8]) -> Row {
-        let (mut name, name_len) = ([0; PREFIX_BYTES_MAX], prefix.len().min(PREFIX_BYTES_MAX));
-        name[..name_len].copy_from_slice(&prefix[..name_len]);
         let (current, previous, older, lifetime) = Default::default();
         Row {
-            name,
-            name_len,
+            name: Shape::literal(prefix),
             fingerprint: xxhash_rust::xxh3::xxh3_64(prefix),
             score: 0,
             current,
@@ -169,7 +182,7 @@ impl Row {
     }
 
     fn name(&self) -> &[u8] {
-        &self.name[..self.name_len]
+        self.name.as_bytes()
     }
 }
 

@@ -124,7 +124,7 @@ pub(super) const ARCOUNT: Command = Command {
         arguments: &[key("key", 0)],
         ..ARRAY
     },
-    handler: Handler::Data(arcount),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, arcount)),
 };
 
 pub(super) const ARINFO: Command = Command {

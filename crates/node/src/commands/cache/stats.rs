@@ -33,6 +33,8 @@ fn stats(cx: &mut ServerContext<'_>) -> CommandResult {
     let user = cx.server.clients.get(cx.client).and_then(|client| cx.server.acl.user(&client.user));
     // The statistics of a prefix cover all databases, so the user needs access to all of them.
     report.retain(|prefix| {
+        // A `*` stands for any ID.
+        let prefix = prefix.split(|byte| *byte == b'*').next().unwrap_or_default();
         let mut selectors = user.into_iter().flat_map(|user| user.all_selectors());
         selectors.any(|selector| {
             selector.allows_command(cx.command.0, None)

@@ -122,7 +122,7 @@ pub(super) const HLEN: Command = Command {
         arguments: &[key("key", 0)],
         ..INFO
     },
-    handler: Handler::Data(hlen),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, hlen)),
 };
 
 pub(super) const HSTRLEN: Command = Command {

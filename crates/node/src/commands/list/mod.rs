@@ -104,7 +104,7 @@ const LLEN: Command = Command {
         arguments: &[key("key", 0)],
         ..INFO
     },
-    handler: Handler::Data(llen),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, llen)),
 };
 
 const LPOS: Command = Command {

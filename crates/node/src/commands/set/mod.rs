@@ -161,7 +161,7 @@ const SCARD: Command = Command {
         arguments: &[key("key", 0)],
         ..INFO
     },
-    handler: Handler::Data(scard),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, scard)),
 };
 
 const SMEMBERS: Command = Command {

@@ -24,7 +24,7 @@ pub(super) const XLEN: Command = Command {
         arguments: &[key("key", 0)],
         ..INFO
     },
-    handler: Handler::Data(xlen),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, xlen)),
 };
 
 pub(super) const XRANGE: Command = Command {

@@ -172,7 +172,7 @@ const STRLEN: Command = Command {
         arguments: &[key("key", 0)],
         ..INFO
     },
-    handler: Handler::Data(strlen),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, strlen)),
 };
 
 const SUBSTR: Command = Command {

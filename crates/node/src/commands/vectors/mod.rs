@@ -46,7 +46,7 @@ const VCARD: Command = Command {
         arguments: &[key("key", 0)],
         ..MODULE
     },
-    handler: Handler::Data(vcard),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, vcard)),
 };
 
 const VDIM: Command = Command {

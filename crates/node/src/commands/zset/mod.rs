@@ -207,7 +207,7 @@ const ZCARD: Command = Command {
         arguments: &[key("key", 0)],
         ..INFO
     },
-    handler: Handler::Data(zcard),
+    handler: Handler::Data(|cx| crate::commands::inspect(cx, zcard)),
 };
 
 const ZRANDMEMBER: Command = Command {
