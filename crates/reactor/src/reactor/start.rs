@@ -223,6 +223,7 @@ fn start(
     let seed = u128::from_le_bytes(seed);
     let mut node = Node::new(config, seed as u64, clock.now(), identity, host);
     node.reseed((seed >> 64) as u64);
+    node.server.ext_mut().command_line_directives = directive_names(&line.options);
     set_up_commands(&mut node, role, &sentinel, &rename_commands)?;
     load_users(&mut node, &users)?;
     node.open_cluster().map_err(|why| StartError::logged(&why))?;
@@ -240,6 +241,13 @@ fn start(
     let code = main_loop.run(&supervisor, huge_pages);
     supervisor.stopping();
     Ok(code)
+}
+
+/// The canonical names of the directives in these configuration lines, separated by commas.
+fn directive_names(lines: &[u8]) -> String {
+    let words = lines.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').next());
+    let name = |word: &[u8]| Directive::find(word).map(Directive::name).or((word == b"user").then_some("user"));
+    Vec::from_iter(std::collections::BTreeSet::from_iter(words.filter_map(name))).join(",")
 }
 
 /// Runs the start-up checks that neither listen nor write a file.

@@ -31,6 +31,8 @@ pub struct ServerExt {
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
     pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
     pub stats: ExtStats,
+    /// The directives that options set, and will set again at the next start, separated by commas.
+    pub command_line_directives: String,
     /// By the client ID of the replica.
     pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
     /// With the number of flushes before they were counted.

@@ -300,6 +300,8 @@ pub struct Trim {
 pub struct SlotMigrations {
     /// Bytes that all exports have passed to their connections.
     pub(crate) sent_bytes: u64,
+    /// The most bytes that one import has buffered: see `input_bytes`.
+    pub(crate) input_bytes_peak: usize,
     /// The user and password of the exports that are still connecting and do not use `masterauth`, by export number.
     pub(crate) logins: BTreeMap<u64, [Vec<u8>; 2]>,
     pub exports: BTreeMap<u64, Export>,
@@ -381,6 +383,11 @@ impl SlotMigrations {
             (export.outbox_bytes + export.unsent) / 8 * 9 + export.tail.bytes.capacity() + export.held.bytes.capacity()
         };
         self.exports.values().map(of).sum()
+    }
+
+    /// Bytes of the writes that imports from Redis have buffered until their keys are loaded. Other sources buffer them.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.imports.values().filter_map(|import| Some(import.fetch.as_ref()?.writes.stream.len())).sum()
     }
 
     /// All migrations, the newest first.

@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use super::latency::Histogram;
 use crate::base::time::MonoTime;
 use crate::server::{KeyPlace, Server};
+use crate::spec::{CommandInfo, Flags, Group};
 
-/// The columns of a sample. Those from `requests` to `errors` count the events in the `elapsed_ms` milliseconds before
-/// `unix_ms`.
-const COLUMNS: [&str; 16] = [
+/// The columns of a sample. Those from `requests` to `cpu_usec` count the events in the `elapsed_ms` milliseconds
+/// before `unix_ms`.
+const COLUMNS: [&str; 22] = [
     "unix_ms",
     "elapsed_ms",
     "requests",
@@ -19,6 +20,12 @@ const COLUMNS: [&str; 16] = [
     "evicted",
     "expired",
     "errors",
+    "reads",
+    "writes",
+    "scripts",
+    "input_bytes",
+    "output_bytes",
+    "cpu_usec",
     "used_memory",
     "maxmemory",
     "clients",
@@ -28,6 +35,8 @@ const COLUMNS: [&str; 16] = [
     "shards",
     "data_memory",
 ];
+
+const COUNTERS: usize = 12;
 
 pub(crate) struct History {
     minutes: Series,
@@ -44,7 +53,7 @@ struct Series {
 #[derive(Clone)]
 struct Totals {
     at: MonoTime,
-    counters: [u64; 6],
+    counters: [u64; COUNTERS],
     latency: Histogram,
 }
 
@@ -72,12 +81,13 @@ pub(super) fn write_hour(history: &History, out: &mut String) {
 }
 
 impl History {
-    pub(super) fn new(server: &Server) -> Box<History> {
+    pub(super) fn new(server: &mut Server) -> Box<History> {
+        let totals = Totals::of(server);
         let series = |step_us, samples_max| Series {
             step_us,
             samples_max,
             samples: VecDeque::with_capacity(samples_max),
-            previous: Totals::of(server),
+            previous: totals.clone(),
         };
         Box::new(History { minutes: series(1_000_000, 300), hour: series(10_000_000, 360) })
     }
@@ -91,22 +101,15 @@ impl Series {
     fn record(&mut self, server: &Server, totals: &Totals) {
         let previous = std::mem::replace(&mut self.previous, totals.clone());
         // A counter that has decreased was reset by CONFIG RESETSTAT, so its whole value counts.
-        let [requests, hits, misses, evicted, expired, errors] = std::array::from_fn(|index| {
+        let counts: [u64; COUNTERS] = std::array::from_fn(|index| {
             totals.counters[index].checked_sub(previous.counters[index]).unwrap_or(totals.counters[index])
         });
         let latency = totals.latency.since(&previous.latency);
         if self.samples.len() == self.samples_max {
             self.samples.pop_front();
         }
-        self.samples.push_back([
-            server.now.unix().0 as u64,
-            totals.at.since(previous.at).div_ceil(1000),
-            requests,
-            hits,
-            misses,
-            evicted,
-            expired,
-            errors,
+        let times = [server.now.unix().0 as u64, totals.at.since(previous.at).div_ceil(1000)];
+        let gauges = [
             server.used_memory() as u64,
             server.config.maxmemory,
             server.clients.len() as u64,
@@ -115,7 +118,9 @@ impl Series {
             u64::from(!server.is_replica()),
             server.cluster.as_ref().map_or(1, |cluster| cluster.nodes().size() as u64),
             server.memory_usage().data as u64,
-        ]);
+        ];
+        let mut values = times.into_iter().chain(counts).chain(gauges);
+        self.samples.push_back(std::array::from_fn(|_| values.next().unwrap_or(0)));
     }
 
     /// One line per column, with the oldest value first.
@@ -132,7 +137,12 @@ impl Series {
 }
 
 impl Totals {
-    fn of(server: &Server) -> Totals {
+    fn of(server: &mut Server) -> Totals {
+        let [system, user, ..] = server.host.process_facts().cpu;
+        let calls = |is_counted: fn(&CommandInfo) -> bool| {
+            let counted = server.commands.iter().filter(|(_, entry)| is_counted(entry.info()));
+            counted.map(|(_, entry)| entry.stats.calls).sum()
+        };
         let (mut latency, keys) = (Histogram::default(), &server.keyspace.stats);
         // Only commands with keys are included. On a quiet server, the console's own requests would otherwise dominate
         // the percentiles.
@@ -147,6 +157,12 @@ impl Totals {
             keys.evicted_keys,
             keys.expired_keys,
             server.stats.total_error_replies,
+            calls(|info| info.group != Group::Scripting && info.flags.has(Flags::READONLY)),
+            calls(|info| info.group != Group::Scripting && info.flags.has(Flags::WRITE)),
+            calls(|info| info.group == Group::Scripting && !info.keys.is_empty()),
+            server.stats.total_net_input_bytes,
+            server.stats.total_net_output_bytes,
+            ((system + user) * 1e6) as u64,
         ];
         Totals { at: server.now.mono, counters, latency }
     }

@@ -206,6 +206,7 @@ fn write_server(server: &Server, out: &mut String) {
         "lru_clock": crate::keyspace::lru::lru_clock(server.now.unix());
         "executable": identity.executable;
         "config_file": identity.config_file;
+        "command_line_directives": server.ext().command_line_directives;
         "availability_zone": config.availability_zone.display();
         "io_threads_active": u8::from(!server.stats.io_threads.is_empty());
     }
@@ -441,6 +442,8 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "mem_clients_normal_shared": shared_bytes;
         "mem_clients_normal_unshared": server.keyspace.ledger().bytes_of(Account::ClientOutput);
         "mem_cluster_slot_migration_output_buffer": server.slot_moves.memory_bytes();
+        "mem_cluster_slot_migration_input_buffer": server.slot_moves.input_bytes();
+        "mem_cluster_slot_migration_input_buffer_peak": server.slot_moves.input_bytes_peak;
         "mem_cluster_links": server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
         "mem_aof_buffer": server.persistence.aof.writer.as_ref().map_or(0, |writer| writer.pending());
         // Does not claim to be `jemalloc`, because tools would then expect jemalloc's on-demand defragmentation of

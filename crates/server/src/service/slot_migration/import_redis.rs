@@ -144,7 +144,9 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     }
     if !on_keys {
         fetch.received += if was_due { fetch.writes.stream.len() as u64 } else { bytes.len() as u64 };
-        if most > 0 && fetch.writes.stream.len() as u64 > most {
+        let buffered = fetch.writes.stream.len();
+        cx.slot_moves.input_bytes_peak = cx.slot_moves.input_bytes_peak.max(buffered);
+        if most > 0 && buffered as u64 > most {
             return abort(cx, number, "Too much was written to the slots before their keys were here");
         }
     }
