@@ -10,6 +10,8 @@ import { list, text } from "./api.js";
 
 export const FACTORS = [0.5, 1, 2, 4];
 const SAMPLES_MIN = 30;
+/** Further prefixes count as other keys. */
+const ROWS_MAX = 96;
 /** The number of samples, and what they are drawn from. */
 const GROUPS = {
   reads: ["sampled_reads", "reads"],
@@ -28,11 +30,19 @@ export function mergeReports(replies) {
     parts.set(text(row.prefix), [...(parts.get(text(row.prefix)) ?? []), row]);
   const importance = (/** @type {Row} */ { prefix, figures }) =>
     prefix ? sum(["hits", "misses", "inserted_bytes", "memory"], (name) => figures[name] / (total[name] || 1)) : -1;
-  const rows = [...parts].map(([prefix, own]) => ({ prefix, figures: mergeFigures(own) }));
+  const ranking = () =>
+    [...parts]
+      .map(([prefix, own]) => ({ prefix, figures: mergeFigures(own) }))
+      .sort((a, b) => importance(b) - importance(a));
+  for (const { prefix } of ranking().slice(ROWS_MAX)) {
+    const own = parts.get(prefix) ?? [];
+    parts.delete(prefix);
+    parts.set("", [...(parts.get("") ?? []), ...own]);
+  }
   return {
     seconds: Math.max(...reports.map((report) => number(report.seconds))),
     total,
-    rows: rows.sort((a, b) => importance(b) - importance(a)),
+    rows: ranking(),
     curve: mergeCurves(reports),
   };
 }

@@ -2,7 +2,7 @@
 
 /** @typedef {Record<string, number>} Sample */
 
-const COUNTERS = ["requests", "hits", "misses", "evicted", "expired", "errors"];
+const COUNTERS = ["requests", "hits", "misses", "evicted", "expired", "errors", "reads", "writes", "scripts", "input_bytes", "output_bytes"];
 const SAMPLES_MAX = 360;
 /** A gauge stands for samples up to this age. */
 const GAUGE_MS = 4000;
@@ -66,6 +66,7 @@ export function combine(histories, timesMs, shards = 1) {
     const sum = (value) => samples.reduce((total, sample) => total + value(sample), 0);
     return Object.fromEntries([
       ...COUNTERS.map((name) => [name, sum((sample) => (sample[name] * 1000) / sample.elapsed_ms)]),
+      ["cpu_percent", Math.max(...samples.map((sample) => sample.cpu_usec / sample.elapsed_ms / 10))],
       ["clients", sum((sample) => sample.clients)],
       // Earlier releases record only the total.
       ["data_memory", sum((sample) => sample.data_memory ?? sample.used_memory)],

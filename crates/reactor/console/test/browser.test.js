@@ -256,7 +256,7 @@ test("markup and binary data stay text in every view", async () => {
   await see(MARKUP, ".elements");
   await cli("SET", `${MARKUP}:1`, "value");
   await follow("Misses");
-  await see(`${MARKUP}:*`, "table");
+  await see(`${MARKUP.replace("1", "*")}:*`, "table");
   await follow("Diagnosis");
   await see(MARKUP, "section:has-text('By requests')");
   await follow("Memory");
@@ -270,6 +270,10 @@ test("markup and binary data stay text in every view", async () => {
   await see(/^client_output$/);
   await follow("Slow log");
   await see(MARKUP, "section:has-text('Slow commands')");
+  await cli("NO-SUCH-COMMAND").catch(() => {});
+  await follow("Commands");
+  await see(/^hset$/, "section:has-text('By execution time')");
+  await see(/^ERR$/, "section:has-text('Errors by kind')");
   await follow("Pauses");
   await see(/^command$/);
   const named = connect(nodes[0].port, "127.0.0.1");
@@ -278,6 +282,17 @@ test("markup and binary data stay text in every view", async () => {
   await follow("Clients");
   await see("<img/src=x>").finally(() => named.destroy());
   assert.equal(await page.locator("main img").count(), 0);
+});
+
+test("the key list shows size and TTL, and a stream its consumer groups", async () => {
+  await cli("XGROUP CREATE jobs workers $ MKSTREAM");
+  await cli("XADD jobs * task mail");
+  await cli("EXPIRE jobs 100000");
+  await follow("Keys");
+  await openKey("jobs");
+  await see(/Stream · [\d.]+ (Ki)?B · TTL 1d 3h/, ".keys");
+  await see(/^1$/, "tr:has-text('workers') td:nth-child(4)");
+  await cli("DEL jobs");
 });
 
 test("a restricted user sees only its keys", async () => {

@@ -28,6 +28,7 @@ const TABS = [
   { id: "memory", title: "Memory", view: memory, needs: ["scan", "memory|usage"] },
   { id: "accounts", title: "Accounts", view: accounts, needs: ["info"] },
   { id: "slow-log", title: "Slow log", view: slowLog, needs: ["slowlog|get"] },
+  { id: "commands", title: "Commands", view: commands, needs: ["info"] },
   { id: "pauses", title: "Pauses", view: pauses, needs: ["info"] },
   { id: "clients", title: "Clients", view: clients, needs: ["client|list"] },
 ];
@@ -105,7 +106,7 @@ function slowLog(signal, query) {
             time(Number(at) * 1000),
             micros(Number(us)),
             code(list(words).map(text).join(" ")),
-            code(text(name) || text(address)),
+            code(`${text(name)} ${text(address)}`.trim()),
             node,
           ],
         })),
@@ -122,6 +123,47 @@ function slowLog(signal, query) {
     ];
   };
   return card("Slow commands", "the newest 50 of each node", live(signal, REFRESH_MS, load));
+}
+
+/** @type {Tab} */
+function commands(signal, query) {
+  const load = async () => {
+    const { replies, errors } = await query(["INFO", "commandstats", "errorstats"]);
+    /** The sums of all nodes by name, in descending order of the first figure. @param {string} prefix @param {string[]} figures */
+    const sums = (prefix, figures) => {
+      /** @type {Map<string, number[]>} */
+      const all = new Map();
+      for (const { name, values } of replies.flatMap(({ reply }) => infoRows(reply, new RegExp(`^${prefix}`))))
+        all.set(
+          name.slice(prefix.length),
+          figures.map((figure, index) => Number(values[figure]) + (all.get(name.slice(prefix.length))?.[index] ?? 0)),
+        );
+      const total = [...all.values()].reduce((sum, [first]) => sum + first, 0);
+      const rows = [...all].map(([name, own]) => ({ name: code(name), own, share: meter((100 * own[0]) / total) }));
+      return rows.sort((a, b) => b.own[0] - a.own[0]).slice(0, ROWS_MAX);
+    };
+    const calls = sums("cmdstat_", ["usec", "calls", "failed_calls", "rejected_calls"]).map(
+      ({ name, share, own: [usec, count, failed, rejected] }) => [
+        name,
+        share,
+        compact(count),
+        micros(usec / count),
+        compact(failed + rejected),
+      ],
+    );
+    const kinds = sums("errorstat_", ["count"]).map(({ name, share, own: [count] }) => [name, share, integer(count)]);
+    const note = "since start or CONFIG RESETSTAT";
+    return [
+      incomplete(errors),
+      h(
+        "div",
+        "grid halves",
+        card("By execution time", note, table(["Command", "Share", ">Calls", ">Per call", ">Errors"], calls)),
+        card("Errors by kind", note, kinds.length > 0 ? table(["Kind", "Share", ">Count"], kinds) : empty("No errors")),
+      ),
+    ];
+  };
+  return live(signal, REFRESH_MS, load, "stack");
 }
 
 /** @type {Tab} */

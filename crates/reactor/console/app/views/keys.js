@@ -1,7 +1,7 @@
-import { batch, errorOf, routed, server, text } from "../api.js";
+import { batch, errorOf, routed, server, session, text } from "../api.js";
 import { encode, parseEscapes } from "../bytes.js";
 import { fill, h, linkWith } from "../dom.js";
-import { counted } from "../format.js";
+import { counted, duration, size } from "../format.js";
 import { TYPE_NAMES, typeName } from "../key-types.js";
 import { Scan } from "../scan.js";
 import { button, code, databaseMenu, empty, failure, form, heading, incomplete, loading, select } from "../widgets.js";
@@ -105,11 +105,17 @@ function resultList(signal, { query, type, db, isTree }, open) {
   let wanted = pageSize;
   let isRunning = true;
 
-  /** @param {string} node @param {Bytes} key @param {string} type */
-  const add = (node, key, type) => {
+  /** @param {string} node @param {Bytes} key @param {Reply[]} replies Its type, TTL and memory. */
+  const add = (node, key, [kind, ttl, memory]) => {
+    const type = text(kind);
     if (seen.has(key) || type === "none") return;
     seen.add(key);
-    const row = h("button", { tabIndex: rows.firstChild ? -1 : 0 }, code(key), h("span", "note", typeName(type)));
+    const details = [
+      typeName(type),
+      typeof memory === "number" && size(memory),
+      typeof ttl === "number" && (ttl < 0 ? "no TTL" : `TTL ${duration(ttl)}`),
+    ];
+    const row = h("button", { tabIndex: rows.firstChild ? -1 : 0 }, code(key), h("span", "note", details.filter(Boolean).join(" · ")));
     row.onclick = () => {
       for (const other of rows.querySelectorAll("button")) other.ariaCurrent = other === row ? "true" : null;
       open({ node, db, key }, () => {
@@ -144,14 +150,11 @@ function resultList(signal, { query, type, db, isTree }, open) {
     while (!scan.isDone && seen.size < wanted && !signal.aborted) {
       showStatus();
       await scan.step(async (node, keys) => {
-        const types = await batch(
-          node,
-          keys.sort().map((key) => ["TYPE", key]),
-          db,
-        );
+        const columns = await inspect(node, keys.sort(), db);
         // The user may have fewer permissions on that node than on the serving one.
         for (const [index, key] of keys.entries())
-          if (!errorOf(types[index])?.includes("access a key")) add(node, key, text(types[index]));
+          if (!errorOf(columns[0][index])?.includes("access a key"))
+            add(node, key, columns.map((column) => column[index]));
       });
     }
     isRunning = false;
@@ -165,10 +168,21 @@ function resultList(signal, { query, type, db, isTree }, open) {
   const findExact = async () => {
     if (!query) return;
     const { node, reply } = await routed(server.members[0].address, ["TYPE", parseEscapes(query)], db);
-    if (!errorOf(reply) && (!type || type === text(reply))) add(node, parseEscapes(query), text(reply));
+    if (!errorOf(reply) && (!type || type === text(reply)))
+      add(node, parseEscapes(query), (await inspect(node, [parseEscapes(query)], db)).flat());
   };
   findExact().then(load, load);
   return [status, rows, h("footer", "note", count, more)];
+}
+
+/** The types, TTLs and memory of keys. A list is empty if the user lacks its command. @param {string} node @param {Bytes[]} keys @param {number} db */
+function inspect(node, keys, db) {
+  const ask = (/** @type {string[]} */ command) => batch(node, keys.map((key) => [...command, key]), db);
+  return Promise.all([
+    ask(["TYPE"]),
+    session.may("ttl") ? ask(["TTL"]) : [],
+    session.may("memory|usage") ? ask(["MEMORY", "USAGE"]) : [],
+  ]);
 }
 
 /** The keys are one tab stop; the arrow keys move among them. @param {KeyboardEvent} event */

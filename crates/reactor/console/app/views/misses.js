@@ -15,7 +15,6 @@ import { sizingCurve } from "./sizing.js";
  */
 
 const REFRESH_MS = 3000;
-const ROWS_MAX = 100;
 /** The series of the leading prefixes. Red is reserved for evictions. */
 const SERIES = [2, 4, 1, 3, 5];
 const gray = (/** @type {number} */ share) => `color-mix(in srgb, var(--text) ${share}%, var(--surface))`;
@@ -56,7 +55,7 @@ export function misses(signal, params) {
       ),
       total.misses > 0 &&
         card("Causes of misses", "more memory prevents only the misses of evicted keys", causes(total)),
-      card("Prefixes", `${period}; ~ marks a figure from few samples`, prefixTable(rows, total, seconds)),
+      card("Prefixes", `${period}; ~ marks a figure from few samples`, prefixTable(rows, total, seconds), hint(rows, total)),
     ];
   };
   return [heading("Misses", nodes().length > 1 && scope), live(signal, REFRESH_MS, load, "stack")];
@@ -134,8 +133,18 @@ function prefixTable(rows, total, seconds) {
     ],
     [
       cells(h("strong", {}, "All keys"), total),
-      ...rows.slice(0, ROWS_MAX).map((row, index) => cells([swatch(colorOf(row, index)), nameOf(row)], row.figures)),
+      ...rows.map((row, index) => cells([swatch(colorOf(row, index)), nameOf(row)], row.figures)),
     ],
+  );
+}
+
+/** @param {Row[]} rows @param {Figures} total */
+function hint(rows, total) {
+  const other = rows.find(({ prefix }) => !prefix)?.figures;
+  return (
+    other &&
+    ["reads", "memory"].some((name) => other[name] > total[name] / 10) &&
+    h("footer", "note", "To break the other keys down, name their prefixes in the directive cache-stats-prefixes.")
   );
 }
 

@@ -74,6 +74,33 @@ const CHARTS = [
     format: micros,
     lines: [{ color: 3, value: (s) => s.queue_delay_usec }],
   },
+  {
+    title: "Commands",
+    note: "per second, by kind",
+    format: compact,
+    isSum: true,
+    lines: [
+      { label: "reads", color: 1, value: (s) => s.reads },
+      { label: "writes", color: 2, value: (s) => s.writes },
+      { label: "scripts", color: 3, value: (s) => s.scripts },
+    ],
+  },
+  {
+    title: "Network",
+    note: "per second",
+    format: size,
+    isSum: true,
+    lines: [
+      { label: "in", color: 2, value: (s) => s.input_bytes },
+      { label: "out", color: 4, value: (s) => s.output_bytes },
+    ],
+  },
+  {
+    title: "CPU",
+    note: "of one core, busiest node",
+    format: percent,
+    lines: [{ color: 0, value: (s) => s.cpu_percent }],
+  },
 ];
 
 /** @type {View} */

@@ -196,6 +196,7 @@ export function valuePanel({ node, db, key }, onDelete) {
         ["Node", node],
       ]),
       ttlEditor(actions, ttl),
+      type === "stream" && may("xinfo|groups") && groupTable(await send(["XINFO", "GROUPS", key])),
       isEditable
         ? stringEditor(text(await run("GET")), actions)
         : reader
@@ -225,6 +226,19 @@ export function valuePanel({ node, db, key }, onDelete) {
     status,
     content,
   ];
+}
+
+/** @param {Reply} reply To XINFO GROUPS. */
+function groupTable(reply) {
+  const rows = list(reply)
+    .slice(0, ROWS_MAX)
+    .map((group) => Object.fromEntries(pairs(group)))
+    .map((group) => [
+      code(group.name),
+      ...[group.consumers, group.pending, group.lag].map((count) => integer(count ? Number(count) : null)),
+      group["last-delivered-id"],
+    ]);
+  return rows.length > 0 && table(["Consumer group", ">Consumers", ">Pending", ">Lag", "Last delivered"], rows);
 }
 
 /** @param {KeyActions} actions @param {number} ttl */
