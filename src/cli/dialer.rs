@@ -195,18 +195,31 @@ impl Dialer {
         self.tls.is_some()
     }
 
+    /// Does the host report that no process listens at this address?
+    pub(super) async fn is_refused(&self, address: &Address) -> bool {
+        let opened = tokio::time::timeout(self.timeout, self.open(address)).await;
+        matches!(opened, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+    }
+
     async fn open(&self, address: &Address) -> std::io::Result<Box<dyn Stream>> {
         if let Some(path) = &self.unix_socket {
             return Ok(Box::new(UnixStream::connect(path).await?));
         }
-        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        Ok(Box::new(tls.connect(&address.host, stream).await?))
+        let Some(tls) = &self.tls else { return Ok(Box::new(connect_tcp(address).await?)) };
+        Ok(Box::new(tls.connect(address).await?))
     }
 }
 
+pub(super) async fn connect_tcp(address: &Address) -> std::io::Result<TcpStream> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+    stream.set_nodelay(true).map(|()| stream)
+}
+
 impl Connector for Dialer {
+    fn note_hostname(&self, address: &Address, hostname: &str) {
+        self.tls.iter().for_each(|tls| tls.note_hostname(address, hostname));
+    }
+
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>> {
         Box::pin(async move {
             let opened = tokio::time::timeout(self.timeout, self.open(address)).await;

@@ -1,69 +1,76 @@
 //! The TLS client of the subcommands: which certificates it accepts, and which server name it sends.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::admin::Result;
-use crate::config::{Config, Text};
+use super::dialer::connect_tcp;
+use crate::admin::address::Address;
+use crate::admin::{Result, bail};
+use crate::config::Config;
 use crate::reactor::TlsSettings;
-
-/// The CA bundles of Debian, Red Hat, SUSE, and of Alpine, macOS and BSD.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 #[derive(Clone)]
 pub(super) struct TlsClient {
     connector: TlsConnector,
     /// The server name from `--sni`.
     name: Option<ServerName<'static>>,
-    /// The hostname on the command line. It is also used as the server name for nodes that a cluster lists by IP
-    /// address.
+    /// The hostnames that the nodes of a cluster announce.
+    announced: Arc<Mutex<BTreeMap<Address, ServerName<'static>>>>,
+    /// The hostname on the command line. It is the last choice for nodes that a cluster lists by IP address.
     seed_name: Option<ServerName<'static>>,
 }
 
 impl TlsClient {
-    pub(super) fn new(mut config: Config, sni: Option<&str>, seed_host: Option<&str>) -> Result<TlsClient> {
+    pub(super) fn new(config: Config, sni: Option<&str>, seed_host: Option<&str>) -> Result<TlsClient> {
         let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
-        let bundle = (!has_ca).then(system_bundle).transpose()?;
-        if let Some(path) = &bundle {
-            config.tls_ca_cert_file = Text::from(path.as_os_str().as_bytes());
-        }
-        let mut client = Arc::unwrap_or_clone(TlsSettings::read(&config)?.client()?);
+        let system = if has_ca { Vec::new() } else { system_certificates()? };
+        let mut client = Arc::unwrap_or_clone(TlsSettings::read(&config)?.trusting(&system).client()?);
         client.enable_sni = true;
         // Anyone can obtain a certificate from a public CA, so its name must be verified.
-        if let Some(path) = bundle.filter(|_| config.tls_expected_peer_name.trim_ascii().is_empty()) {
+        if !has_ca && config.tls_expected_peer_name.trim_ascii().is_empty() {
             let mut roots = RootCertStore::empty();
-            let certificates = CertificateDer::pem_file_iter(&path).into_iter().flatten();
-            roots.add_parsable_certificates(certificates.map_while(|certificate| certificate.ok()));
+            roots.add_parsable_certificates(system);
             let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), client.crypto_provider().clone());
-            let verifier = verifier.build().map_err(|error| format!("{}: {error}", path.display()))?;
+            let verifier = verifier.build().map_err(|error| format!("the system's CA certificates: {error}"))?;
             client.dangerous().set_certificate_verifier(verifier);
         }
         let name = sni.map(|name| name.to_owned().try_into().map_err(|_| format!("--sni: {name} is not a hostname")));
         Ok(TlsClient {
             connector: Arc::new(client).into(),
             name: name.transpose()?,
+            announced: Arc::default(),
             seed_name: seed_host.and_then(hostname),
         })
     }
 
-    pub(super) async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let name = self.name.clone().or_else(|| hostname(host)).or_else(|| self.seed_name.clone());
-        self.connector.connect(name.unwrap_or(stream.peer_addr()?.ip().into()), stream).await
+    pub(super) fn note_hostname(&self, address: &Address, name: &str) {
+        let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        announced.extend(hostname(name).map(|name| (address.clone(), name)));
+    }
+
+    pub(super) async fn connect(&self, address: &Address) -> io::Result<TlsStream<TcpStream>> {
+        let handshake = async |name: Option<ServerName<'static>>| {
+            let stream = connect_tcp(address).await?;
+            self.connector.connect(name.unwrap_or(stream.peer_addr()?.ip().into()), stream).await
+        };
+        let given = self.name.clone().or_else(|| hostname(&address.host));
+        let announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned();
+        if given.is_none() && announced.is_some() {
+            match handshake(announced).await {
+                // The certificate is invalid for that name, but may have the name of the whole cluster.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+                result => return result,
+            }
+        }
+        handshake(given.or_else(|| self.seed_name.clone())).await
     }
 }
 
@@ -72,8 +79,12 @@ fn hostname(host: &str) -> Option<ServerName<'static>> {
     host.to_owned().try_into().ok().map(ServerName::DnsName)
 }
 
-fn system_bundle() -> Result<PathBuf> {
-    let chosen = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let bundle = chosen.or_else(|| SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.is_file()));
-    bundle.ok_or_else(|| "TLS requires --cacert, because this system has no CA certificates".to_owned().into())
+/// The system's CA certificates, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+fn system_certificates() -> Result<Vec<CertificateDer<'static>>> {
+    let found = rustls_native_certs::load_native_certs();
+    if found.certs.is_empty() {
+        let cause = found.errors.first().map_or(String::new(), |error| format!(": {error}"));
+        bail!("TLS requires --cacert, because this system has no CA certificates{cause}");
+    }
+    Ok(found.certs)
 }

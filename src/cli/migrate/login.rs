@@ -43,6 +43,10 @@ pub(super) fn credentials(arguments: &Arguments, options: &Options) -> Result<Ve
 }
 
 impl Connector for Login {
+    fn note_hostname(&self, address: &Address, hostname: &str) {
+        self.dialer.note_hostname(address, hostname);
+    }
+
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>> {
         Box::pin(async move {
             let denial = match open(&self.dialer, address).await {

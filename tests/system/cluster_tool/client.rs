@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use super::harness::{Lab, RUSSET, expect};
+use super::harness::{Lab, RUSSET, expect, wait_until};
 
 fn server(options: &str) -> Lab {
     let mut lab = Lab::new();
@@ -179,6 +179,27 @@ fn a_certificate_from_a_system_ca_must_name_the_host() {
     for (line, name) in [("ping localhost:@2 --cacert crt", "localhost"), ("ping @2 --cacert crt --sni shop", "shop")] {
         assert!(first_request(&lab, line).contains(name));
     }
+}
+
+#[test]
+fn each_node_may_have_a_certificate_for_its_announced_hostname() {
+    let (mut lab, mut bundle) = (Lab::new(), String::new());
+    for (node, name) in ["localhost", "other.invalid"].into_iter().enumerate() {
+        let identity = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
+        fs::write(lab.dir.join(format!("crt{node}")), identity.cert.pem()).expect("a file");
+        fs::write(lab.dir.join(format!("key{node}")), identity.signing_key.serialize_pem()).expect("a file");
+        bundle += &identity.cert.pem();
+    }
+    fs::write(lab.dir.join("bundle"), bundle).expect("a file");
+    for (node, name) in [(0, "localhost"), (1, "other.invalid")] {
+        let files = format!("--tls-cert-file ../crt{node} --tls-key-file ../key{node} --tls-ca-cert-file ../bundle");
+        let tls = format!("--tls-port @{} --tls-auth-clients no --cluster-announce-hostname {name}", node + 2);
+        lab.start(node, RUSSET, &format!("{files} {tls}"));
+    }
+    lab.ok("cluster create @0 @1 --replicas 0 --yes --wait 60");
+    let call = || lab.tool("cluster call rediss://localhost:@2 PING").env("SSL_CERT_FILE", "bundle").output();
+    wait_until(|| call().is_ok_and(|output| String::from_utf8_lossy(&output.stdout).matches("PONG").count() == 2));
+    lab.fails("ping @2", "does this port require TLS?");
 }
 
 #[test]

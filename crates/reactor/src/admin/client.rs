@@ -20,10 +20,13 @@ const IDLE_COUNT_MAX: usize = 512;
 /// be contacted and receive credentials.
 pub trait Connector: Send + Sync {
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>>;
+
+    /// Reports the hostname that a node announces, for which its certificate may be issued.
+    fn note_hostname(&self, _address: &Address, _hostname: &str) {}
 }
 
 pub struct Client {
-    connector: Box<dyn Connector>,
+    pub(super) connector: Box<dyn Connector>,
     idle: Mutex<BTreeMap<Address, (Connection, Instant)>>,
 }
 

@@ -22,6 +22,7 @@ const ELEMENT_BYTES: usize = 64;
 const DEPTH_MAX: usize = 16;
 const LINE_BYTES_MAX: usize = 64 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
+const TLS_HINT: &str = "; does this port require TLS?";
 
 /// A byte stream to a node: TCP, TLS or an in-process pipe.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -167,7 +168,7 @@ impl Connection {
             self.input.reserve(growth);
         }
         match timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
-            Ok(Ok(0)) if !self.has_received => Err(self.failure("closed without a reply; does this port require TLS?")),
+            Ok(Ok(0)) if !self.has_received => Err(self.failure(&format!("closed without a reply{TLS_HINT}"))),
             Ok(Ok(0)) => Err(self.failure("the node closed the connection")),
             Ok(Ok(_)) => {
                 self.has_received = true;
@@ -191,7 +192,8 @@ impl Connection {
     }
 
     fn io_error(&self, error: &io::Error) -> Error {
-        self.failure(&reason(error))
+        let may_need_tls = !self.has_received && error.kind() == io::ErrorKind::ConnectionReset;
+        self.failure(&format!("{}{}", reason(error), if may_need_tls { TLS_HINT } else { "" }))
     }
 
     fn timed_out(&self) -> Error {

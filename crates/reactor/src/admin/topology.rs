@@ -101,6 +101,9 @@ impl View {
     pub async fn fetch(client: &Client, address: &Address) -> Result<View> {
         let text = client.call(address, &["CLUSTER", "NODES"]).await?.text();
         let Some(view) = View::parse(&text) else { bail!("{address}: invalid reply to CLUSTER NODES") };
+        for Member { address, hostname, .. } in &view.members {
+            hostname.iter().for_each(|hostname| client.connector.note_hostname(address, hostname));
+        }
         Ok(view)
     }
 

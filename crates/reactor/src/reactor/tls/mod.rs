@@ -80,6 +80,14 @@ impl<'a> TlsSettings<'a> {
         Ok(TlsSettings { config, provider: Arc::new(provider), versions, trusted })
     }
 
+    /// Also trusts the certificates of the system's store. Those that cannot be parsed are skipped.
+    pub fn trusting(mut self, certificates: &[CertificateDer<'static>]) -> TlsSettings<'a> {
+        if let Some(trusted) = Arc::get_mut(&mut self.trusted) {
+            certificates.iter().for_each(|certificate| _ = trusted.add("the system's store", certificate.clone()));
+        }
+        self
+    }
+
     /// The configuration for connections from clients and other servers.
     ///
     /// # Errors

@@ -93,7 +93,7 @@ impl Trusted {
         Ok(trusted)
     }
 
-    fn add(&mut self, path: &str, certificate: CertificateDer<'static>) -> Result<(), rustls::Error> {
+    pub(super) fn add(&mut self, path: &str, certificate: CertificateDer<'static>) -> Result<(), rustls::Error> {
         let mut store = RootCertStore::empty();
         store.add(certificate.clone())?;
         let Some(anchor) = store.roots.pop() else { return Ok(()) };
