@@ -5,10 +5,11 @@ use clap::Args;
 use serde_json::json;
 
 use crate::admin::address::Address;
+use crate::admin::check::{Finding, new_findings};
 use crate::admin::client::Fields;
 use crate::admin::connection::Connection;
 use crate::admin::settings::Settings;
-use crate::admin::survey::Survey;
+use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, ErrorKind, Result, bail, peer_access};
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::{Deadline, Session};
@@ -39,6 +40,8 @@ pub(super) struct Rollout<'a> {
     /// The nodes that have completed every step so far, with their settings from before the first step.
     pub(super) nodes: Vec<Settings<'a>>,
     missed: Vec<(&'a Address, Error)>,
+    /// Warnings about changes that a restart would undo.
+    overrides: Vec<String>,
 }
 
 impl<'a> Rollout<'a> {
@@ -49,7 +52,8 @@ impl<'a> Rollout<'a> {
         options: &RolloutOptions,
     ) -> Result<Rollout<'a>> {
         let subject = (!options.no_persist).then_some(subject);
-        let mut rollout = Rollout { session, survey, subject, nodes: Vec::new(), missed: Vec::new() };
+        let mut rollout =
+            Rollout { session, survey, subject, nodes: Vec::new(), missed: Vec::new(), overrides: Vec::new() };
         for node in &survey.nodes {
             if let Some(error) = &node.error {
                 rollout.missed.push((&node.address, error.clone()));
@@ -100,6 +104,31 @@ impl<'a> Rollout<'a> {
         after.iter().find(|obstacle| after.len() > before.len() && !before.contains(obstacle)).cloned()
     }
 
+    /// Warns of what `cluster check` would newly report about the `edited` settings.
+    pub(super) fn check(&self, edited: &[Settings<'a>]) -> Vec<String> {
+        let warning = |Finding { code, message, .. }| format!("warning: after this change, {message} [{code}]");
+        new_findings(self.survey, &self.nodes, edited).into_iter().map(warning).collect()
+    }
+
+    /// Notes the nodes whose command line will override these directives at the next start.
+    pub(super) fn note_overrides(&mut self, names: &[&str]) {
+        for name in names.iter().filter(|_| self.subject.is_some()) {
+            let has_option =
+                |node: &&Node| node.info.text("command_line_directives").split(',').any(|own| own == *name);
+            let nodes = self.survey.nodes.iter().filter(has_option).map(|node| node.address.to_string());
+            self.overrides.extend(nodes.reduce(|all, node| format!("{all}, {node}")).map(|nodes| {
+                format!(
+                    "warning: the option --{name} restores the old value at the next start of {nodes}; remove it first"
+                )
+            }));
+        }
+    }
+
+    /// Do all nodes run this release, so that the tool knows what they accept?
+    pub(super) fn is_same_release(&self) -> bool {
+        self.nodes.iter().all(|settings| settings.node.product() == ("Russet", env!("CARGO_PKG_VERSION")))
+    }
+
     /// Like `Options::confirm`, but also saves the still unchanged settings, which verifies that every node can write
     /// its files.
     pub(super) async fn confirm(&self, mut plan: Vec<String>, warnings: Vec<String>) -> Result<Option<Outcome>> {
@@ -111,6 +140,7 @@ impl<'a> Rollout<'a> {
         plan.extend(
             self.missed.iter().map(|(_, error)| format!("warning: a node will be missed: {error}")).chain(warnings),
         );
+        plan.extend_from_slice(&self.overrides);
         if let Some(dry_run) = self.session.options.confirm(&plan)? {
             return Ok(Some(dry_run));
         }
@@ -148,6 +178,7 @@ impl<'a> Rollout<'a> {
         let summary = format!("{action} on {} of {}.", changed.len(), counted(changed.len() + missed.len(), "node"));
         let mut outcome = Outcome::message(summary.clone()).with("changed", json!(changed)).with("missed", missed);
         if self.is_complete() {
+            outcome.text.extend(self.overrides.iter().map(|warning| format!("\n{warning}")));
             return outcome;
         }
         outcome.text += " Missed:\n";

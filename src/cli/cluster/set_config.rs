@@ -1,16 +1,20 @@
 //! `russet cluster set-config`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 
 use super::rollout::{Rollout, RolloutOptions, Subject};
 use super::{Seed, eviction};
+use crate::admin::client::Fields;
 use crate::admin::peer_access::shares_bus_secret;
 use crate::admin::settings::Settings;
 use crate::admin::{Result, bail};
 use crate::cli::output::Outcome;
 use crate::cli::secrets::is_secret_directive;
 use crate::cli::session::Session;
-use crate::config::Directive;
+use crate::config::set::{self, Permit};
+use crate::config::{Config, Directive, Origin};
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
@@ -27,20 +31,37 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let changes = parse(&arguments.words)?;
     let survey = session.survey(arguments.seed.address()).await?;
     let mut rollout = Rollout::prepare(session, &survey, Subject::Directives, &arguments.rollout).await?;
+    let (mut old_values, mut new_values) = (vec![BTreeSet::new(); changes.len()], Fields::default());
+    for Settings { node, .. } in &rollout.nodes {
+        for ([name, _], values) in changes.iter().zip(&mut old_values) {
+            let old = session.client.fields(&node.address, &["CONFIG", "GET", name]).await?.0.into_values().next();
+            values.insert(old.ok_or_else(|| format!("{} has no directive {name}", node.address))?);
+        }
+        if rollout.is_same_release() {
+            let config = session.client.fields(&node.address, &["CONFIG", "GET", "*"]).await?;
+            new_values = validate(&config, &changes).map_err(|error| format!("{}: {error}", node.address))?;
+        }
+    }
     let edited = rollout.preview(&|settings| {
         for [name, value] in &changes {
-            settings.config.0.insert(name.to_string(), value.to_string());
+            settings.config.0.insert(name.to_string(), new_values.0.get(*name).cloned().unwrap_or(value.to_string()));
             if *name == "masterauth" {
                 settings.masterauth = value.as_bytes().to_vec();
             }
         }
     })?;
     require_connected_bus(&rollout.nodes, &edited)?;
-    let describe = |[name, value]: &[&str; 2]| {
-        format!("set {name} to {:?}", if is_secret_directive(name.as_bytes()) { "***" } else { value })
+    let describe = |([name, value], old): (&[&str; 2], BTreeSet<String>)| match is_secret_directive(name.as_bytes()) {
+        true => format!("set {name} to \"***\""),
+        false => {
+            let old = Vec::from_iter(old.iter().map(|value| format!("{value:?}"))).join(" or ");
+            format!("set {name} to {value:?} (now {old})")
+        }
     };
-    let warnings = eviction::warnings(&session.client, &Vec::from_iter(survey.reachable()), &changes).await;
-    if let Some(dry_run) = rollout.confirm(changes.iter().map(describe).collect(), warnings).await? {
+    let mut warnings = eviction::warnings(&session.client, &Vec::from_iter(survey.reachable()), &changes).await;
+    warnings.extend(rollout.check(&edited));
+    rollout.note_overrides(&Vec::from_iter(changes.iter().map(|[name, _]| *name)));
+    if let Some(dry_run) = rollout.confirm(changes.iter().zip(old_values).map(describe).collect(), warnings).await? {
         return Ok(dry_run);
     }
     let words: Vec<&[u8]> =
@@ -69,6 +90,24 @@ fn parse(words: &[String]) -> Result<Vec<[&str; 2]>> {
         changes.push([name, value]);
     }
     Ok(changes)
+}
+
+/// Runs CONFIG SET on a copy of a node's directives. Returns the new values as CONFIG GET would show them, except
+/// percentages, which only the node can resolve.
+fn validate(current: &Fields, changes: &[[&str; 2]]) -> std::result::Result<Fields, String> {
+    let mut config = Config::default();
+    for (name, value) in &current.0 {
+        let Some(directive) = Directive::find(name.as_bytes()) else { continue };
+        let words = Vec::from_iter(value.split(|letter| directive.is_list && letter == ' ').map(str::as_bytes));
+        // Some directives show values that they do not accept. Their defaults stand in for them.
+        let _ = directive.read(&mut config, &words, Origin::Set);
+    }
+    let pairs = Vec::from_iter(changes.iter().map(|[name, value]| (name.as_bytes(), value.as_bytes())));
+    set::set(&mut config, &pairs, Permit { protected: true, loading: false }, &mut |_, _| Ok(()))?;
+    let shown = changes.iter().filter(|[_, value]| !value.ends_with('%')).filter_map(|[name, _]| {
+        Some((name.to_string(), String::from_utf8(Directive::find(name.as_bytes())?.show(&config)).ok()?))
+    });
+    Ok(Fields(shown.collect()))
 }
 
 /// Fails unless changed nodes would stay connected to unchanged nodes on the cluster bus during the rollout.

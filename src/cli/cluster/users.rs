@@ -1,12 +1,14 @@
 //! `russet cluster set-user` and `delete-user`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 
 use super::Seed;
 use super::rollout::{Rollout, RolloutOptions, Subject};
 use crate::acl::User;
 use crate::admin::connection::FrameExt;
-use crate::admin::settings::{Settings, missing_rules};
+use crate::admin::settings::{Settings, invalid_rule, missing_rules};
 use crate::admin::{Result, bail};
 use crate::base::sha::sha256_hex;
 use crate::cli::output::Outcome;
@@ -68,17 +70,24 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let words: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
     let words = crate::acl::rules::merge(&words).map_err(|_| "a selector lacks its closing parenthesis".to_owned())?;
+    if let Some(index) = invalid_rule(&target.name, &words).filter(|_| rollout.is_same_release()) {
+        bail!("the rule {:?} is invalid", without_secret(&String::from_utf8_lossy(&words[index])));
+    }
     let edited = rollout.preview(&|settings| settings.edit_user(name, &pending_rules(settings, name, &words)))?;
     require_own_access(session, target, &rollout.nodes, &edited).await?;
-    let shown =
-        rules.iter().map(|rule| match rule.find(['>', '<', '#', '!']).filter(|_| !rule.starts_with(['~', '%', '&'])) {
-            Some(index) => format!("{}***", &rule[..=index]),
-            None => rule.clone(),
-        });
-    let plan = vec![format!("set {}: {}", target.shown(), Vec::from_iter(shown).join(" "))];
+    let shown = |rules: &mut dyn Iterator<Item = &str>| Vec::from_iter(rules.map(without_secret)).join(" ");
+    let mut plan = vec![format!("set {}: {}", target.shown(), shown(&mut rules.iter().map(String::as_str)))];
+    let old: BTreeSet<_> = rollout.nodes.iter().map(|settings| settings.users.0.get(name)).collect();
+    plan.extend(old.iter().map(|own| match own {
+        Some(rules) => format!("  now: {}", shown(&mut rules.split(' '))),
+        None => format!("  this creates {}{}", target.shown(), if old.len() > 1 { " on some nodes" } else { "" }),
+    }));
     let is_moot = rollout.nodes.iter().all(|settings| pending_rules(settings, name, &words).len() < words.len());
     let warning = "warning: a rule removes a password that no node has, or adds a selector that all have";
-    if let Some(dry_run) = rollout.confirm(plan, Vec::from_iter(is_moot.then(|| warning.to_owned()))).await? {
+    if let Some(dry_run) = rollout
+        .confirm(plan, rollout.check(&edited).into_iter().chain(is_moot.then(|| warning.to_owned())).collect())
+        .await?
+    {
         return Ok(dry_run);
     }
     let head = [b"ACL".as_slice(), if target.role { b"SETROLE" } else { b"SETUSER" }, target.name.as_bytes()];
@@ -103,6 +112,13 @@ pub(super) async fn delete(session: &Session<'_>, target: &Target) -> Result<Out
         })
         .await;
     Ok(rollout.outcome(&format!("Deleted {}", target.shown())))
+}
+
+fn without_secret(rule: &str) -> String {
+    match rule.find(['>', '<', '#', '!']).filter(|_| !rule.starts_with(['~', '%', '&'])) {
+        Some(index) => format!("{}***", &rule[..=index]),
+        None => rule.to_owned(),
+    }
 }
 
 /// Omits the rules that have taken effect and cannot be repeated: removing a password fails the second time, and a

@@ -53,6 +53,42 @@ fn shard_with_files() -> Lab {
 }
 
 #[test]
+fn a_plan_is_validated_and_shows_old_values_and_new_problems() {
+    let lab = shard_with_files();
+    let line = |command: &str, rest: &str| format!("cluster {command} @0 -a old --dry-run {rest}");
+    for (change, text) in [
+        ("min-replicas-to-write 2", "refuses writes: min-replicas-to-write is 2, with 1 available"),
+        ("cluster-replica-no-failover yes", "[no-failover]"),
+        ("maxclients 1", "[maxclients]"),
+        ("maxmemory 1kb", "cannot evict"),
+        ("timeout 5", "set timeout to \"5\" (now \"0\")"),
+    ] {
+        expect(&mut lab.tool(&line("set-config", change)), 0, text);
+    }
+    assert!(!lab.ok(&line("set-config", "maxmemory 1gb appendonly yes")).contains("warning"));
+    for (change, cause) in
+        [("maxmemroy 1gb", "no directive"), ("maxmemory 1gig", "failed"), ("databases 2", "immutable")]
+    {
+        lab.fails(&line("set-config", change), cause);
+    }
+    assert!(lab.ok(&line("set-user", "shop on")).contains("creates user"));
+    assert!(lab.ok(&line("set-user", "default on")).contains("now: on"));
+    lab.fails(&line("set-user", "shop +gett"), "is invalid");
+}
+
+#[test]
+fn an_option_that_would_undo_a_change_is_named() {
+    let mut lab = Lab::new();
+    fs::write(lab.dir.join("conf"), "cluster-enabled yes\nrequirepass old\nlogfile log").expect("a file");
+    fs::write(lab.dir.join("password"), "new").expect("a file");
+    lab.launch(0, lab.tool("conf --port @0 --bind 127.0.0.1 --masterauth old"));
+    lab.ok("cluster create @0 --replicas 0 -a old --yes --wait 60");
+    let report = lab.ok("cluster rotate-password @0 -a old --new-password-file password --yes");
+    assert!(report.contains("the option --masterauth restores") && !report.contains("--requirepass"), "{report}");
+    assert!(!lab.ok("cluster set-config @0 -a old timeout 5 --yes").contains("the option"));
+}
+
+#[test]
 fn a_rotation_under_load_causes_no_error_through_failovers() {
     let (lab, config) = (Lab::new(), "--config .cluster/@0.conf");
     lab.ok("cluster local start --port @0 -a old --appendonly no");
@@ -121,7 +157,7 @@ fn a_change_that_would_lock_out_the_nodes_or_the_tool_is_refused() {
         ("set-config @0 cluster-announce-ip 127.0.0.1", "each node"),
         ("set-config @0 cluster-bus-secret 0123456789abcdef cluster-bus-require-auth yes", "partition"),
         ("set-config @0 bind 127.0.0.2", "each node"),
-        ("set-config @0 timeout never", "not attempted"),
+        ("set-config @0 dir /", "not attempted"),
         ("set-config @0 save 60 1", "one value"),
         ("set-user @0 default resetpass >new", "could not replicate"),
         ("set-user @0 default -- -acl", "lock itself out"),

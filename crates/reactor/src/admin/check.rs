@@ -95,13 +95,21 @@ pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
         checker.add(Notice, "not-checked", message, "Grant +config|get and +acl|list to this user.");
     }
     let settings: Vec<&Settings<'_>> = results.iter().flatten().collect();
-    checker.failover(&settings);
-    checker.writes(&settings);
-    checker.directives(&settings);
-    checker.users(&settings);
-    checker.bus(&settings);
+    checker.settings(&settings);
     checker.findings.sort_by_key(|finding| finding.severity);
     checker.findings
+}
+
+/// The problems that `check` would newly report if the nodes' settings changed from `before` to `after`.
+pub fn new_findings(survey: &Survey, before: &[Settings<'_>], after: &[Settings<'_>]) -> Vec<Finding> {
+    let [before, mut after] = [before, after].map(|settings| {
+        let mut checker = Checker { survey, findings: Vec::new() };
+        checker.settings(&Vec::from_iter(settings));
+        checker.findings
+    });
+    after.retain(|new| new.severity != Notice && !before.iter().any(|old| old.message == new.message));
+    after.sort_by_key(|finding| finding.severity);
+    after
 }
 
 /// Describes the users and directives in which `node` differs from `reference`.
@@ -157,6 +165,14 @@ impl Checker<'_> {
         debug_assert!(CODES.contains(&code));
         let seed = self.survey.reachable().next().map_or("ADDR".to_owned(), |node| node.address.to_string());
         self.findings.push(Finding { severity, code, message, remedy: remedy.replace("ADDR", &seed) });
+    }
+
+    fn settings(&mut self, all: &[&Settings<'_>]) {
+        self.failover(all);
+        self.writes(all);
+        self.directives(all);
+        self.users(all);
+        self.bus(all);
     }
 
     fn cluster(&mut self) {

@@ -41,6 +41,8 @@ const OTHER_DIRECTIVES: &[&str] = &[
     "bind",
     "cluster-bus-previous-secret",
     "cluster-preferred-endpoint-type",
+    "cluster-replica-no-failover",
+    "maxclients",
     "port",
     "protected-mode",
     "proxy-port",
@@ -122,6 +124,15 @@ impl<'a> Settings<'a> {
         let text = if name.starts_with("role ") { russet_server::internal::role_text(&user) } else { user.text() };
         self.users.0.insert(name.to_owned(), String::from_utf8_lossy(text.trim_ascii_start()).into_owned());
     }
+}
+
+/// The index of the first rule that this release would reject.
+pub fn invalid_rule(name: &str, rules: &[Vec<u8>]) -> Option<usize> {
+    let mut user = User::new(name.as_bytes(), &CATALOG, NewChannels::None);
+    // Removing a password fails only because this user has none.
+    rules.iter().position(|rule| {
+        !matches!(rule[..], [b'<' | b'!', ..]) && user.apply(rule, &CATALOG, NewChannels::None).is_err()
+    })
 }
 
 /// The ACL rules that the user lacks to run these commands, such as `+psync +config|set`.

@@ -15,7 +15,7 @@ const OBSTACLES_SHOWN_MAX: usize = 6;
 impl Checker<'_> {
     pub(super) fn failover(&mut self, all: &[&Settings<'_>]) {
         self.quorum();
-        self.survey.owners().for_each(|master| self.candidates(master));
+        self.survey.owners().for_each(|master| self.candidates(master, all));
         for obstacle in peer_access::obstacles(all).into_iter().take(OBSTACLES_SHOWN_MAX) {
             let remedy = "Existing links work only until they reconnect. Correct this with `russet cluster set-config`, \
                           `set-user` or `rotate-password`.";
@@ -48,9 +48,13 @@ impl Checker<'_> {
         }
     }
 
-    fn candidates(&mut self, master: &Node) {
-        let (unwilling, willing): (Vec<&Node>, Vec<&Node>) =
-            self.survey.replicas_of(master).partition(|replica| replica.member.has_flag("nofailover"));
+    fn candidates(&mut self, master: &Node, all: &[&Settings<'_>]) {
+        let (unwilling, willing): (Vec<&Node>, Vec<&Node>) = self.survey.replicas_of(master).partition(|replica| {
+            match all.iter().find(|settings| settings.node.id() == replica.id()) {
+                Some(settings) => settings.is_enabled("cluster-replica-no-failover"),
+                None => replica.member.has_flag("nofailover"),
+            }
+        });
         let shares_host =
             |replica: &&Node| !master.address.is_loopback() && replica.address.host == master.address.host;
         if !unwilling.is_empty() && willing.iter().all(shares_host) {

@@ -9,27 +9,36 @@ use crate::admin::survey::Node;
 impl Checker<'_> {
     pub(super) fn writes(&mut self, all: &[&Settings<'_>]) {
         for node in self.survey.reachable() {
-            let settings = all.iter().find(|settings| settings.node.id() == node.id());
-            self.memory(node, settings.map_or("", |settings| settings.config.text("maxmemory-exempt-databases")));
-            self.clients(node);
+            let config = all.iter().find(|settings| settings.node.id() == node.id()).map(|settings| &settings.config);
+            // INFO stands in for directives that cannot be read.
+            let value = |name: &str| {
+                config
+                    .and_then(|config| config.0.get(name))
+                    .map_or(node.info.text(&name.replace('-', "_")), String::as_str)
+            };
+            let number = |name| value(name).parse().unwrap_or(node.info.number(name));
+            let evictable = node.info.evictable_keys(value("maxmemory-policy"), value("maxmemory-exempt-databases"));
+            if evictable == 0 {
+                self.memory(node, number("maxmemory"));
+            }
+            self.clients(node, number("maxclients"));
         }
         all.iter().for_each(|settings| self.min_replicas(settings));
     }
 
-    fn memory(&mut self, Node { address, info, .. }: &Node, exempt_databases: &str) {
-        let has_victims = info.evictable_keys(info.text("maxmemory_policy"), exempt_databases) > 0;
-        for (used, field, limit) in [
-            (info.data_memory(), "maxmemory", "maxmemory"),
-            (info.number("used_memory_rss"), "process_memory_limit", "its process's memory limit"),
+    fn memory(&mut self, Node { address, info, .. }: &Node, maxmemory: u64) {
+        for (used, bytes, limit) in [
+            (info.data_memory(), maxmemory, "maxmemory"),
+            (info.number("used_memory_rss"), info.number("process_memory_limit"), "its process's memory limit"),
         ] {
-            if !has_victims && let Some(percent) = percent_if_nearly_full(used, info.number(field)) {
+            if let Some(percent) = percent_if_nearly_full(used, bytes) {
                 let message = format!("{address} uses {percent} % of {limit} and cannot evict");
                 self.add(Warning, "memory", message, &format!("Raise {limit}, set maxmemory-policy, or add a shard."));
             }
         }
     }
 
-    fn clients(&mut self, node: &Node) {
+    fn clients(&mut self, node: &Node, maxclients: u64) {
         let (address, info) = (&node.address, &node.info);
         if info.text("paused_reason") == "client_pause" {
             let seconds = info.number("paused_timeout_milliseconds").div_ceil(1000);
@@ -39,7 +48,7 @@ impl Checker<'_> {
         // Count the master's clients too, because a promoted replica inherits them.
         let inherited = self.survey.master_of(node).map_or(0, |master| master.info.number("connected_clients"));
         let count = info.number("connected_clients").max(inherited).saturating_add(info.number("cluster_connections"));
-        if let Some(percent) = percent_if_nearly_full(count, info.number("maxclients")) {
+        if let Some(percent) = percent_if_nearly_full(count, maxclients) {
             let message = format!("the clients of its shard need {percent} % of maxclients on {address}");
             self.add(Warning, "maxclients", message, "Raise maxclients and the limit on open files.");
         }
@@ -51,13 +60,13 @@ impl Checker<'_> {
         if master.member.slots.is_empty() || node.member.has_flag("nofailover") && !node.member.is_master() {
             return;
         }
-        let in_sync = node.info.text("sync_replication_set").matches(',').count() as u64;
+        // INFO has these counts only while the directives are in effect.
+        let online = node.online_replicas().len() as u64;
+        let good = node.info.text("min_slaves_good_slaves").parse().unwrap_or(online);
+        let in_sync =
+            node.sync_state().map_or(online, |_| node.info.text("sync_replication_set").matches(',').count() as u64);
         for (directive, applies, present) in [
-            (
-                "min-replicas-to-write",
-                config.number("min-replicas-max-lag") > 0,
-                node.info.number("min_slaves_good_slaves"),
-            ),
+            ("min-replicas-to-write", config.number("min-replicas-max-lag") > 0, good),
             ("min-sync-replicas", settings.is_enabled("sync-replication"), in_sync),
         ] {
             let (severity, refuses, available) = match node.member.is_master() {
