@@ -1,5 +1,8 @@
-//! Scans the keys of one node, and queries each page of keys in a pipeline. Called by `estimate` and `client`.
+//! Scans the keys of one node, and queries each page of keys in a pipeline. Called by `estimate`, `client` and
+//! `migrate`.
 
+use crate::admin::address::Address;
+use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::{ErrorKind, Result};
 use crate::resp::client::write_request;
@@ -14,6 +17,27 @@ pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Re
         Err(error) if error.kind == ErrorKind::Connection => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Adds the key counts to the fields of an INFO reply that has no Keyspace section, as on some managed services.
+pub(super) async fn complete_databases(client: &Client, address: &Address, info: &mut Fields) -> Result<()> {
+    const DATABASES_MAX: u16 = 256;
+    if info.key_count() > 0 || client.call(address, &["INFO"]).await?.text().contains("# Keyspace") {
+        return Ok(());
+    }
+    let mut connection = client.connect(address).await?;
+    for db in 0..DATABASES_MAX {
+        match connection.call(&["SELECT", &db.to_string()]).await {
+            Err(error) if error.kind == ErrorKind::Connection => return Err(error),
+            Err(_) if db > 0 => break,
+            _ => {}
+        }
+        let hint = "INFO does not list the databases, so DBSIZE is required.";
+        if let keys @ 1.. = connection.call(&["DBSIZE"]).await.map_err(|error| error.with_hint(hint))?.count() {
+            info.0.insert(format!("db{db}"), format!("keys={keys}"));
+        }
+    }
+    Ok(())
 }
 
 /// The cursor of SCAN, HSCAN, SSCAN or ZSCAN.

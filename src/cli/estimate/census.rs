@@ -65,6 +65,9 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
     if let Some((address, _)) = nodes.iter().find(|(_, info)| info.number("loading") == 1) {
         bail!("{address} is loading data; repeat the command when it is ready");
     }
+    for (address, info) in &mut nodes {
+        key_scan::complete_databases(&client, address, info).await?;
+    }
     let sum = |amount: fn(&Fields) -> u64| nodes.iter().map(|(_, info)| amount(info) as f64).sum::<f64>().max(1.0);
     let (keys, bytes) =
         (sum(Fields::key_count), sum(|info| info.number("used_memory").max(info.number("used_memory_uncompressed"))));

@@ -38,6 +38,11 @@ pub(super) fn limit(info: &Fields) -> u64 {
     Some(info.number("maxmemory")).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX).min(process_capacity(info))
 }
 
+/// Can the server evict keys? True if it does not report that.
+pub(super) fn can_evict(info: &Fields) -> bool {
+    info.text("maxmemory_policy") != "noeviction" && (info.text("maxmemory") != "0" || limit(info) < u64::MAX)
+}
+
 /// The largest reply buffer that would evict at most 1% of the data.
 pub(super) fn reply_bytes_max(info: &Fields) -> u64 {
     limit(info).saturating_sub(used(info)).saturating_add(limit(info) / 100)

@@ -20,7 +20,7 @@ const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 pub(super) enum Depth {
     /// Only the beginning of a large value is hashed, which is short enough to read while writes are paused.
     Sample,
-    /// The whole value is hashed, except for hash fields that expire before the Unix time `horizon_ms`.
+    /// The whole value is hashed, except for fields and members that expire before the Unix time `horizon_ms`.
     Full { horizon_ms: i64 },
 }
 
@@ -30,6 +30,8 @@ pub(super) struct Fingerprint {
     shape: u64,
     /// A hash of the value's content. None if the content was not read.
     pub(super) content: Option<u64>,
+    /// Whether the value is a hash or a set whose elements all expire before the horizon.
+    pub(super) is_vanishing: bool,
 }
 
 #[derive(Default)]
@@ -57,8 +59,10 @@ pub(super) async fn of(
     for batch in value::batches(&values, database.page_bytes) {
         let contents = hash_contents(database, batch, depth, throttle).await?;
         for (value, content) in batch.iter().zip(contents) {
-            let length = (depth == Depth::Sample || value.kind != "hash").then_some(value.length);
-            all.push(Fingerprint { expire_at: MISSING, shape: hash((&value.kind, length)), content });
+            let may_shrink = value.kind == "hash" || value.kind == "set";
+            let length = (depth == Depth::Sample || !may_shrink).then_some(value.length);
+            let is_vanishing = may_shrink && content == Some(Digest::default().finish());
+            all.push(Fingerprint { expire_at: MISSING, shape: hash((&value.kind, length)), content, is_vanishing });
         }
     }
     for (fingerprint, expire_at) in all.iter_mut().zip(value::run_with_expiry(database, &values).await?.1) {
@@ -99,7 +103,7 @@ async fn hash_contents(
         }
         readers.retain(|(_, pages, _)| !pages.is_done);
     }
-    Ok(digests.iter().map(|digest| digest.as_ref().map(|digest| digest.ordered.finish() ^ digest.unordered)).collect())
+    Ok(digests.iter().map(|digest| digest.as_ref().map(Digest::finish)).collect())
 }
 
 /// The number of elements of `value` to read for its fingerprint, or of bytes for a string. None if the content is not
@@ -107,7 +111,7 @@ async fn hash_contents(
 fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
     match (&value.kind[..], depth) {
         (b"ReJSON-RL", _) => {
-            let bytes_max = capacity::reply_bytes_max(&database.nodes[database.owner(&value.key)].info);
+            let bytes_max = capacity::reply_bytes_max(&database.node_of(&value.key).info);
             (value.bytes <= bytes_max.min(DOCUMENT_BYTES_MAX)).then_some(1)
         }
         _ if !value.has_pages() => None,
@@ -119,6 +123,10 @@ fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
 }
 
 impl Digest {
+    fn finish(&self) -> u64 {
+        self.ordered.finish() ^ self.unordered
+    }
+
     fn add_page(&mut self, kind: &[u8], page: &[Frame], field_expiry: &[i64], horizon_ms: i64) {
         let is_first = !std::mem::replace(&mut self.has_pages, true);
         let mut add = |element: u64| self.unordered = self.unordered.wrapping_add(element);

@@ -74,6 +74,10 @@ impl<'a> Database<'a> {
         self.nodes.iter().position(|node| node.member.slots.has(slot)).unwrap_or(0)
     }
 
+    pub(super) fn node_of(&self, key: &[u8]) -> &'a Node {
+        &self.nodes[self.owner(key)]
+    }
+
     /// Queues a command, which may have a subcommand.
     pub(super) fn push(&mut self, command: &str, key: &[u8], arguments: &[&[u8]]) {
         match command.split_once(' ') {
@@ -139,7 +143,7 @@ impl Link {
     async fn send(&mut self, session: &Session<'_>, node: &Node, db: u16) -> Result<()> {
         if let Some((connection, _, used_at)) = &mut self.open
             && used_at.elapsed() > IDLE_UNTESTED_MAX
-            && connection.call(&["PING"]).await.is_err()
+            && connection.call(&["PING"]).await.is_err_and(|error| error.kind == ErrorKind::Connection)
         {
             self.open = None;
         }

@@ -62,7 +62,7 @@ pub(super) struct Arguments {
     /// Let the new servers try a snapshot of an unknown RDB version; they stop at the first unknown type
     #[arg(long)]
     relaxed: bool,
-    /// Switch over even if the data exceed a target's maxmemory, so that it evicts keys
+    /// Migrate even if the data exceed a target's maxmemory, so that it evicts keys
     #[arg(long)]
     allow_eviction: bool,
     #[command(flatten)]

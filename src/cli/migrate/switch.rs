@@ -170,9 +170,7 @@ async fn fail_over(session: &Session<'_>, master: &Node, successor: &Node, addre
             // Abort only if the successor is still a replica or refuses connections. An abort after its promotion would
             // cause a split brain.
             let is_replica = state(successor).await.is_ok_and(|node| !is_master(&node));
-            let can_abort = is_replica
-                || client.connect(address).await.is_err_and(|error| error.message.ends_with("Connection refused"));
-            if !can_abort {
+            if !is_replica && !session.dialer.is_refused(address).await {
                 bail!(
                     "{old} has paused writes and waits for {address}; to resume them, stop {address} and send FAILOVER ABORT to {old}"
                 );

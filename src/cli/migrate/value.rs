@@ -152,8 +152,16 @@ pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, 
 }
 
 impl Value {
+    /// The memory that the key takes on a server, rather overestimated.
     pub(super) fn memory(&self) -> u64 {
-        if self.usage > 0 { self.usage } else { self.length }
+        /// A key's header, and its share of the key table and of the expiry index.
+        const HEADER_BYTES: u64 = 16;
+        const INDEX_BYTES: u64 = 24;
+        // Allocators have four sizes between powers of two.
+        let allocation = |bytes: u64| bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16));
+        let (key, length) = (self.key.len() as u64 + HEADER_BYTES, self.length.min(u64::MAX / 8));
+        let own = allocation(key + length).min(allocation(key + HEADER_BYTES) + allocation(length));
+        (if self.usage > 0 { self.usage } else { own }).saturating_add(INDEX_BYTES)
     }
 
     pub(super) fn has_pages(&self) -> bool {

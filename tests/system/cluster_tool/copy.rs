@@ -1,7 +1,9 @@
 //! `russet migrate --copy`.
 
-use std::fs;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Child, ExitStatus, Stdio};
+use std::{fs, thread};
 
 use redis::{Commands, Value, cmd};
 
@@ -287,6 +289,122 @@ fn collisions_and_a_small_target_are_refused() {
     assert_eq!(lab.call::<u32>(1, "DBSIZE"), 0);
     lab.fails("migrate --copy @0 @1 --db 0 --skip maxmemory --yes", "too small: it uses");
     assert!(lab.call::<String>(1, "INFO stats").contains("evicted_keys:0\r"));
+}
+
+#[test]
+fn a_source_that_reports_neither_its_keys_nor_its_role_is_copied() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, DEBUG);
+    run(&lab, 0, &["MSET a 1 b 2", "MOVE b 3"]);
+    let relay = managed_service(lab.words("@0")[0].clone());
+    assert_eq!(lab.json(&format!("migrate --copy {relay} @1 --yes --idle 0"))["compared_keys"], 2);
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST"]);
+}
+
+#[test]
+fn a_filter_must_match_keys() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, "");
+    run(&lab, 0, &["MSET user:1 1 cart:1 1"]);
+    for filter in ["--prefix user:*", "--prefix cart: --prefix user:*"] {
+        lab.fails(&format!("migrate --copy @0 @1 --yes {filter}"), "pass \"user:\"");
+    }
+    for filter in ["--prefix User:", "--db 1", "--exclude-prefix u --exclude-prefix c"] {
+        lab.fails(&format!("migrate --copy @0 @1 --yes {filter}"), "no key of the source matches");
+    }
+    assert!(lab.ok("migrate --copy @0 @1 --prefix user: --prefix x --dry-run").contains("no key starts with"));
+}
+
+#[test]
+fn keys_deleted_after_a_rehearsal_do_not_return_unnoticed() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, DEBUG);
+    run(&lab, 0, &["MSET kept 1 deleted 1"]);
+    let line = "migrate --copy @0 @1 --yes --idle 0";
+    assert!(lab.ok(line).contains("Point the clients"));
+    run(&lab, 0, &["DEL deleted"]);
+    lab.fails(line, "pass --repeat");
+    lab.fails(&format!("{line} --progress-file new --repeat"), "empty the target");
+    lab.fails(&format!("{line} --progress-file new"), "After a rehearsal");
+    let report = lab.ok(&format!("{line} --progress-file new --replace"));
+    assert!(report.contains("\"deleted\"") && report.contains("NOT verified"), "{report}");
+    assert_eq!(lab.json(&format!("{line} --repeat"))["target_only_keys"], 0);
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST"]);
+}
+
+#[test]
+fn a_full_cache_is_copied_while_it_evicts() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..3, RUSSET, &format!("{DEBUG}{SMALL}"));
+    fill(&lab, 0, 6000, 4000);
+    lab.fails("migrate --copy @0 @1 --yes", "--allow-eviction");
+    assert_eq!(lab.call::<u32>(1, "DBSIZE"), 0);
+    run(&lab, 1, &["CONFIG SET maxmemory 8mb"]);
+    assert_ne!(lab.json("migrate --copy @0 @1 --yes --idle 0 --allow-eviction")["evicted_keys"], 0);
+
+    run(&lab, 2, &["CONFIG SET maxmemory 0"]);
+    let mut copy = Running::start(&lab, "@0 @2 --progress-file second --changes none");
+    signal("USR1", copy.process.id());
+    let mut limit = 15 << 20;
+    wait_until(|| {
+        limit = (limit - 20_000).max(4 << 20);
+        run(&lab, 0, &[&format!("CONFIG SET maxmemory {limit}")]);
+        copy.process.try_wait().expect("a status").is_some()
+    });
+    assert!(copy.wait_for_exit().success() && !copy.log().contains("Repaired"), "{}", copy.log());
+}
+
+#[test]
+fn a_refused_ping_does_not_restart_the_copy() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "user default on nopass ~* &* +@all -ping");
+    start(&mut lab, 1..2, RUSSET, "");
+    run(&lab, 0, &["SET a 1"]);
+    assert!(!Running::start(&lab, "@0 @1").finish().contains("reconnecting"));
+}
+
+#[test]
+fn after_the_writers_stop_the_replication_feed_needs_no_scan() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, &redis, &format!("{DEBUG}repl-diskless-sync-delay 0"));
+    fill_types(&lab, 0);
+    let mut sentinel = lab.connect(0);
+    let mut sentinel = sentinel.as_pubsub();
+    sentinel.subscribe("__sentinel__:hello").expect("a subscription");
+    let copy = Running::start(&lab, "@0 @1 --changes replication");
+    assert!(lab.call::<String>(0, "INFO replication").contains("port=65536"), "sentinels would remember the tool");
+    run(&lab, 0, &["CONFIG RESETSTAT", "XACK stream:400 group 2-1", "DEL set:1", "RENAME list:1 new", "MOVE hash:1 2"]);
+    copy.finish();
+    assert!(!lab.call::<String>(0, "INFO commandstats").contains("cmdstat_scan"));
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST", "XPENDING stream:400 group"]);
+}
+
+/// Starts a relay to a port, which renames INFO's Keyspace section and its role field. Returns the relay's port.
+fn managed_service(port: String) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let own = listener.local_addr().expect("an address").port();
+    let pump = |mut from: TcpStream, mut to: TcpStream| {
+        let mut buffer = vec![0; 1 << 16];
+        while let Ok(len @ 1..) = from.read(&mut buffer) {
+            for name in [&b"\n# Keyspace"[..], b"\ndb0:", b"\ndb3:", b"\nrole:"] {
+                if let Some(at) = memchr::memmem::find(&buffer[..len], name) {
+                    buffer[at + 1] = b'x';
+                }
+            }
+            let _ = to.write_all(&buffer[..len]);
+        }
+        let _ = to.shutdown(Shutdown::Both);
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let Ok(server) = TcpStream::connect(format!("127.0.0.1:{port}")) else { return };
+            let (from, to) = (server.try_clone().expect("a socket"), client.try_clone().expect("a socket"));
+            thread::spawn(move || pump(from, to));
+            thread::spawn(move || pump(client, server));
+        }
+    });
+    own
 }
 
 struct Running {

@@ -13,10 +13,12 @@ use crate::spec::Flags;
 /// If the set of changed keys exceeds this many bytes, it is discarded and the source is scanned again.
 const SET_BYTES_MAX: usize = 16 << 20;
 const ENTRY_BYTES: usize = 64;
-/// Arguments longer than this are skipped. If they are keys, the verification finds them.
+/// Arguments longer than this are skipped. If they are keys, only a scan finds them.
 const WORD_BYTES_MAX: usize = 64 << 10;
 /// A command larger than this is treated as a change of unknown keys.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
+
+pub(super) const FLUSHED: &str = "a database was flushed or swapped";
 
 pub(super) struct Changes {
     scope: Arc<Scope>,
@@ -25,8 +27,12 @@ pub(super) struct Changes {
     pub(super) bytes: usize,
     /// The reason why changes may have been missed. None if every change was recorded.
     pub(super) gap: Option<&'static str>,
+    /// Whether a replicated command may have changed a key that it does not name. Only the final scan finds that key.
+    pub(super) has_unnamed_keys: bool,
     /// A counter of client writes. Expiry and eviction do not increment it.
     pub(super) writes: u64,
+    /// The key of the last notification, if that reported expired elements. A `del` follows if they were its last.
+    shrunk_key: Option<Vec<u8>>,
 }
 
 /// Splits a RESP stream into arrays of strings, without buffering large values.
@@ -40,7 +46,15 @@ pub(super) struct Parser {
 
 impl Changes {
     pub(super) fn new(scope: Arc<Scope>) -> Changes {
-        Changes { scope, keys: BTreeMap::new(), bytes: 0, gap: None, writes: 0 }
+        Changes {
+            scope,
+            keys: BTreeMap::new(),
+            bytes: 0,
+            gap: None,
+            has_unnamed_keys: false,
+            writes: 0,
+            shrunk_key: None,
+        }
     }
 
     pub(super) fn take_keys(&mut self) -> BTreeMap<Option<u16>, BTreeSet<Bytes>> {
@@ -55,8 +69,14 @@ impl Changes {
             Some((b"__keyevent@", db)) => (db, message, &channel[end + 3..]),
             _ => return,
         };
-        if event != b"keymiss" && self.insert(parse_db(db), key) {
-            self.writes += u64::from(!matches!(event, b"expired" | b"evicted" | b"hexpired"));
+        if event == b"keymiss" || !self.insert(parse_db(db), key) {
+            return;
+        }
+        match event {
+            b"expired" | b"evicted" => {}
+            b"hexpired" | b"sexpired" => self.shrunk_key = Some(key.to_vec()),
+            b"del" if self.shrunk_key.as_deref() == Some(key) => {}
+            _ => (self.writes, self.shrunk_key) = (self.writes + 1, None),
         }
     }
 
@@ -69,6 +89,7 @@ impl Changes {
             (b"move", [_, _, index, ..]) => destination = parse_db(index),
             (b"copy", [_, _, _, options @ ..]) => destination = options.iter().rev().find_map(|word| parse_db(word)),
             (b"" | b"eval" | b"evalsha", _) => self.gap = Some("a command has changed unknown keys"),
+            (b"flushall" | b"flushdb" | b"swapdb" | b"sflush" | b"trimslots", _) => self.gap = Some(FLUSHED),
             _ => {}
         }
         let id = table.lookup(&name).map(|id| words.get(1).and_then(|sub| table.lookup_sub(id, sub)).unwrap_or(id));
@@ -76,23 +97,25 @@ impl Changes {
         if info.is_some_and(|info| !info.flags.has(Flags::WRITE)) {
             return;
         }
-        let keys = match info.and_then(|info| info.find_keys(words)) {
+        let keys: Vec<_> = match info.and_then(|info| info.find_keys(words)) {
             Some(keys) => keys.iter().filter_map(|(index, _)| words.get(*index)).collect(),
             // If the command's keys cannot be determined, treat every argument as a key. Copying a key that has not
             // changed or does not exist is harmless.
             None => Vec::from_iter(words.iter().skip(1)),
         };
+        // The rules of a time series write to other series.
+        self.has_unnamed_keys |= info.is_none() || name.starts_with(b"ts.") || keys.iter().any(|key| key.is_empty());
         for key in keys {
             if self.insert(*db, key) | (destination.is_some() && self.insert(destination, key)) {
                 // These commands are not counted as client writes, because expiry and eviction are replicated with
                 // them.
-                self.writes += u64::from(!matches!(&name[..], b"del" | b"unlink" | b"hdel"));
+                self.writes += u64::from(!matches!(&name[..], b"del" | b"unlink" | b"hdel" | b"srem"));
             }
         }
     }
 
     /// Records a changed key. Returns whether the key is within the copy's scope.
-    fn insert(&mut self, db: Option<u16>, key: &[u8]) -> bool {
+    pub(super) fn insert(&mut self, db: Option<u16>, key: &[u8]) -> bool {
         if !self.scope.has_key(key) || db.is_some_and(|db| self.scope.target_db(db).is_none()) {
             return false;
         }
@@ -109,7 +132,8 @@ impl Changes {
 
 impl Parser {
     /// Returns the next message, or None if more input is needed. An argument longer than `WORD_BYTES_MAX` is returned
-    /// as an empty string, and a message larger than `MESSAGE_BYTES_MAX` as an empty list.
+    /// as an empty string, and a message larger than `MESSAGE_BYTES_MAX` as an empty list. An error reply is returned
+    /// as a `-` and its text.
     pub(super) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Vec<Bytes>>, &'static str> {
         const INVALID: &str = "protocol error in the stream of changes";
         loop {
@@ -126,6 +150,10 @@ impl Parser {
             let number = parse_i64(input[1..end].trim_ascii_end()).and_then(|number| usize::try_from(number).ok());
             match (input[0], number, self.missing_words) {
                 (b'\n', _, 0) => self.bytes_to_skip = end,
+                (b'-', _, 0) => {
+                    let text = Bytes::copy_from_slice(input.split_to(end)[1..].trim_ascii_end());
+                    return Ok(Some(vec!["-".into(), text]));
+                }
                 (b'*', Some(count), 0) => (self.missing_words, self.bytes_to_skip) = (count, end),
                 (b'$', Some(length), 1..) => {
                     let kept = if length > WORD_BYTES_MAX { 0 } else { length };
@@ -163,6 +191,27 @@ mod tests {
         assert!(!(0..300).any(|_| change(0)), "a key counts once");
         assert!((0..300).any(change));
         assert!(changes.take_keys().is_empty());
+    }
+
+    #[test]
+    fn expiry_of_the_last_field_is_no_write() {
+        let mut changes = Changes::new(Arc::default());
+        let mut notify = |event: &str, key: &str| {
+            changes.handle_notification(format!("__keyevent@0__:{event}").as_bytes(), key.as_bytes());
+            changes.writes
+        };
+        assert_eq!([notify("hexpired", "a"), notify("del", "a"), notify("evicted", "b")], [0; 3]);
+        assert_eq!([notify("del", "c"), notify("del", "a")], [1, 2]);
+    }
+
+    #[test]
+    fn commands_that_hide_their_keys_are_noticed() {
+        let table = CommandTable::new(crate::commands::FAMILIES);
+        for (line, expected) in [("SET a ", false), ("PING", false), ("SET  1", true), ("GRAPH.QUERY a b", true)] {
+            let mut changes = Changes::new(Arc::default());
+            changes.handle_command(&table, &mut Some(0), &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            assert_eq!(changes.has_unnamed_keys, expected, "{line}");
+        }
     }
 
     #[test]

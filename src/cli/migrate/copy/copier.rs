@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
+use super::changes::{Changes, FLUSHED};
 use super::feed::{Feed, Readers};
-use super::headroom::Headroom;
+use super::headroom::{Headroom, REMEDIES};
 use super::lane::{Lane, Task};
 use super::progress::Name;
 use super::side::{MasterState, Masters, key_count};
@@ -36,6 +37,8 @@ const DEFERRED_BYTES_MAX: usize = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of verification scans. The first may have to repair changes that were not reported.
 const VERIFICATION_SCANS_MAX: usize = 3;
+/// A copy that has followed the changes for this long has recovered from its restarts.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 struct Copier<'a> {
     job: &'a Job<'a>,
@@ -50,19 +53,24 @@ struct Copier<'a> {
     flushes: Option<Vec<String>>,
     poll_at: Instant,
     copy_changes_at: Instant,
+    /// With a complete feed, once the writers run during a verification scan: the keys that have been written to the
+    /// target since they were last compared.
+    unverified: Option<Changes>,
+    last_scan: Scanned,
 }
 
-#[derive(Default)]
-struct Scanned {
-    keys: u64,
-    /// One of the keys that differed and were copied again, as an example for messages.
-    difference: Option<String>,
+/// The keys within the copy's scope that a scan has found.
+#[derive(Clone, Default)]
+pub(super) struct Scanned {
+    pub(super) keys: u64,
+    /// The number of the target's keys that this copy has not written, and an example.
+    pub(super) foreign_keys: u64,
+    pub(super) foreign_key: String,
 }
 
-/// Runs the copy. Returns the number of verified keys, or None with `--no-switch`.
-pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Option<u64>> {
-    let (headroom, clock) =
-        (Headroom::new(&job.target.session.client, &masters.target), job.source.clock(&masters.source[0]).await?);
+/// Runs the copy. Returns the result of the verification, or None with `--no-switch`.
+pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Option<Scanned>> {
+    let (headroom, clock) = (Headroom::new(job, &masters.target), job.source.clock(&masters.source[0]).await?);
     let spare_bytes = masters.source.iter().map(|node| capacity::reply_bytes_max(&node.info)).min().unwrap_or(0);
     let lane_count = (spare_bytes / SPARE_BYTES_PER_LANE).clamp(1, LANES_MAX);
     let mut copier = Copier {
@@ -75,21 +83,32 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         flushes: None,
         poll_at: Instant::now(),
         copy_changes_at: Instant::now(),
+        unverified: None,
+        last_scan: Scanned::default(),
     };
     note("Copying...");
     let started = Instant::now();
-    let keys = copier.scan("copying", DEFERRED_BYTES_MAX).await?.keys;
+    copier.scan("copying", DEFERRED_BYTES_MAX).await?;
     copier.copy_changes().await?;
-    note(&format!("Copied {} in {:.1} s.", counted(keys, "key"), started.elapsed().as_secs_f64()));
-    job.restarts.set(0);
+    note(&format!("Copied {} in {:.1} s.", counted(copier.last_scan.keys, "key"), started.elapsed().as_secs_f64()));
     if job.arguments.no_switch {
         return Ok(None);
+    }
+    if feed.is_complete(masters) {
+        note("Comparing the data while the writers run...");
+        copier.unverified = Some(Changes::new(job.scope.clone()));
+        copier.scan("comparing", DEFERRED_BYTES_MAX).await?;
+        copier.copy_changes().await?;
+        copier.verify_written().await?;
     }
     loop {
         copier.follow().await?;
         note("Verifying...");
-        if let Some(keys) = copier.verify().await? {
-            return Ok(Some(keys));
+        if copier.verify().await? {
+            if copier.unverified.is_some() && job.scope.covers(&copier.sources) {
+                copier.last_scan.keys = key_count(&copier.sources);
+            }
+            return Ok(Some(copier.last_scan));
         }
         job.controls.discard_signal();
         note("warning: clients have written to the source during the verification");
@@ -110,10 +129,15 @@ impl Copier<'_> {
             }
         });
         let (mut writes, mut written_at) = (self.writes(), Instant::now());
+        let recovered_at = Instant::now() + RECOVERY_TIME;
         while !self.job.controls.should_verify() && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
         {
             tokio::time::sleep(TICK).await;
+            if recovered_at <= Instant::now() {
+                self.job.restarts.set(0);
+            }
             self.copy_pending_changes(0).await?;
+            self.verify_written().await?;
             let gap = self.readers.lock().changes.gap;
             if let Some(cause) = gap {
                 note(&format!("Scanning again, because {cause}..."));
@@ -126,28 +150,56 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Verifies the copy, which succeeds once a scan finds no difference. Returns None if clients write in the
-    /// meantime.
-    async fn verify(&mut self) -> Result<Option<u64>> {
+    /// Verifies the copy, which succeeds once the unverified keys show no difference. Returns false if clients write in
+    /// the meantime.
+    async fn verify(&mut self) -> Result<bool> {
         self.catch_up().await?;
         let (writes, mut difference) = (self.writes(), String::new());
         for _ in 0..VERIFICATION_SCANS_MAX {
-            let scanned = self.scan("verifying", 0).await?;
+            let found = if self.knows_unverified_keys() {
+                functions::copy(self.job, self.masters).await?;
+                self.verify_written().await?
+            } else {
+                self.scan("verifying", 0).await?
+            };
             self.job.target.await_replicas(&self.masters.target).await?;
             self.catch_up().await?;
             if self.writes() != writes || self.readers.lock().changes.gap.is_some() {
-                return Ok(None);
+                return Ok(false);
             }
-            let Some(key) = scanned.difference else { return Ok(Some(scanned.keys)) };
+            let Some(key) = found else { return Ok(true) };
             note(&format!("Repaired differences, such as in {key}."));
             difference = key;
         }
         bail!("the target still differs in {difference}; is a client writing to the source or to the target?")
     }
 
-    /// Makes the target equal to the source in every key that does not change meanwhile. Deletions come first, to free memory.
-    async fn scan(&mut self, label: &'static str, deferred_bytes_max: usize) -> Result<Scanned> {
-        let (job, masters, mut scanned) = (self.job, self.masters, Scanned::default());
+    fn knows_unverified_keys(&self) -> bool {
+        let changes = &self.readers.lock().changes;
+        self.unverified.as_ref().is_some_and(|keys| keys.gap.is_none())
+            && changes.gap.is_none()
+            && !changes.has_unnamed_keys
+    }
+
+    /// Compares the keys in `unverified`, and repairs them. Returns an example of a difference.
+    async fn verify_written(&mut self) -> Result<Option<String>> {
+        let mut difference = None;
+        for (from, keys) in self.unverified.as_mut().map(Changes::take_keys).unwrap_or_default() {
+            let Some((from, to)) = from.and_then(|from| Some((from, self.job.scope.target_db(from)?))) else {
+                continue;
+            };
+            // A key that never reached the target was already missing on the source.
+            let keys = keys.into_iter().filter(|key| self.job.progress.borrow().owns(Name::key(to, key))).collect();
+            difference = self.distribute(Task::Reconcile, (from, to), keys).await?.or(difference);
+        }
+        Ok(difference)
+    }
+
+    /// Makes the target equal to the source in every key that does not change meanwhile. Deletions come first, to free
+    /// memory. Returns an example of a difference.
+    async fn scan(&mut self, label: &'static str, deferred_bytes_max: usize) -> Result<Option<String>> {
+        let (job, masters, mut scanned, mut difference) = (self.job, self.masters, Scanned::default(), None);
+        self.unverified = self.unverified.take().map(|_| Changes::new(job.scope.clone()));
         // From here on, every change is either recorded or reported as missed, which causes another scan.
         self.readers.lock().changes.gap = None;
         let targets = self.poll().await?;
@@ -166,14 +218,18 @@ impl Copier<'_> {
                 while let Some(mut keys) = round {
                     let count = keys.len() as u64;
                     if let Task::Sweep = task {
-                        keys.retain(|key| job.progress.borrow().owns(Name::key(to, key)));
+                        let foreign = keys.extract_if(.., |key| !job.progress.borrow().owns(Name::key(to, key)));
+                        for key in foreign.filter(|key| job.scope.has_key(key)) {
+                            (scanned.foreign_keys, scanned.foreign_key) =
+                                (scanned.foreign_keys + 1, describe(to, &key));
+                        }
                     } else {
                         keys.retain(|key| job.scope.has_key(key));
                         scanned.keys += keys.len() as u64;
                     }
-                    let (next, difference) =
+                    let (next, found) =
                         join(next_round(job, &mut scan, &mut database), self.distribute(task, (from, to), keys)).await;
-                    scanned.difference = difference?.map(|key| describe(from, &key)).or(scanned.difference);
+                    difference = found?.or(difference);
                     round = next?;
                     bar.inc(count);
                     self.copy_pending_changes(deferred_bytes_max).await?;
@@ -182,7 +238,8 @@ impl Copier<'_> {
         }
         job.progress.borrow_mut().sync()?;
         self.poll().await?;
-        Ok(scanned)
+        self.last_scan = scanned;
+        Ok(difference)
     }
 
     /// Copies changed keys during a scan. They get at most half of the time, so that a large key that keeps changing
@@ -193,6 +250,7 @@ impl Copier<'_> {
         }
         let started = Instant::now();
         if self.copy_changes_at <= started && self.readers.lock().changes.bytes > deferred_bytes_max {
+            self.verify_written().await?;
             self.copy_changes().await?;
             self.copy_changes_at = Instant::now() + started.elapsed().max(TICK);
         }
@@ -224,7 +282,7 @@ impl Copier<'_> {
     /// Distributes `keys` over the lanes, and runs `task` on each lane. Returns one key for which the target may have
     /// differed, if there is any. A lane is not cancelled when another fails, because it may still have to release its
     /// claims on keys in the progress file.
-    async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<Bytes>> {
+    async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<String>> {
         let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
         let mut shares = vec![Vec::new(); self.lanes.len()];
         keys.into_iter().for_each(|key| shares[Slot::of_key(&key).index() * self.lanes.len() / SLOTS].push(key));
@@ -234,13 +292,17 @@ impl Copier<'_> {
             keys.sort_unstable();
             keys.dedup();
             (lane.source.db, lane.target.db) = (from, to);
-            let mut difference = None;
+            let mut written = Vec::new();
             for batch in keys.chunks((lane.source.page_bytes as usize / key_bytes).clamp(1, BATCH_KEYS_MAX)) {
-                difference = lane.run(task, batch).await?.or(difference);
+                written.extend(lane.run(task, batch).await?);
             }
-            Ok::<_, Error>(difference)
+            Ok::<_, Error>(written)
         });
-        join_all(runs).await.into_iter().try_fold(None, |found, difference| Ok(difference?.or(found)))
+        let written = join_all(runs).await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+        if let Some(unverified) = &mut self.unverified {
+            written.iter().for_each(|key| _ = unverified.insert(Some(from), key));
+        }
+        Ok(written.first().map(|key| describe(from, key)))
     }
 
     /// Polls for changes that the feed does not report. Returns the current state of the target's masters.
@@ -256,7 +318,7 @@ impl Copier<'_> {
             }
         }
         if self.flushes.replace(flushes.clone()).is_some_and(|old| old != flushes) {
-            self.readers.lock().changes.gap = Some("a database was flushed or swapped");
+            self.readers.lock().changes.gap = Some(FLUSHED);
         }
         let sources = job.source.refresh(&self.masters.source).await?;
         // `rdb_changes_since_last_save` also counts writes that send no notification. But it includes keys outside the
@@ -272,11 +334,15 @@ impl Copier<'_> {
         job.polled_sources.replace(MasterState::of(&sources));
         (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
         let targets = job.target.refresh(&self.masters.target).await?;
+        let mut total = 0;
         for (old, new) in self.masters.target.iter().zip(&targets) {
-            if new.info.number("evicted_keys") > old.info.number("evicted_keys") {
-                bail!("{} is too small: it has evicted keys; raise its maxmemory, or add shards", new.address);
+            let evictions = new.info.number("evicted_keys").saturating_sub(old.info.number("evicted_keys"));
+            if evictions > 0 && !job.arguments.allow_eviction {
+                bail!("{} is too small: it has evicted keys; {REMEDIES}", new.address);
             }
+            total = evictions.saturating_add(total);
         }
+        job.target_evictions.update(|known| known.max(total));
         Ok(targets)
     }
 

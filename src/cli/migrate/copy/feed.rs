@@ -1,7 +1,7 @@
 //! Receives the names of changed keys from each master of the source, as a subscriber or as a replica that stores nothing.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -53,6 +53,8 @@ enum Notifications {
 pub(super) struct Feed {
     method: Method,
     notifications: Notifications,
+    /// Whether `--changes replication` would do no harm. False if the operator has chosen a method.
+    pub(super) can_replicate: bool,
     enabled_on: RefCell<BTreeSet<Address>>,
 }
 
@@ -65,7 +67,7 @@ pub(super) struct Readers {
 
 pub(super) struct Shared {
     pub(super) changes: Changes,
-    /// The progress of each master's feed: the replication offset, or the last `barrier` value that a PING has echoed.
+    /// The progress of each master's feed: the replication offset, or the `barrier` of the last answered PING.
     positions: Vec<u64>,
     barrier: u64,
 }
@@ -74,7 +76,7 @@ impl Feed {
     /// Chooses how to receive changes. Keyspace notifications are preferred, because they need no snapshot and carry no
     /// values.
     pub(super) async fn choose(job: &Job<'_>, Masters { source: masters, addresses, .. }: &Masters) -> Result<Feed> {
-        let (client, mut notifications, mut can_replicate) = (&job.source.session.client, Notifications::On, true);
+        let (client, mut notifications) = (&job.source.session.client, Notifications::On);
         let is_ours = job.progress.borrow().has_enabled_notifications;
         for probe in
             futures_util::future::join_all(masters.iter().map(|node| probe_notifications(client, &node.address))).await
@@ -85,8 +87,9 @@ impl Feed {
             notifications = notifications.min(Notifications::Off);
         }
         let requested = job.arguments.copy.changes;
-        for node in masters.iter().filter(|_| requested.is_none() && notifications < Notifications::Off) {
-            can_replicate &= may_replicate(client, node).await?;
+        let mut can_replicate = requested.is_none();
+        for node in masters {
+            can_replicate = can_replicate && may_replicate(client, node).await?;
         }
         let method = match (requested, notifications) {
             (Some(Method::Notifications), Notifications::Forbidden) => {
@@ -101,7 +104,13 @@ impl Feed {
         // replica now, and still have the notifications enabled.
         let nodes = masters.iter().map(|node| &node.address).chain(&addresses[0]);
         let enabled_on = nodes.filter(|_| is_ours).cloned().collect();
-        Ok(Feed { method, notifications, enabled_on: RefCell::new(enabled_on) })
+        Ok(Feed { method, notifications, can_replicate, enabled_on: RefCell::new(enabled_on) })
+    }
+
+    /// Whether every change after a key's verification is noticed, so that the writers can run during the scan.
+    pub(super) fn is_complete(&self, Masters { source, target, .. }: &Masters) -> bool {
+        let report = |nodes: &[Node], field| nodes.iter().all(|node| node.info.0.contains_key(field));
+        self.method == Method::Replication && report(source, "master_repl_offset") && report(target, "evicted_keys")
     }
 
     pub(super) fn describe(&self) -> String {
@@ -253,6 +262,11 @@ async fn attach(connection: &mut Connection) -> Result<u64> {
             }
         }
     }
+    // A sentinel remembers every replica that its master has listed, unless the port is out of range.
+    let hello = optional(connection.call(&["PUBSUB", "NUMSUB", "__sentinel__:hello"]).await)?;
+    if hello.is_none_or(|hello| hello.elements().iter().any(|subscribers| subscribers.count() > 0)) {
+        optional(connection.call(&["REPLCONF", "listening-port", "65536"]).await)?;
+    }
     connection.call(&["REPLCONF", "capa", "eof", "capa", "redis-8.12"]).await?;
     let info = Fields::parse(&connection.call(&["INFO", "replication"]).await?);
     let offset = info.number("master_repl_offset");
@@ -291,17 +305,20 @@ async fn attach(connection: &mut Connection) -> Result<u64> {
 async fn read(mut connection: Connection, method: Method, index: usize, shared: Arc<Mutex<Shared>>) -> Result<()> {
     let (table, mut parser, mut db) = (CommandTable::new(crate::commands::FAMILIES), Parser::default(), None);
     let (mut heartbeat_at, mut received_at) = (Instant::now(), Instant::now());
+    // The barrier at the time of each unanswered PING. An error reply, such as MISCONF, serves as well as a pong.
+    let mut pings = VecDeque::new();
     loop {
         let barrier = {
             let (mut shared, buffered) =
                 (shared.lock().unwrap_or_else(PoisonError::into_inner), connection.input.len());
             while let Some(words) = parser.next(&mut connection.input).map_err(|cause| connection.failure(cause))? {
                 match (method, &words.iter().map(|word| &word[..]).collect::<Vec<_>>()[..]) {
+                    (Method::Replication, [b"-", text]) => {
+                        return Err(connection.error_reply(&String::from_utf8_lossy(text)));
+                    }
                     (Method::Replication, words) => shared.changes.handle_command(&table, &mut db, words),
                     (_, [b"pmessage", _, channel, message]) => shared.changes.handle_notification(channel, message),
-                    (_, [b"pong", barrier]) => {
-                        shared.positions[index] = String::from_utf8_lossy(barrier).parse().unwrap_or(0)
-                    }
+                    (_, [b"pong" | b"-", _]) => shared.positions[index] = pings.pop_front().unwrap_or(0),
                     _ => {}
                 }
             }
@@ -315,7 +332,10 @@ async fn read(mut connection: Connection, method: Method, index: usize, shared: 
             match method {
                 // Acknowledge offset 0, because the real offset would satisfy WAIT although the tool stores nothing.
                 Method::Replication => send(&mut connection, &[b"REPLCONF", b"ACK", b"0"]).await?,
-                _ => send(&mut connection, &[b"PING", barrier.to_string().as_bytes()]).await?,
+                _ => {
+                    pings.push_back(barrier);
+                    send(&mut connection, &[b"PING"]).await?
+                }
             }
         }
         match tokio::time::timeout_at(heartbeat_at.into(), connection.fill()).await {

@@ -10,7 +10,9 @@ use super::progress::Name;
 use super::side::{Masters, Side};
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::migrate::keys::optional;
+use crate::cli::migrate::layout::version;
 use crate::cli::migrate::stream::field;
 
 const SKIP_HINT: &str = "To copy no libraries, pass --skip functions.";
@@ -78,7 +80,11 @@ async fn libraries(side: &Side<'_>, node: &Node) -> Result<BTreeMap<Bytes, Bytes
             .iter()
             .filter_map(|library| field(library, "library_name").zip(field(library, "library_code")))
             .collect()),
-        Err(_) if info.number("number_of_libraries") == 0 => Ok(BTreeMap::new()),
+        Err(error) if error.kind == ErrorKind::Reply && info.text("number_of_libraries").is_empty() => {
+            optional(Err(error)).map(Option::unwrap_or_default)
+        }
+        // Redis 6 has no functions, but refuses even unknown commands to some users.
+        Err(_) if version(node) < (7, 0) => Ok(BTreeMap::new()),
         Err(error) => Err(error.with_hint(SKIP_HINT)),
     }
 }

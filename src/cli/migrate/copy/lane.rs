@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use indicatif::HumanBytes;
 
-use super::headroom::{Headroom, KEY_BYTES};
+use super::headroom::Headroom;
 use super::progress::Name;
 use super::side::{Clock, Masters};
 use super::{Job, pieces};
@@ -55,8 +55,8 @@ impl<'a> Lane<'a> {
         Lane { job, headroom, clock, source, target }
     }
 
-    /// Runs a task on a batch of keys. Returns one key for which the target may have differed, if there is any.
-    pub(super) async fn run(&mut self, task: Task, keys: &[Bytes]) -> Result<Option<Bytes>> {
+    /// Runs a task on a batch of keys. Returns the keys for which the target may have differed.
+    pub(super) async fn run(&mut self, task: Task, keys: &[Bytes]) -> Result<Vec<Bytes>> {
         let (mut suspects, mut stale): (Vec<Bytes>, Vec<Bytes>) = match task {
             Task::Copy => (Vec::new(), keys.to_vec()),
             Task::Reconcile => keys.iter().cloned().partition(|key| self.owns(key)),
@@ -69,12 +69,12 @@ impl<'a> Lane<'a> {
         stale.append(&mut suspects);
         self.copy(&stale).await?;
         self.copy(&incomparable).await?;
-        Ok(stale.pop())
+        Ok(stale)
     }
 
     /// Compares the fingerprints of `keys` on the source and the target, and keeps only the differing keys in `keys`.
-    /// Returns the keys for which the comparison is inconclusive: their fingerprints match but the content could not be
-    /// read, or the fingerprints differ but on each side the key is missing or expires within `EXPIRY_HORIZON_MS`.
+    /// Returns the keys for which the comparison is inconclusive: their content could not be read, or the difference
+    /// may be due to expiry or to the source's eviction.
     async fn retain_differing(&mut self, keys: &mut Vec<Bytes>) -> Result<Vec<Bytes>> {
         let horizon = || self.clock.now_ms().saturating_add(EXPIRY_HORIZON_MS);
         let (depth, unlimited) = (Depth::Full { horizon_ms: horizon() }, Throttle::new(None));
@@ -86,10 +86,17 @@ impl<'a> Lane<'a> {
         .await?;
         let (horizon_ms, mut incomparable) = (horizon(), Vec::new());
         for (key, (expected, actual)) in std::mem::take(keys).into_iter().zip(expected.iter().zip(&actual)) {
-            let is_expiring = [expected, actual].iter().all(|side| side.expire_at != -1 && side.expire_at < horizon_ms);
+            let is_expiring = [expected, actual]
+                .iter()
+                .all(|side| side.is_vanishing || side.expire_at != -1 && side.expire_at < horizon_ms);
+            let (source, target) = (self.source.node_of(&key), self.target.node_of(&key));
+            let may_be_evicted = expected.expire_at == MISSING && capacity::can_evict(&source.info);
+            let target_may_evict = self.job.target_evictions.get() > 0
+                && (expected.expire_at != -1 || target.info.text("maxmemory_policy").starts_with("allkeys"));
             match expected.matches(actual, tolerance_ms) {
                 true if expected.content.and(actual.content).is_some() => {}
-                false if !is_expiring => keys.push(key),
+                false if actual.expire_at == MISSING && target_may_evict => {}
+                false if !is_expiring && !may_be_evicted => keys.push(key),
                 _ => incomparable.push(key),
             }
         }
@@ -149,7 +156,7 @@ impl<'a> Lane<'a> {
         let (mut needed, mut written) = (vec![0u64; self.target.nodes.len()], Vec::with_capacity(values.len()));
         for value in values.iter().filter(|value| value.kind != "none") {
             let bytes = &mut needed[self.target.owner(&value.key)];
-            *bytes = bytes.saturating_add(value.bytes).saturating_add(value.key.len() as u64 + KEY_BYTES);
+            *bytes = bytes.saturating_add(value.memory());
         }
         for (master, bytes) in needed.into_iter().enumerate() {
             self.headroom.reserve(master, bytes).await?;
@@ -220,7 +227,7 @@ impl<'a> Lane<'a> {
     }
 
     async fn require_memory_for_dump(&self, value: &Value) -> Result<()> {
-        let address = &self.source.nodes[self.source.owner(&value.key)].address;
+        let address = &self.source.node_of(&value.key).address;
         if value.bytes
             > capacity::reply_bytes_max(&self.job.source.session.client.fields(address, &["INFO", "memory"]).await?)
         {

@@ -32,12 +32,13 @@ use crate::admin::{Result, bail};
 use crate::cli::output::{Outcome, counted, note};
 use crate::cli::session::Options;
 use controls::{Controls, interruption};
+use copier::Scanned;
 use feed::Feed;
 use progress::Progress;
 use scope::Scope;
 use side::{MasterState, Masters, Side};
 
-/// How many times the copy may restart without completing a scan.
+/// How many times in a row the copy may restart.
 const RESTARTS_MAX: u32 = 10;
 /// The interval at which flags and changed keys are polled.
 const TICK: Duration = Duration::from_millis(50);
@@ -47,7 +48,7 @@ const TICK: Duration = Duration::from_millis(50);
 #[group(requires = "is_requested")]
 pub(super) struct CopyArguments {
     /// Copy the keys instead of replicating: from a managed service, from Redis 5 or 6, or to another topology
-    #[arg(long = "copy", conflicts_with_all = ["no_compare", "allow_eviction"])]
+    #[arg(long = "copy", conflicts_with = "no_compare")]
     pub(super) is_requested: bool,
     /// Copy only keys with this prefix; can be repeated
     #[arg(long)]
@@ -64,6 +65,9 @@ pub(super) struct CopyArguments {
     /// Overwrite keys and function libraries that the target already has
     #[arg(long)]
     replace: bool,
+    /// Repeat a finished copy after a rehearsal, undoing the target's changes to the copied keys
+    #[arg(long)]
+    repeat: bool,
     /// Verify and exit once the source has had no write for this long, instead of waiting for Enter or SIGUSR1
     #[arg(long, value_name = "SECONDS")]
     idle: Option<u32>,
@@ -90,6 +94,8 @@ struct Job<'a> {
     polled_sources: RefCell<Vec<MasterState>>,
     /// The number of keys written, including repeated writes of the same key.
     copied_keys: Cell<u64>,
+    /// The keys that the target has evicted, which only `--allow-eviction` tolerates.
+    target_evictions: Cell<u64>,
     restarts: Cell<u32>,
 }
 
@@ -103,7 +109,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     let mut masters = Masters::find(&source, &target).await?;
     let job = Job {
         arguments,
-        progress: Progress::open(&copy.progress_file, masters.addresses.clone(), &scope)?.into(),
+        progress: Progress::open(copy, masters.addresses.clone(), &scope)?.into(),
         scope,
         source,
         target,
@@ -112,6 +118,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         temporary_keys: RefCell::default(),
         polled_sources: MasterState::of(&masters.source).into(),
         copied_keys: Cell::new(0),
+        target_evictions: Cell::new(0),
         restarts: Cell::new(0),
     };
     let feed = Feed::choose(&job, &masters).await?;
@@ -135,19 +142,41 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     let verified = result.map_err(|error| {
         error.with_hint("The copy is incomplete. Keep the clients on the source, and repeat the command to continue.")
     })?;
-    let text = match verified {
-        Some(count) => {
+    let text = match &verified {
+        Some(scanned) => {
             job.progress.borrow_mut().complete()?;
-            format!("Copied and verified {}. Point the clients at {}.", counted(count, "key"), job.target.seed)
+            job.summary(scanned)
         }
         None => "The keys are copied, but not verified. Repeat the command without --no-switch to finish.".to_owned(),
     };
-    Ok(Outcome::message(text).with("copied_keys", job.copied_keys.get()).with("compared_keys", verified.unwrap_or(0)))
+    let Scanned { keys, foreign_keys, .. } = verified.unwrap_or_default();
+    Ok(Outcome::message(text)
+        .with("copied_keys", job.copied_keys.get())
+        .with("compared_keys", keys)
+        .with("target_only_keys", foreign_keys)
+        .with("evicted_keys", job.target_evictions.get()))
 }
 
 impl Job<'_> {
-    /// Runs the copy. Returns the number of verified keys, or None with `--no-switch`.
-    async fn copy(&self, masters: &mut Masters, feed: &Feed) -> Result<Option<u64>> {
+    fn summary(&self, scanned: &Scanned) -> String {
+        let (mut text, target) = (format!("Copied and verified {}", counted(scanned.keys, "key")), self.target.seed);
+        if let evicted @ 1.. = self.target_evictions.get() {
+            text += &format!(", except for {} that the target has evicted", counted(evicted, "key"));
+        }
+        match scanned.foreign_keys {
+            0 => format!("{text}. Point the clients at {target}."),
+            count => format!(
+                "{text}.\nwarning: the target also has {} that the source lacks, such as {}. They are NOT verified. \
+                 If they remain from an earlier copy, deleted data would return: empty the target, and copy again. \
+                 Otherwise, point the clients at {target}.",
+                counted(count, "key"),
+                scanned.foreign_key
+            ),
+        }
+    }
+
+    /// Runs the copy. Returns the result of the verification, or None with `--no-switch`.
+    async fn copy(&self, masters: &mut Masters, feed: &Feed) -> Result<Option<Scanned>> {
         loop {
             match copier::run(self, masters, feed).await {
                 Err(error) if is_unavailable(&error) && self.restarts.get() < RESTARTS_MAX => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use indicatif::HumanBytes;
 
 use super::feed::Feed;
-use super::headroom::{KEY_BYTES, free_bytes};
+use super::headroom::{REMEDIES, free_bytes};
 use super::progress::Name;
 use super::scope::used_databases;
 use super::side::{Masters, key_count};
@@ -35,6 +35,7 @@ pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Resul
     check_servers(job, masters, &mut findings).await?;
     masters.source.iter().for_each(|node| capacity::check_source(node, &mut findings));
     if findings.obstacles.is_empty() {
+        check_filters(job, masters, &mut findings).await?;
         let owned = check_target_keys(job, masters, &mut findings).await?;
         check_source_keys(job, masters, &owned, &mut findings).await?;
     }
@@ -44,7 +45,7 @@ pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Resul
     }
     plan.push(feed.describe());
     if !job.arguments.no_switch {
-        plan.push("once you have stopped the writers, verify all keys and deletions".to_owned());
+        plan.push(describe_pause(job, masters, feed));
     }
     let indexes = optional(job.source.session.client.call(&masters.source[0].address, &["FT._LIST"]).await)?;
     for index in indexes.iter().flat_map(|names| names.elements()) {
@@ -82,6 +83,66 @@ fn describe_keys(job: &Job<'_>, Masters { source, target, .. }: &Masters) -> Vec
     plan
 }
 
+/// Describes the verification, and estimates for how long the writers must stop.
+fn describe_pause(job: &Job<'_>, masters: &Masters, feed: &Feed) -> String {
+    /// What a scan achieves on a local network.
+    const BYTES_PER_SECOND: u64 = 150 << 20;
+    const KEYS_PER_SECOND: u64 = 100_000;
+    if feed.is_complete(masters) {
+        return "verify all keys while the writers run; once you have stopped them, verify the last changes: \
+                a pause of about 1 s"
+            .to_owned();
+    }
+    let bytes = masters.source.iter().map(|node| capacity::needed(node, node)).fold(0, u64::saturating_add);
+    let rate = job.arguments.copy.rate.map_or(BYTES_PER_SECOND, |rate| rate.min(BYTES_PER_SECOND));
+    let seconds = 1 + bytes / rate + key_count(&masters.source) / KEYS_PER_SECOND;
+    let is_known = masters.source.iter().all(|node| node.info.0.contains_key("used_memory"));
+    format!(
+        "once you have stopped the writers, verify all keys and deletions: a pause of {} {seconds} s, or up to three \
+         times that after repairs{}",
+        if is_known { "about" } else { "at least" },
+        if feed.can_replicate { "; --changes replication shortens it to about 1 s" } else { "" }
+    )
+}
+
+/// Checks that the filters select keys. The scan ends once each prefix has matched.
+async fn check_filters(job: &Job<'_>, Masters { source, .. }: &Masters, findings: &mut Findings) -> Result<()> {
+    let (scope, mut is_empty) = (&job.scope, true);
+    if scope.covers(source) {
+        return Ok(());
+    }
+    let mut unmatched: Vec<&String> = scope.prefixes.iter().collect();
+    for db in scope.pairs(source).into_keys() {
+        let (mut database, mut scan) = (Database::new(&job.source.session, source, db), Scan::default());
+        while (is_empty || !unmatched.is_empty())
+            && let Some(keys) = scan.next(&mut database).await?
+        {
+            job.throttle.spend(keys.iter().map(|key| key.len() as u64).sum()).await;
+            for key in keys.iter().filter(|key| scope.has_key(key)) {
+                is_empty = false;
+                unmatched.retain(|prefix| !key.starts_with(prefix.as_bytes()));
+            }
+        }
+    }
+    if is_empty {
+        findings.obstacles.push("no key of the source matches --prefix, --exclude-prefix and --db".to_owned());
+    }
+    for prefix in unmatched {
+        match prefix.split_once(['*', '?']) {
+            Some((start, _)) => {
+                findings.obstacles.push(format!("no key starts with {prefix:?}, which is no pattern; pass {start:?}"))
+            }
+            None => findings.warnings.push(format!("no key starts with {prefix:?}")),
+        }
+    }
+    for prefix in scope.excluded_prefixes.iter().filter(|prefix| prefix.contains(['*', '?'])) {
+        findings
+            .warnings
+            .push(format!("{prefix:?} is no pattern, and omits only keys that start with these characters"));
+    }
+    Ok(())
+}
+
 async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, findings: &mut Findings) -> Result<()> {
     let (obstacles, reference) = (&mut findings.obstacles, job.source.clock(&source[0]).await?);
     if key_count(source) == 0 && key_count(target) > 0 {
@@ -90,7 +151,7 @@ async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, 
     let sides = [(&job.source, source, 5, ["SCAN", "DUMP"]), (&job.target, target, 7, ["SCAN", "RESTORE"])];
     for (side, nodes, major, commands) in sides {
         for node @ Node { address, .. } in nodes {
-            if version(node) < (major, 0) {
+            if ((1, 0)..(major, 0)).contains(&version(node)) {
                 obstacles.push(format!("{address} runs Redis {}, but {major}.0 is required", node.product().1));
             }
             // Detect a proxy in front of a cluster. Its INFO describes only one node, so writes and evictions on the
@@ -162,15 +223,16 @@ async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Find
         let problem = format!("the target already has {} of the source, such as {example}", counted(collisions, "key"));
         match job.arguments.copy.replace {
             true => findings.warnings.push(format!("{problem}; they are overwritten")),
-            false => {
-                findings.obstacles.push(format!("{problem}. {SWAP_HINT} If not, use --exclude-prefix or --replace"))
-            }
+            false => findings.obstacles.push(format!(
+                "{problem}. {SWAP_HINT} After a rehearsal, empty the target, or pass its --progress-file and \
+                     --repeat. Otherwise, use --exclude-prefix or --replace"
+            )),
         }
     }
     if foreign > collisions {
-        findings
-            .warnings
-            .push(format!("the target keeps {} that the copy has not written", counted(foreign - collisions, "key")));
+        let kept = counted(foreign - collisions, "key");
+        let risk = if collisions > 0 { "; after a rehearsal, these are keys that the source has deleted" } else { "" };
+        findings.warnings.push(format!("the target keeps {kept} that the copy has not written{risk}"));
     }
     if foreign > key_count(&masters.source) {
         findings.warnings.push(format!("the target has more keys than the source. {SWAP_HINT}"));
@@ -189,7 +251,7 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     let (source, target) = (&masters.source, &masters.target);
     let available = target.iter().zip(owned).map(|(node, owned)| {
         let reusable = (capacity::needed(node, node) / node.info.key_count().max(1)).saturating_mul(*owned);
-        if job.arguments.skips("maxmemory") { u64::MAX } else { free_bytes(&node.info).saturating_add(reusable) }
+        if job.arguments.skips("maxmemory") { u64::MAX } else { free_bytes(job, &node.info).saturating_add(reusable) }
     });
     let available: Vec<u64> = available.collect();
     let mut is_doubtful = target.iter().zip(&available).any(|(node, available)| {
@@ -224,8 +286,10 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
         target.iter().zip(needed).zip(available).filter(|((_, needed), available)| needed > available)
     {
         findings.obstacles.push(format!(
-            "{} is too small: it has {} for about {}; raise its maxmemory, add shards, or pass --skip maxmemory to copy until it is full",
-            node.address, HumanBytes(available), HumanBytes(needed)
+            "{} is too small: it has {} for about {}; {REMEDIES}. --skip maxmemory ignores this estimate",
+            node.address,
+            HumanBytes(available),
+            HumanBytes(needed)
         ));
     }
     Ok(())
@@ -244,7 +308,7 @@ async fn measure_source(job: &Job<'_>, masters: &Masters) -> Result<(BTreeMap<By
             keys.retain(|key| job.scope.has_key(key));
             for value in value::measure(&mut source, &keys).await? {
                 let bytes = &mut needed[target.owner(&value.key)];
-                *bytes = bytes.saturating_add(value.memory()).saturating_add(value.key.len() as u64 + KEY_BYTES);
+                *bytes = bytes.saturating_add(value.memory());
                 types.entry(value.kind).or_insert_with(|| describe(from, &value.key));
             }
         }

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::CopyArguments;
 use super::scope::Scope;
 use crate::admin::address::Address;
 use crate::admin::{Result, bail};
@@ -80,7 +81,8 @@ impl Name {
 
 impl Progress {
     /// Reads the file if it exists.
-    pub(super) fn open(path: &Path, addresses: [Vec<Address>; 2], scope: &Scope) -> Result<Progress> {
+    pub(super) fn open(arguments: &CopyArguments, addresses: [Vec<Address>; 2], scope: &Scope) -> Result<Progress> {
+        let path = &arguments.progress_file;
         let [source, target] = addresses.map(|side| side.iter().map(Address::to_string).collect());
         let mut progress = Progress {
             path: path.to_owned(),
@@ -94,9 +96,11 @@ impl Progress {
         if path.try_exists().at(path)? {
             let file = lock(File::options().read(true).append(true).open(path), path)?;
             if file.metadata().at(path)?.len() > 0 {
-                progress.load(&file)?;
+                progress.load(&file, arguments)?;
             }
             progress.file = Some(file);
+        } else if arguments.repeat {
+            bail!("--repeat needs the rehearsal's {}; without it, empty the target instead", path.display());
         }
         Ok(progress)
     }
@@ -199,7 +203,7 @@ impl Progress {
         true
     }
 
-    fn load(&mut self, file: &File) -> Result<()> {
+    fn load(&mut self, file: &File, arguments: &CopyArguments) -> Result<()> {
         let (path, mut reader, mut lines) = (self.path.clone(), BufReader::new(file), [Vec::new(), Vec::new()]);
         for line in &mut lines {
             reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', line).at(&path)?;
@@ -229,8 +233,9 @@ impl Progress {
             reader.read_exact(&mut record).at(&path)?;
             let record = u64::from_le_bytes(record);
             match record >> NAME_BITS {
-                COMPLETE => bail!(
-                    "this copy has finished, and repeating it would undo the writes of the target's clients; delete {name} to start a new one"
+                COMPLETE if !arguments.repeat => bail!(
+                    "this copy has finished, and repeating it would undo the writes of the target's clients. \
+                     If it was a rehearsal, pass --repeat, which needs {name} to delete what the source has deleted"
                 ),
                 kind @ HOLE..=NOTIFICATIONS_RESTORED => self.apply(kind, Name(record % (1 << NAME_BITS))),
                 _ => bail!("{name} is corrupt: unknown record {record:#x}"),

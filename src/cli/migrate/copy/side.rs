@@ -8,6 +8,8 @@ use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
 use crate::admin::{Error, ErrorKind, Result, bail};
 use crate::cli::endpoint::Endpoint;
+use crate::cli::key_scan;
+use crate::cli::migrate::keys::optional;
 use crate::cli::migrate::layout::{SWAP_HINT, is_master, is_same};
 use crate::cli::migrate::sentinel::Sentinel;
 use crate::cli::migrate::value::unix_ms;
@@ -84,7 +86,8 @@ impl<'a> Side<'a> {
     pub(super) async fn refresh(&self, masters: &[Node]) -> Result<Vec<Node>> {
         let mut all = Vec::new();
         for old in masters {
-            let new = Node::query_any(&self.session.client, &old.address).await?;
+            let mut new = Node::query_any(&self.session.client, &old.address).await?;
+            self.complete(&mut new).await?;
             if !is_same(old, &new) || !is_stable_master(&new) || old.member.slots != new.member.slots {
                 return Err(unavailable(format!("{} has restarted, failed over or migrated slots", old.address)));
             }
@@ -121,6 +124,18 @@ impl<'a> Side<'a> {
         Ok(())
     }
 
+    /// Asks for the role and the databases with other commands if INFO omits them, as on some managed services.
+    async fn complete(&self, Node { address, info, .. }: &mut Node) -> Result<()> {
+        let client = &self.session.client;
+        if info.text("role").is_empty() {
+            // A server that hides its role is taken at the operator's word. As a target, a replica refuses the writes.
+            let role = optional(client.call(address, &["ROLE"]).await)?;
+            let role = role.and_then(|role| role.elements().first().map(FrameExt::text));
+            info.0.insert("role".to_owned(), role.unwrap_or("master".to_owned()));
+        }
+        key_scan::complete_databases(client, address, info).await
+    }
+
     async fn await_any(&self, seeds: &[Address]) -> Result<(Vec<Node>, Vec<Address>)> {
         let (mut deadline, mut seeds) = (self.session.options.deadline(), seeds.iter().cycle());
         loop {
@@ -149,8 +164,9 @@ impl<'a> Side<'a> {
             masters = survey.nodes.into_iter().filter(|node| !node.member.slots.is_empty()).collect();
         }
         deadline.observe_nodes(&masters);
-        for node in &masters {
+        for node in &mut masters {
             node.require_reachable()?;
+            self.complete(node).await?;
             if !is_master(node) {
                 return Err(unavailable(format!(
                     "{} is a replica, but both sides must be masters\n{SWAP_HINT}",
