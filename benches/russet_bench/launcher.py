@@ -61,7 +61,12 @@ class Server:
 
     def _load_command(self, arguments: str) -> list[str]:
         prefix = pinned_to(LOAD_CORE) if self.is_pinned else []
-        return [*prefix, "redis-benchmark", "-h", HOST, "-p", str(self.port), "--csv", *arguments.split()]
+        words = arguments.split()
+        if "-n" in words and "-P" in words:
+            # redis-benchmark can fail if it stops in the middle of a pipeline.
+            count_at, pipeline = words.index("-n") + 1, int(words[words.index("-P") + 1])
+            words[count_at] = str(max(1, int(words[count_at]) // pipeline) * pipeline)
+        return [*prefix, "redis-benchmark", "-h", HOST, "-p", str(self.port), "--csv", *words]
 
 
 @contextmanager
