@@ -2,7 +2,19 @@
 
 /** @typedef {Record<string, number>} Sample */
 
-const COUNTERS = ["requests", "hits", "misses", "evicted", "expired", "errors", "reads", "writes", "scripts", "input_bytes", "output_bytes"];
+const COUNTERS = [
+  "requests",
+  "hits",
+  "misses",
+  "evicted",
+  "expired",
+  "errors",
+  "reads",
+  "writes",
+  "scripts",
+  "input_bytes",
+  "output_bytes",
+];
 const SAMPLES_MAX = 360;
 /** A gauge stands for samples up to this age. */
 const GAUGE_MS = 4000;

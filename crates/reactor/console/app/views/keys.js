@@ -115,7 +115,12 @@ function resultList(signal, { query, type, db, isTree }, open) {
       typeof memory === "number" && size(memory),
       typeof ttl === "number" && (ttl < 0 ? "no TTL" : `TTL ${duration(ttl)}`),
     ];
-    const row = h("button", { tabIndex: rows.firstChild ? -1 : 0 }, code(key), h("span", "note", details.filter(Boolean).join(" · ")));
+    const row = h(
+      "button",
+      { tabIndex: rows.firstChild ? -1 : 0 },
+      code(key),
+      h("span", "note", details.filter(Boolean).join(" · ")),
+    );
     row.onclick = () => {
       for (const other of rows.querySelectorAll("button")) other.ariaCurrent = other === row ? "true" : null;
       open({ node, db, key }, () => {
@@ -154,7 +159,11 @@ function resultList(signal, { query, type, db, isTree }, open) {
         // The user may have fewer permissions on that node than on the serving one.
         for (const [index, key] of keys.entries())
           if (!errorOf(columns[0][index])?.includes("access a key"))
-            add(node, key, columns.map((column) => column[index]));
+            add(
+              node,
+              key,
+              columns.map((column) => column[index]),
+            );
       });
     }
     isRunning = false;
@@ -177,7 +186,12 @@ function resultList(signal, { query, type, db, isTree }, open) {
 
 /** The types, TTLs and memory of keys. A list is empty if the user lacks its command. @param {string} node @param {Bytes[]} keys @param {number} db */
 function inspect(node, keys, db) {
-  const ask = (/** @type {string[]} */ command) => batch(node, keys.map((key) => [...command, key]), db);
+  const ask = (/** @type {string[]} */ command) =>
+    batch(
+      node,
+      keys.map((key) => [...command, key]),
+      db,
+    );
   return Promise.all([
     ask(["TYPE"]),
     session.may("ttl") ? ask(["TTL"]) : [],

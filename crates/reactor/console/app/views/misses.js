@@ -55,7 +55,12 @@ export function misses(signal, params) {
       ),
       total.misses > 0 &&
         card("Causes of misses", "more memory prevents only the misses of evicted keys", causes(total)),
-      card("Prefixes", `${period}; ~ marks a figure from few samples`, prefixTable(rows, total, seconds), hint(rows, total)),
+      card(
+        "Prefixes",
+        `${period}; ~ marks a figure from few samples`,
+        prefixTable(rows, total, seconds),
+        hint(rows, total),
+      ),
     ];
   };
   return [heading("Misses", nodes().length > 1 && scope), live(signal, REFRESH_MS, load, "stack")];
