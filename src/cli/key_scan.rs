@@ -19,10 +19,13 @@ pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Re
     }
 }
 
-/// Adds the key counts to the fields of an INFO reply that has no Keyspace section, as on some managed services.
+/// Adds the key counts to the fields of an INFO reply that omits them, as on some managed services.
 pub(super) async fn complete_databases(client: &Client, address: &Address, info: &mut Fields) -> Result<()> {
     const DATABASES_MAX: u16 = 256;
-    if info.key_count() > 0 || client.call(address, &["INFO"]).await?.text().contains("# Keyspace") {
+    if info.key_count() > 0
+        || client.call(address, &["INFO"]).await?.text().contains("# Keyspace")
+            && !client.call(address, &["DBSIZE"]).await.is_ok_and(|keys| keys.count() > 0)
+    {
         return Ok(());
     }
     let mut connection = client.connect(address).await?;

@@ -65,8 +65,17 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 
 fn prefix_tables(report: &Report) -> String {
     let total = report.total();
-    let named =
-        report.ranking().into_iter().map(|(prefix, figures)| (prefix.map_or("(other)".into(), escape), figures));
+    /// A longer prefix gets a footnote, so that the figures fit beside it.
+    const NAME_CHARS_MAX: usize = 24;
+    let mut footnotes = Vec::new();
+    let named = report.ranking().into_iter().map(|(prefix, figures)| {
+        let name = prefix.map_or("(other)".into(), escape);
+        if name.chars().count() <= NAME_CHARS_MAX {
+            return (name, figures);
+        }
+        footnotes.push(format!("[{}] {name}", footnotes.len() + 1));
+        (format!("{}...[{}]", String::from_iter(name.chars().take(NAME_CHARS_MAX - 8)), footnotes.len()), figures)
+    });
     let (mut traffic, mut causes) = (Vec::new(), Vec::new());
     for (name, figures) in named.chain([("(total)".into(), total)]) {
         let [reads, cause, memory, evictions] =
@@ -91,7 +100,11 @@ fn prefix_tables(report: &Report) -> String {
     if !causes.is_empty() {
         text += &(folded_table("PREFIX MISSES EVICTED EXPIRED DELETED NEVER-SEEN UNKNOWN", &causes) + "\n");
     }
-    text += "IDLE is the mean idle time of evicted keys. * stands for an ID. ~ marks a figure from few samples.\n";
+    text.extend(footnotes.iter().map(|footnote| wrap(footnote)));
+    text += "IDLE is the mean idle time of evicted keys. ~ marks a figure from few samples.\n";
+    if report.rows.keys().any(|prefix| prefix.contains(&b'*')) {
+        text += "* stands for an ID.\n";
+    }
     let other = report.ranking().pop().filter(|(prefix, _)| prefix.is_none()).unwrap_or_default().1;
     if other.reads() > total.reads() / 10 || other[Figure::Memory] > total[Figure::Memory] / 10 {
         text += "To break (other) down, name its prefixes in the directive cache-stats-prefixes.\n";

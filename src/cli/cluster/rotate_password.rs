@@ -45,11 +45,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let session = &Session { options: session.options, client: Client::new(Box::new(dialer.clone())), dialer };
     let survey = session.survey(arguments.seed.address()).await?;
     let mut rollout = Rollout::prepare(session, &survey, Subject::Both, &arguments.rollout).await?;
-    let directives = [
-        ("masterauth", rollout.nodes.iter().any(|settings| logs_in_as(settings, name))),
-        ("requirepass", name == "default"),
-        ("user", true),
-    ];
+    let directives = [("masterauth", rollout.nodes.iter().any(|settings| logs_in_as(settings, name))), ("user", true)];
     rollout.note_overrides(&Vec::from_iter(directives.iter().filter(|(_, applies)| *applies).map(|(name, _)| *name)));
     if let Some(dry_run) =
         rollout.confirm(plan(&rollout, arguments, password, &session.options.connection)?, Vec::new()).await?

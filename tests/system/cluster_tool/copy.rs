@@ -380,6 +380,36 @@ fn after_the_writers_stop_the_replication_feed_needs_no_scan() {
     assert_equal(&lab, 0, 1, &["DEBUG DIGEST", "XPENDING stream:400 group"]);
 }
 
+#[test]
+fn a_deletion_on_the_target_brings_the_scan_back_and_long_strings_keep_their_size() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, &format!("{DEBUG}{SMALL}"));
+    run(&lab, 0, &["SET a 1", "SETRANGE long 70000 x"]);
+    let copy = Running::start(&lab, "@0 @1 --changes replication");
+    run(&lab, 1, &["DEL a"]);
+    assert!(copy.finish().contains("Repaired"));
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST"]);
+    assert!(lab.call::<u32>(1, "MEMORY USAGE long") < 90_000);
+}
+
+#[test]
+fn the_copy_follows_a_sentinel_to_another_master() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..3, RUSSET, DEBUG);
+    let monitor = |node| format!("SENTINEL MONITOR group 127.0.0.1 {} 1", lab.port(node));
+    let (first, second) = (monitor(0), monitor(1));
+    fs::write(lab.dir.join("sentinel.conf"), "logfile sentinel.log").expect("a file");
+    lab.launch(3, lab.tool("sentinel.conf --sentinel --port @3 --bind 127.0.0.1"));
+    lab.ok("ping @3 --live --wait 60");
+    run(&lab, 0, &["SET a old"]);
+    run(&lab, 1, &["SET a new"]);
+    run(&lab, 3, &[&first]);
+    let copy = Running::start(&lab, "@3 @2");
+    run(&lab, 3, &["SENTINEL REMOVE group", &second]);
+    copy.finish();
+    assert_equal(&lab, 1, 2, &["DEBUG DIGEST"]);
+}
+
 /// Starts a relay to a port, which renames INFO's Keyspace section and its role field. Returns the relay's port.
 fn managed_service(port: String) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -1,7 +1,7 @@
 //! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The same
 //! scan operation performs the first copy, a resumed copy, the repair after missed changes, and the verification.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -37,6 +37,8 @@ const DEFERRED_BYTES_MAX: usize = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of verification scans. The first may have to repair changes that were not reported.
 const VERIFICATION_SCANS_MAX: usize = 3;
+/// A short verification lasts this long, so that it notices a writer that is still running.
+const QUIET_TIME_MIN: Duration = Duration::from_secs(1);
 /// A copy that has followed the changes for this long has recovered from its restarts.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
@@ -153,16 +155,20 @@ impl Copier<'_> {
     /// Verifies the copy, which succeeds once the unverified keys show no difference. Returns false if clients write in
     /// the meantime.
     async fn verify(&mut self) -> Result<bool> {
+        let quiet_until = tokio::time::Instant::now() + QUIET_TIME_MIN;
         self.catch_up().await?;
         let (writes, mut difference) = (self.writes(), String::new());
         for _ in 0..VERIFICATION_SCANS_MAX {
-            let found = if self.knows_unverified_keys() {
+            let found = if self.knows_unverified_keys() && self.have_equal_counts().await? {
                 functions::copy(self.job, self.masters).await?;
                 self.verify_written().await?
             } else {
                 self.scan("verifying", 0).await?
             };
             self.job.target.await_replicas(&self.masters.target).await?;
+            if self.unverified.is_some() {
+                tokio::time::sleep_until(quiet_until).await;
+            }
             self.catch_up().await?;
             if self.writes() != writes || self.readers.lock().changes.gap.is_some() {
                 return Ok(false);
@@ -179,6 +185,23 @@ impl Copier<'_> {
         self.unverified.as_ref().is_some_and(|keys| keys.gap.is_none())
             && changes.gap.is_none()
             && !changes.has_unnamed_keys
+    }
+
+    /// Compares the numbers of keys without a TTL, which reveals deletions on the target. True if they may differ.
+    async fn have_equal_counts(&self) -> Result<bool> {
+        let job = self.job;
+        if !job.scope.covers(&self.sources) || self.last_scan.foreign_keys > 0 || job.target_evictions.get() > 0 {
+            return Ok(true);
+        }
+        let count = |nodes: &[Node], dbs: BTreeSet<&u16>| -> u64 {
+            let lines = nodes.iter().flat_map(|node| dbs.iter().map(|db| node.info.text(&format!("db{db}"))));
+            let field = |line: &str, name| line.split(',').find_map(|field| field.strip_prefix(name)?.parse().ok());
+            let persistent =
+                |line| field(line, "keys=").unwrap_or(0u64).saturating_sub(field(line, "expires=").unwrap_or(0));
+            lines.map(persistent).fold(0, u64::saturating_add)
+        };
+        let targets = job.target.refresh(&self.masters.target).await?;
+        Ok(count(&self.sources, self.pairs.keys().collect()) == count(&targets, self.pairs.values().collect()))
     }
 
     /// Compares the keys in `unverified`, and repairs them. Returns an example of a difference.

@@ -18,7 +18,7 @@ use crate::admin::connection::{Connection, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result, bail};
 use crate::cli::migrate::capacity;
-use crate::cli::migrate::keys::optional;
+use crate::cli::migrate::keys::{is_unavailable, optional};
 use crate::cli::output::note;
 use crate::cli::reply::send;
 use crate::server::table::CommandTable;
@@ -136,12 +136,17 @@ impl Feed {
     pub(super) async fn start(&self, job: &Job<'_>, masters: &[Node]) -> Result<Readers> {
         let shared = Shared { changes: Changes::new(job.scope.clone()), positions: vec![0; masters.len()], barrier: 0 };
         let mut readers = Readers { method: self.method, shared: Arc::new(shared.into()), tasks: JoinSet::new() };
-        for (index, Node { address, .. }) in masters.iter().enumerate().filter(|_| self.method != Method::None) {
+        for (index, node @ Node { address, .. }) in masters.iter().enumerate().filter(|_| self.method != Method::None) {
             let mut connection = job.source.session.transfer_connection(address).await?;
             if self.method == Method::Replication {
-                let offset = attach(&mut connection)
-                    .await
-                    .map_err(|error| error.with_hint("--changes selects another method."))?;
+                if let ("Valkey", version) = node.product() {
+                    // Valkey fails to write field TTLs into the snapshot for a replica of unknown version.
+                    optional(connection.call(&["REPLCONF", "version", version]).await)?;
+                }
+                let offset = attach(&mut connection).await.map_err(|error| match is_unavailable(&error) {
+                    true => error,
+                    false => error.with_hint("--changes selects another method."),
+                })?;
                 readers.lock().positions[index] = offset;
             } else {
                 if self.notifications == Notifications::Off

@@ -24,13 +24,24 @@ pub(super) async fn copy(lane: &mut Lane<'_>, value: &Value) -> Result<bool> {
     lane.job.progress.borrow_mut().flush()?;
     lane.target.call("UNLINK", temporary, &[]).await?;
     let mut pages = Pages::new(value, lane.source.page_bytes, value.length);
+    let mut offset = 0;
+    if value.kind == "string" && value.length > 0 {
+        // Allocate the whole string at once. One that grows keeps spare capacity of up to its own size.
+        lane.headroom.reserve(lane.target.owner(temporary), value.memory()).await?;
+        lane.target.call("SETRANGE", temporary, &[(value.length - 1).to_string().as_bytes(), b"\0"]).await?;
+    }
     while !pages.is_done {
         let page = [(value, pages.next(&mut lane.source).await?)];
         let field_expiry = value::field_expiry(&mut lane.source, &page).await?;
         let bytes = page[0].1.iter().map(value::size).sum();
         lane.job.throttle.spend(bytes).await;
-        lane.headroom.reserve(lane.target.owner(temporary), bytes).await?;
-        push_page(&mut lane.target, temporary, &value.kind, &page[0].1, &field_expiry[0]);
+        if let (b"string", [part]) = (&value.kind[..], &page[0].1[..]) {
+            lane.target.push("SETRANGE", temporary, &[offset.to_string().as_bytes(), part.bytes()]);
+            offset += part.bytes().len();
+        } else {
+            lane.headroom.reserve(lane.target.owner(temporary), bytes).await?;
+            push_page(&mut lane.target, temporary, &value.kind, &page[0].1, &field_expiry[0]);
+        }
         lane.target.run_tolerating(&[]).await?;
     }
     let is_complete = value.kind != "stream" || copy_groups(lane, &value.key, temporary).await?;
@@ -55,7 +66,6 @@ fn push_page(target: &mut Database<'_>, key: &[u8], kind: &[u8], page: &[Frame],
     let mut words: Vec<&[u8]> = page.iter().map(Frame::bytes).collect();
     match kind {
         _ if page.is_empty() => {}
-        b"string" => target.push("APPEND", key, &words),
         b"list" => target.push("RPUSH", key, &words),
         b"set" => {
             target.push("SADD", key, &words);

@@ -1,5 +1,6 @@
 //! Finds the masters of the source and of the target, and notices when they change.
 
+use std::cell::OnceCell;
 use std::time::Instant;
 
 use crate::admin::address::Address;
@@ -20,6 +21,8 @@ pub(super) struct Side<'a> {
     pub(super) session: Session<'a>,
     pub(super) seed: &'a Address,
     master_name: Option<&'a str>,
+    /// Set if the seed is a sentinel.
+    sentinel: OnceCell<Sentinel>,
 }
 
 pub(super) struct Masters {
@@ -79,7 +82,7 @@ impl<'a> Side<'a> {
             dialer = dialer.without_tls();
         }
         let session = Session { options, client: Client::new(Box::new(dialer.clone())), dialer };
-        Ok(Side { session, seed: &own.address, master_name })
+        Ok(Side { session, seed: &own.address, master_name, sentinel: OnceCell::new() })
     }
 
     /// Queries the masters again, and fails if one has restarted, failed over or migrated slots.
@@ -88,7 +91,12 @@ impl<'a> Side<'a> {
         for old in masters {
             let mut new = Node::query_any(&self.session.client, &old.address).await?;
             self.complete(&mut new).await?;
-            if !is_same(old, &new) || !is_stable_master(&new) || old.member.slots != new.member.slots {
+            // For some seconds after a failover by sentinels, the former master still reports that role.
+            let is_replaced = match self.sentinel.get() {
+                Some(sentinel) => sentinel.master(&self.session).await? != old.address,
+                None => false,
+            };
+            if is_replaced || !is_same(old, &new) || !is_stable_master(&new) || old.member.slots != new.member.slots {
                 return Err(unavailable(format!("{} has restarted, failed over or migrated slots", old.address)));
             }
             all.push(new);
@@ -151,7 +159,8 @@ impl<'a> Side<'a> {
         let (session, mut addresses) = (&self.session, vec![seed.clone()]);
         let mut masters = vec![Node::query_any(&session.client, seed).await?];
         if masters[0].is_sentinel() {
-            let address = Sentinel::find(session, seed, self.master_name).await?.master(session).await?;
+            let found = Sentinel::find(session, seed, self.master_name).await?;
+            let address = self.sentinel.get_or_init(|| found).master(session).await?;
             masters[0] = Node::query_any(&session.client, &address).await?;
         } else if !masters[0].is_standalone() {
             let survey = session.survey(seed).await?;

@@ -149,7 +149,7 @@ fn keys_are_grouped_by_the_parts_that_many_share() {
 #[test]
 fn a_configured_prefix_may_have_wildcards() {
     let node = &mut TestNode::new(&[("cache-stats-prefixes", "users:* {*}:ca*")]);
-    run(node, "MSET users:a:b v {7}:cart v");
+    run(node, "MSET users:a:b v {ann@example.com}:cart v");
     assert_eq!(prefixes(node), ["users:", "{*}:ca"]);
     assert_eq!([row(node, "users:")[Figure::Keys], row(node, "{*}:ca")[Figure::Keys]], [1, 1]);
 }

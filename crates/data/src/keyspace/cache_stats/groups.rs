@@ -40,7 +40,8 @@ impl Shape {
             let (token, tail) = rest.split_at(rest.iter().position(is_separator).unwrap_or(rest.len()));
             let digits = token.iter().filter(|byte| byte.is_ascii_digit()).count();
             let counter = token.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-            let is_random = token.len() >= 24 || token.len() >= 8 && digits > counter;
+            let is_random =
+                token.len() >= 24 || token.len() >= 8 && (digits > counter || token.iter().all(u8::is_ascii_hexdigit));
             let is_id = !token.is_empty() && (digits == token.len() || is_random || is_tag && tail.starts_with(b"}"));
             rest = tail;
             if is_id {
@@ -134,6 +135,16 @@ impl Groups {
     }
 }
 
+/// Does the key start with this configured prefix, in which `*` stands for any text?
+pub(super) fn starts_with(key: &[u8], prefix: &[u8]) -> bool {
+    let mut parts = prefix.split(|byte| *byte == ID);
+    let rest = key[..key.len().min(KEY_BYTES_MAX)].strip_prefix(parts.next().unwrap_or_default());
+    rest.and_then(|rest| {
+        parts.try_fold(rest, |rest, part| Some(&rest[memchr::memmem::find(rest, part)? + part.len()..]))
+    })
+    .is_some()
+}
+
 fn is_separator(byte: &u8) -> bool {
     byte.is_ascii_punctuation() || *byte == b' '
 }
@@ -152,6 +163,7 @@ mod tests {
             ("user42/s3", "user*/s3"),
             (":1:page:7", ":1:page:*"),
             ("s:9f1c2d3e-abcd-4a5b-8c7d-0123456789ab:lock", "s:*:lock"),
+            ("{e1234567-e123-4f12-a62c-0123456789ab}:x", "{*}:x"),
             ("stat:2026-12-30", "stat:*"),
         ] {
             assert_eq!(Shape::of(key.as_bytes()).as_bytes(), shape.as_bytes(), "{key}");

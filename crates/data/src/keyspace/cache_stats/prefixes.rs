@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::KeyId;
-use super::groups::{Groups, Shape};
+use super::groups::{Groups, Shape, starts_with};
 use super::report::{Figure, Figures, Mean, SAMPLES_MIN};
 use crate::keyspace::footprint;
 
@@ -59,8 +59,7 @@ impl Prefixes {
     /// the part up to the first colon. Empty if there is no colon either.
     pub(super) fn prefix_of(&self, key: &[u8]) -> Shape {
         let shape = Shape::of(key);
-        let matches = |name: &&[u8]| key.starts_with(name) || shape.as_bytes().starts_with(name);
-        let configured = self.configured().filter(matches).max_by_key(|name| name.len());
+        let configured = self.configured().filter(|name| starts_with(key, name)).max_by_key(|name| name.len());
         let group = || self.group_of(&shape).or_else(|| self.group_of(&shape.with_leading_id()?));
         configured.map(Shape::literal).or_else(group).unwrap_or_else(|| Shape::literal(shape.first_part()))
     }

@@ -158,7 +158,7 @@ function shares(parts, labelledFrom = Number.POSITIVE_INFINITY) {
   const segments = parts
     .filter(({ share }) => share > 0)
     .map(({ label, color, share }) => {
-      const title = `${label} ${Math.round(share)}%`;
+      const title = `${Math.round(share)}% ${label}`;
       return styled(h("span", { title }, share >= labelledFrom && title), { width: `${share}%`, background: color });
     });
   return h("div", "shares", segments);
