@@ -14,7 +14,7 @@ use crate::cli::output::Outcome;
 use crate::cli::secrets::is_secret_directive;
 use crate::cli::session::Session;
 use crate::config::set::{self, Permit};
-use crate::config::{Config, Directive, Origin};
+use crate::config::{Config, DIRECTIVES, Directive, Origin};
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
@@ -38,7 +38,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
             values.insert(old.ok_or_else(|| format!("{} has no directive {name}", node.address))?);
         }
         if rollout.is_same_release() {
-            let config = session.client.fields(&node.address, &["CONFIG", "GET", "*"]).await?;
+            // A pattern would omit the hidden directives.
+            let command = Vec::from_iter(["CONFIG", "GET"].into_iter().chain(DIRECTIVES.iter().map(Directive::name)));
+            let config = session.client.fields(&node.address, &command).await?;
             new_values = validate(&config, &changes).map_err(|error| format!("{}: {error}", node.address))?;
         }
     }

@@ -12,6 +12,8 @@ use crate::admin::{Error, ErrorKind, Result};
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
 use crate::cli::session::Session;
+use crate::server::table::CommandTable;
+use crate::spec::Flags;
 
 /// A connection that has been idle for longer than this is tested before use. The value is below the shortest `timeout`
 /// that a server can have.
@@ -31,6 +33,8 @@ pub(super) struct Database<'a> {
     pub(super) page_bytes: u64,
     /// Were all keys of the last batch strings?
     pub(super) expects_strings: bool,
+    /// How many commands that write keys have been queued.
+    pub(super) writes: u64,
     pinned: PinnedDatabases,
     links: Vec<Link>,
     /// The index of the link for each queued command.
@@ -59,6 +63,7 @@ impl<'a> Database<'a> {
             db,
             page_bytes: nodes.iter().map(capacity::page_bytes).min().unwrap_or_default(),
             expects_strings: false,
+            writes: 0,
             pinned: PinnedDatabases::parse(nodes[0].pinned_databases().as_bytes()).unwrap_or_default(),
             links: nodes.iter().map(|_| Link::default()).collect(),
             queued: Vec::new(),
@@ -80,6 +85,7 @@ impl<'a> Database<'a> {
 
     /// Queues a command, which may have a subcommand.
     pub(super) fn push(&mut self, command: &str, key: &[u8], arguments: &[&[u8]]) {
+        self.writes += u64::from(writes_keys(command));
         match command.split_once(' ') {
             Some((name, sub)) => self.push_to(self.owner(key), &[name.as_bytes(), sub.as_bytes(), key], arguments),
             None => self.push_to(self.owner(key), &[command.as_bytes(), key], arguments),
@@ -186,6 +192,23 @@ impl Scan {
 /// The indexes of the databases that have keys.
 pub(super) fn databases(info: &Fields) -> impl Iterator<Item = u16> {
     info.databases().filter_map(|(db, _)| db.parse().ok())
+}
+
+/// The calls of commands that write keys, according to `INFO commandstats`.
+pub(super) fn count_writes(stats: &Fields) -> u64 {
+    let writes = stats.0.iter().filter(|(name, _)| name.strip_prefix("cmdstat_").is_some_and(writes_keys));
+    writes
+        .filter_map(|(_, line)| line.strip_prefix("calls=")?.split(',').next()?.parse().ok())
+        .fold(0, u64::wrapping_add)
+}
+
+fn writes_keys(command: &str) -> bool {
+    thread_local!(static TABLE: CommandTable = CommandTable::new(crate::commands::FAMILIES));
+    let (name, sub) = command.split_once([' ', '|']).unwrap_or((command, ""));
+    TABLE.with(|table| {
+        let id = table.lookup(name.as_bytes()).map(|id| table.lookup_sub(id, sub.as_bytes()).unwrap_or(id));
+        name != "function" && id.is_some_and(|id| table.entry(id).info().flags.has(Flags::WRITE))
+    })
 }
 
 /// The bytes of a string reply, without a copy.

@@ -340,7 +340,11 @@ fn a_full_cache_is_copied_while_it_evicts() {
     lab.fails("migrate --copy @0 @1 --yes", "--allow-eviction");
     assert_eq!(lab.call::<u32>(1, "DBSIZE"), 0);
     run(&lab, 1, &["CONFIG SET maxmemory 8mb"]);
-    assert_ne!(lab.json("migrate --copy @0 @1 --yes --idle 0 --allow-eviction")["evicted_keys"], 0);
+    let copy = Running::start(&lab, "@0 @1 --allow-eviction");
+    run(&lab, 1, &["FLUSHALL"]);
+    copy.await_log("Scanning again", 1);
+    copy.finish();
+    assert!(lab.call::<u32>(1, "DBSIZE") > 1000, "flushed keys are not taken for evicted ones");
 
     run(&lab, 2, &["CONFIG SET maxmemory 0"]);
     let mut copy = Running::start(&lab, "@0 @2 --progress-file second --changes none");
@@ -384,7 +388,7 @@ fn after_the_writers_stop_the_replication_feed_needs_no_scan() {
 fn a_deletion_on_the_target_brings_the_scan_back_and_long_strings_keep_their_size() {
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, &format!("{DEBUG}{SMALL}"));
-    run(&lab, 0, &["SET a 1", "SETRANGE long 70000 x"]);
+    run(&lab, 0, &["SET a 1 EX 9999", "SETRANGE long 70000 x"]);
     let copy = Running::start(&lab, "@0 @1 --changes replication");
     run(&lab, 1, &["DEL a"]);
     assert!(copy.finish().contains("Repaired"));

@@ -79,7 +79,11 @@ fn a_plan_is_validated_and_shows_old_values_and_new_problems() {
 #[test]
 fn an_option_that_would_undo_a_change_is_named() {
     let mut lab = Lab::new();
-    fs::write(lab.dir.join("conf"), "cluster-enabled yes\nrequirepass old\nlogfile log").expect("a file");
+    fs::write(
+        lab.dir.join("conf"),
+        "cluster-enabled yes\nrequirepass old\ncluster-databases 4\ncluster-pinned-databases 2",
+    )
+    .expect("a file");
     fs::write(lab.dir.join("password"), "new").expect("a file");
     lab.launch(0, lab.tool("conf --port @0 --bind 127.0.0.1 --masterauth old"));
     lab.ok("cluster create @0 --replicas 0 -a old --yes --wait 60");

@@ -103,8 +103,10 @@ impl Changes {
             // changed or does not exist is harmless.
             None => Vec::from_iter(words.iter().skip(1)),
         };
+        let may_write_any = keys.is_empty() && self.gap != Some(FLUSHED) && name != b"function";
         // The rules of a time series write to other series.
-        self.has_unnamed_keys |= info.is_none() || name.starts_with(b"ts.") || keys.iter().any(|key| key.is_empty());
+        self.has_unnamed_keys |=
+            may_write_any || info.is_none() || name.starts_with(b"ts.") || keys.iter().any(|key| key.is_empty());
         for key in keys {
             if self.insert(*db, key) | (destination.is_some() && self.insert(destination, key)) {
                 // These commands are not counted as client writes, because expiry and eviction are replicated with
@@ -207,7 +209,13 @@ mod tests {
     #[test]
     fn commands_that_hide_their_keys_are_noticed() {
         let table = CommandTable::new(crate::commands::FAMILIES);
-        for (line, expected) in [("SET a ", false), ("PING", false), ("SET  1", true), ("GRAPH.QUERY a b", true)] {
+        for (line, expected) in [
+            ("SET a ", false),
+            ("PING", false),
+            ("SET  1", true),
+            ("GRAPH.QUERY a b", true),
+            ("CLUSTER FLUSHSLOT 1", true),
+        ] {
             let mut changes = Changes::new(Arc::default());
             changes.handle_command(&table, &mut Some(0), &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             assert_eq!(changes.has_unnamed_keys, expected, "{line}");

@@ -1,7 +1,7 @@
 //! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The same
 //! scan operation performs the first copy, a resumed copy, the repair after missed changes, and the verification.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use crate::admin::{Error, Result, bail};
 use crate::base::slot::{SLOTS, Slot};
 use crate::cli::migrate::capacity;
 use crate::cli::migrate::compatibility::has_field_ttls;
-use crate::cli::migrate::keys::{Database, Scan, describe};
+use crate::cli::migrate::keys::{Database, Scan, count_writes, describe};
 use crate::cli::output::{bar, counted, note};
 
 /// The maximum number of lanes (concurrent sets of connections). While one lane waits for the source, others write to
@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const VERIFICATION_SCANS_MAX: usize = 3;
 /// A short verification lasts this long, so that it notices a writer that is still running.
 const QUIET_TIME_MIN: Duration = Duration::from_secs(1);
-/// A copy that has followed the changes for this long has recovered from its restarts.
+/// A run that has completed a scan and lasted this long has recovered from its restarts.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 struct Copier<'a> {
@@ -59,6 +59,12 @@ struct Copier<'a> {
     /// target since they were last compared.
     unverified: Option<Changes>,
     last_scan: Scanned,
+    /// The target's write commands that were not the copy's, at the last poll and at the start of the last scan.
+    foreign_writes: u64,
+    foreign_writes_at_scan: u64,
+    /// The target's evictions before this run.
+    earlier_evictions: u64,
+    started: Instant,
 }
 
 /// The keys within the copy's scope that a scan has found.
@@ -87,12 +93,19 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         copy_changes_at: Instant::now(),
         unverified: None,
         last_scan: Scanned::default(),
+        foreign_writes: 0,
+        foreign_writes_at_scan: 0,
+        earlier_evictions: job.target_evictions.get(),
+        started: Instant::now(),
     };
     note("Copying...");
-    let started = Instant::now();
     copier.scan("copying", DEFERRED_BYTES_MAX).await?;
     copier.copy_changes().await?;
-    note(&format!("Copied {} in {:.1} s.", counted(copier.last_scan.keys, "key"), started.elapsed().as_secs_f64()));
+    note(&format!(
+        "Copied {} in {:.1} s.",
+        counted(copier.last_scan.keys, "key"),
+        copier.started.elapsed().as_secs_f64()
+    ));
     if job.arguments.no_switch {
         return Ok(None);
     }
@@ -131,13 +144,9 @@ impl Copier<'_> {
             }
         });
         let (mut writes, mut written_at) = (self.writes(), Instant::now());
-        let recovered_at = Instant::now() + RECOVERY_TIME;
         while !self.job.controls.should_verify() && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
         {
             tokio::time::sleep(TICK).await;
-            if recovered_at <= Instant::now() {
-                self.job.restarts.set(0);
-            }
             self.copy_pending_changes(0).await?;
             self.verify_written().await?;
             let gap = self.readers.lock().changes.gap;
@@ -155,11 +164,12 @@ impl Copier<'_> {
     /// Verifies the copy, which succeeds once the unverified keys show no difference. Returns false if clients write in
     /// the meantime.
     async fn verify(&mut self) -> Result<bool> {
-        let quiet_until = tokio::time::Instant::now() + QUIET_TIME_MIN;
         self.catch_up().await?;
+        let quiet_until = tokio::time::Instant::now() + QUIET_TIME_MIN;
         let (writes, mut difference) = (self.writes(), String::new());
         for _ in 0..VERIFICATION_SCANS_MAX {
-            let found = if self.knows_unverified_keys() && self.have_equal_counts().await? {
+            let is_short = self.knows_unverified_keys();
+            let found = if is_short {
                 functions::copy(self.job, self.masters).await?;
                 self.verify_written().await?
             } else {
@@ -173,6 +183,9 @@ impl Copier<'_> {
             if self.writes() != writes || self.readers.lock().changes.gap.is_some() {
                 return Ok(false);
             }
+            if is_short && !self.knows_unverified_keys() {
+                continue;
+            }
             let Some(key) = found else { return Ok(true) };
             note(&format!("Repaired differences, such as in {key}."));
             difference = key;
@@ -185,23 +198,7 @@ impl Copier<'_> {
         self.unverified.as_ref().is_some_and(|keys| keys.gap.is_none())
             && changes.gap.is_none()
             && !changes.has_unnamed_keys
-    }
-
-    /// Compares the numbers of keys without a TTL, which reveals deletions on the target. True if they may differ.
-    async fn have_equal_counts(&self) -> Result<bool> {
-        let job = self.job;
-        if !job.scope.covers(&self.sources) || self.last_scan.foreign_keys > 0 || job.target_evictions.get() > 0 {
-            return Ok(true);
-        }
-        let count = |nodes: &[Node], dbs: BTreeSet<&u16>| -> u64 {
-            let lines = nodes.iter().flat_map(|node| dbs.iter().map(|db| node.info.text(&format!("db{db}"))));
-            let field = |line: &str, name| line.split(',').find_map(|field| field.strip_prefix(name)?.parse().ok());
-            let persistent =
-                |line| field(line, "keys=").unwrap_or(0u64).saturating_sub(field(line, "expires=").unwrap_or(0));
-            lines.map(persistent).fold(0, u64::saturating_add)
-        };
-        let targets = job.target.refresh(&self.masters.target).await?;
-        Ok(count(&self.sources, self.pairs.keys().collect()) == count(&targets, self.pairs.values().collect()))
+            && self.foreign_writes == self.foreign_writes_at_scan
     }
 
     /// Compares the keys in `unverified`, and repairs them. Returns an example of a difference.
@@ -226,6 +223,8 @@ impl Copier<'_> {
         // From here on, every change is either recorded or reported as missed, which causes another scan.
         self.readers.lock().changes.gap = None;
         let targets = self.poll().await?;
+        self.foreign_writes_at_scan = self.foreign_writes;
+        job.assumed_evictions.set(0);
         functions::copy(job, masters).await?;
         let targets = if job.progress.borrow().claimed > 0 { &targets[..] } else { &[] };
         let steps = [(Task::Sweep, job.scope.pairs(targets)), (Task::Reconcile, job.scope.pairs(&self.sources))];
@@ -260,8 +259,8 @@ impl Copier<'_> {
             }
         }
         job.progress.borrow_mut().sync()?;
-        self.poll().await?;
         self.last_scan = scanned;
+        self.poll().await?;
         Ok(difference)
     }
 
@@ -331,10 +330,16 @@ impl Copier<'_> {
     /// Polls for changes that the feed does not report. Returns the current state of the target's masters.
     async fn poll(&mut self) -> Result<Vec<Node>> {
         let (job, mut flushes) = (self.job, Vec::new());
+        if self.last_scan.keys > 0 && self.started.elapsed() > RECOVERY_TIME {
+            job.restarts.set(0);
+        }
         self.readers.require_connected()?;
         for (side, nodes) in [(&job.source, &self.masters.source), (&job.target, &self.masters.target)] {
+            // The target's figure replaces the source's.
+            self.foreign_writes = self.lanes.iter().fold(0u64, |sum, lane| sum.wrapping_sub(lane.target.writes));
             for node in nodes {
                 let stats = side.session.client.fields(&node.address, &["INFO", "commandstats"]).await?;
+                self.foreign_writes = self.foreign_writes.wrapping_add(count_writes(&stats));
                 flushes.extend(
                     ["flushall", "flushdb", "swapdb"].map(|name| stats.text(&format!("cmdstat_{name}")).to_owned()),
                 );
@@ -357,7 +362,7 @@ impl Copier<'_> {
         job.polled_sources.replace(MasterState::of(&sources));
         (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
         let targets = job.target.refresh(&self.masters.target).await?;
-        let mut total = 0;
+        let mut total = self.earlier_evictions;
         for (old, new) in self.masters.target.iter().zip(&targets) {
             let evictions = new.info.number("evicted_keys").saturating_sub(old.info.number("evicted_keys"));
             if evictions > 0 && !job.arguments.allow_eviction {
@@ -365,7 +370,7 @@ impl Copier<'_> {
             }
             total = evictions.saturating_add(total);
         }
-        job.target_evictions.update(|known| known.max(total));
+        job.target_evictions.set(total);
         Ok(targets)
     }
 

@@ -91,11 +91,13 @@ impl<'a> Lane<'a> {
                 .all(|side| side.is_vanishing || side.expire_at != -1 && side.expire_at < horizon_ms);
             let (source, target) = (self.source.node_of(&key), self.target.node_of(&key));
             let may_be_evicted = expected.expire_at == MISSING && capacity::can_evict(&source.info);
-            let target_may_evict = self.job.target_evictions.get() > 0
+            let target_may_evict = self.job.target_evictions.get() > self.job.assumed_evictions.get()
                 && (expected.expire_at != -1 || target.info.text("maxmemory_policy").starts_with("allkeys"));
             match expected.matches(actual, tolerance_ms) {
                 true if expected.content.and(actual.content).is_some() => {}
-                false if actual.expire_at == MISSING && target_may_evict => {}
+                false if actual.expire_at == MISSING && target_may_evict => {
+                    self.job.assumed_evictions.update(|count| count + 1)
+                }
                 false if !is_expiring && !may_be_evicted => keys.push(key),
                 _ => incomparable.push(key),
             }

@@ -96,6 +96,8 @@ struct Job<'a> {
     copied_keys: Cell<u64>,
     /// The keys that the target has evicted, which only `--allow-eviction` tolerates.
     target_evictions: Cell<u64>,
+    /// How many keys that the target lacks have been attributed to those evictions since the last scan began.
+    assumed_evictions: Cell<u64>,
     restarts: Cell<u32>,
 }
 
@@ -119,6 +121,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         polled_sources: MasterState::of(&masters.source).into(),
         copied_keys: Cell::new(0),
         target_evictions: Cell::new(0),
+        assumed_evictions: Cell::new(0),
         restarts: Cell::new(0),
     };
     let feed = Feed::choose(&job, &masters).await?;

@@ -93,7 +93,7 @@ impl<'a> Side<'a> {
             self.complete(&mut new).await?;
             // For some seconds after a failover by sentinels, the former master still reports that role.
             let is_replaced = match self.sentinel.get() {
-                Some(sentinel) => sentinel.master(&self.session).await? != old.address,
+                Some(sentinel) => sentinel.master(&self.session).await.is_ok_and(|address| address != old.address),
                 None => false,
             };
             if is_replaced || !is_same(old, &new) || !is_stable_master(&new) || old.member.slots != new.member.slots {
