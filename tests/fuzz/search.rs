@@ -8,7 +8,9 @@ use russet_core::resp::{Output, Proto, Reply};
 use russet_data::persistence::convert;
 use russet_data::persistence::rdb::load::{Item, RdbLoader};
 use russet_data::persistence::rdb::reader::Reader;
-use russet_search::search::catalog::Catalog;
+use russet_search::internal::{Dump, WordChange, evaluation, explain};
+use russet_search::prelude::*;
+use russet_search::search::catalog::{Catalog, Change};
 use russet_search::search::index::Index;
 use russet_search::search::plan::{Kind, Partial, Plan};
 use russet_search::search::schema::{Definition, Schema};
@@ -25,8 +27,9 @@ fn lines(data: &[u8]) -> Vec<&[u8]> {
 
 /// The arguments of FT.CREATE, one per line. An accepted definition is reproduced by its own arguments.
 pub fn definition(data: &[u8]) {
-    if let Ok(schema) = Schema::parse(&lines(data)) {
-        check_definitions(&Catalog::new(0, vec![Definition { schema: Arc::new(schema), aliases: Vec::new() }]));
+    let mut catalog = Catalog::default();
+    if catalog.apply(Change::Create, &lines(data)).is_ok() {
+        check_definitions(&catalog);
     }
 }
 
@@ -62,6 +65,46 @@ pub fn request(data: &[u8]) {
             let mut out = Output::default();
             while merger.write(&mut Reply::new(&mut out, Proto::Resp3), &mut Budget::step()) == Progress::More {}
             assert!(!out.is_empty());
+        }
+    }
+}
+
+/// Like `request`, for FT.HYBRID, FT.PROFILE, FT.SPELLCHECK and FT.EXPLAIN. A shard's result is the message that a
+/// `Partial` carries.
+pub fn evaluation(data: &[u8]) {
+    let (text, remote) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
+    let (mut catalog, args) = (Catalog::default(), lines(text));
+    let schema = catalog.apply(Change::Create, &lines(SCHEMA)).expect("a schema");
+    catalog.change_words(WordChange::Add, &[b"d", b"word"]).expect("a dictionary");
+    let (index, scope) = (Index::new(schema.clone(), 1), Scope { now_ms: 0, read: &|_| None, allows: None });
+    drop(explain(&catalog, &schema, &args));
+    for command in ["ft.hybrid", "ft.profile", "ft.spellcheck"] {
+        let Ok(plan) = evaluation::Plan::parse(command, Kind::Aggregate, &catalog, &schema, &args) else { continue };
+        let Ok(Some(mut collector)) = plan.collector(&index, Shards::Several) else { continue };
+        let local = std::iter::repeat_with(|| collector.step(&index, scope, &|| 0, &mut Budget::step()))
+            .find_map(Result::transpose);
+        let carrier = remote.get(1..).and_then(|message| postcard::to_stdvec(&([1_u8, 0, 0, 1], message)).ok());
+        let remote = carrier.and_then(|bytes| postcard::from_bytes::<Partial>(&bytes).ok());
+        let partials = local.and_then(Result::ok).into_iter().chain(remote).collect();
+        let Ok(mut merger) = plan.merger(&catalog.definitions()[0], partials) else { continue };
+        let mut steps = std::iter::repeat_with(|| merger.step(&mut Budget::step()));
+        if steps.find(|step| !matches!(step, Ok(Progress::More))).is_some_and(|step| step.is_ok()) {
+            let mut out = Output::default();
+            while merger.write(&mut Reply::new(&mut out, Proto::Resp3), &|| 0, &mut Budget::step()) == Progress::More {}
+        }
+    }
+}
+
+/// The items of an RDB file after its signature: definitions with their synonyms, vector options and dictionaries.
+/// The catalog survives the transfer to another node.
+pub fn catalog_file(data: &[u8]) {
+    let (file, options) = ([b"REDIS0011", data].concat(), convert::load_options(HashSeed::new(1), 1, UnixMillis(0)));
+    let mut loader = RdbLoader::new(Reader::of_bytes(&file), options);
+    while let Ok(Some(Item::Catalog(catalog))) = loader.next_item() {
+        check_definitions(&catalog);
+        for mut dump in [Dump::of_dictionary(&catalog, b"d"), Dump::of_synonyms(&catalog, b"i")] {
+            let mut out = Output::default();
+            while dump.write(&mut Reply::new(&mut out, Proto::Resp2), &mut Budget::step()) == Progress::More {}
         }
     }
 }

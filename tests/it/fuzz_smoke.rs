@@ -174,6 +174,7 @@ fn search_definitions_records_and_requests_are_usable_or_refused() {
     let definitions = [
         "i ON JSON PREFIX 2 a b LANGUAGE german STOPWORDS 1 x SCHEMA $.t AS t TEXT WEIGHT 2 SORTABLE $.c[*] AS c TAG",
         "i SCORE 0.5 SCHEMA v VECTOR HNSW 8 TYPE FLOAT16 DIM 4 DISTANCE_METRIC IP M 4 n NUMERIC INDEXMISSING g GEO",
+        "i LANGUAGE_FIELD l PAYLOAD_FIELD p SCHEMA v VECTOR SVS-VAMANA 10 TYPE FLOAT32 DIM 4 DISTANCE_METRIC IP COMPRESSION LeanVec4x8 REDUCE 2",
     ];
     let definitions = definitions.map(|words| words.replace(' ', "\n"));
     smoke_changed(
@@ -188,8 +189,27 @@ fn search_definitions_records_and_requests_are_usable_or_refused() {
         "(@n:[(1 +inf] @g:[1 2 3 km])=>[KNN $k @v $v AS d]\nPARAMS\n4\nk\n3\nv\nabcd\nLIMIT\n1\n5\nDIALECT\n2",
         "*\nLOAD\n1\n@n\nAPPLY\nsubstr(upper(@t),1,-2)\nAS\nu\nFILTER\n@n^2%3>=1&&!exists(@t)\nSORTBY\n2\n@u\nASC",
         "*\nGROUPBY\n1\n@c\nREDUCE\nQUANTILE\n2\n@n\n0.5\nREDUCE\nCOUNT\n0\nAS\nk\0\x01\x01\x01\x01\x01\x01\x01\x01",
+        "*\nSCORER\nBM25STD.NORM\nADDSCORES\nGROUPBY\n0\nREDUCE\nCOLLECT\n9\nFIELDS\n1\n@t\nSORTBY\n1\n@n\nLIMIT\n1\n2",
     ];
     smoke_changed("search_request", drivers::search::request, &requests.map(str::as_bytes), 6000);
+}
+
+#[test]
+fn hybrid_searches_spell_checks_and_catalog_files_are_usable_or_refused() {
+    let requests: [&[u8]; 5] = [
+        b"SEARCH\na\nVSIM\n@v\nabcd\nEXPLAINSCORE\0\x02\x01\0\x01\x1f\x1b\0\0\0\x03k\0\0\x02doc-id-1\0\x02score-01\0\xff\xff\xff\0\0\0\0",
+        b"SEARCH\n@c:{x}\nYIELD_SCORE_AS\ns\nVSIM\n@v\n$v\nKNN\n2\nK\n3\nFILTER\n1\nb\nCOMBINE\nLINEAR\n4\nALPHA\n1\nBETA\n2\nPARAMS\n2\nv\nabcd",
+        b"HYBRID\nLIMITED\nQUERY\nSEARCH\n*\nVSIM\n@v\nabcd\nRANGE\n2\nRADIUS\n1\nCOMBINE\nRRF\n2\nWINDOW\n5\nGROUPBY\n1\n@c",
+        b"ward \"a b\"\nDISTANCE\n2\nTERMS\nINCLUDE\nd\0\x03\x01\x01\x01\x01\0\x01a\x01\0",
+        b"((x y)=>{$slop:1} -@c:{z*} @n:[1 2] %f%)=>[KNN 1 @v $v]\nPARAMS\n2\nv\nabcd\nDIALECT\n2",
+    ];
+    smoke_changed("search_evaluation", drivers::search::evaluation, &requests, 6000);
+    let mut node = crate::runner::TestNode::new(&[]);
+    node.ask("FT.CREATE i PAYLOAD_FIELD p SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 4 DISTANCE_METRIC IP");
+    ["FT.SYNUPDATE i g a b", "FT.DICTADD d a b", "SAVE"].iter().for_each(|request| drop(node.ask(request)));
+    let file = russet::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).expect("a file");
+    let start = file.windows(14).position(|name| name == b"search-vector-").expect("an AUX field") - 2;
+    smoke_changed("search_catalog_file", drivers::search::catalog_file, &[&file[start..]], 4000);
 }
 
 #[test]

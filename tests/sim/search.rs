@@ -343,6 +343,29 @@ fn features_that_an_older_master_lacks_are_refused() {
     }
 }
 
+/// Makes a node reject the protocol version of FT.HYBRID and the commands of dictionaries, as release 0.3.0 does.
+fn forget_newer_commands(bytes: &mut [u8]) {
+    for (known, unknown) in [(&b"\n1.1\r"[..], &b"\n9.9\r"[..]), (b"FT.DICTADD", b"FT.UNKNOWN")] {
+        while let Some(start) = bytes.windows(known.len()).position(|word| word == known) {
+            bytes[start..start + known.len()].copy_from_slice(unknown);
+        }
+    }
+}
+
+#[test]
+fn commands_that_an_older_master_lacks_are_refused() {
+    let mut scene = Scene::new(12);
+    scene.world.input_filter = Some((2, forget_newer_commands));
+    assert_eq!(scene.ask(1, "FT.CREATE idx SCHEMA t TEXT v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2"), "+OK");
+    for line in
+        ["FT.HYBRID idx SEARCH x VSIM @v x", "FT.PROFILE idx SEARCH QUERY x", "FT.SPELLCHECK idx x", "FT.DICTADD d x"]
+    {
+        let reply = scene.ask(1, line);
+        assert!(reply.ends_with("which runs an older version; upgrade every master"), "{line}: {reply}");
+    }
+    (0..3).for_each(|node| assert_eq!(scene.ask(node, "FT.DICTDUMP d"), "*0"));
+}
+
 #[test]
 fn an_index_that_an_older_master_rejects_can_be_dropped() {
     let mut scene = Scene::new(11);

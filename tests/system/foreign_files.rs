@@ -76,7 +76,7 @@ fn an_aof_continues_after_an_lz4_preamble_and_is_truncated_at_the_right_offset()
 #[test]
 fn a_configuration_with_every_bundled_module_starts_with_warnings() {
     let lines = b"loadmodule m/redisbloom.so\nloadmodule m/rejson.so\nloadmodule m/redisearch.so WORKERS 4 NOGC\n\
-        loadmodule m/redistimeseries.so RETENTION_POLICY 20\nts-num-threads 3\nsearch-workers 2\n\
+        loadmodule m/redistimeseries.so RETENTION_POLICY 20\nts-num-threads 3\nsearch-io-threads 2\nsearch-default-dialect 9\n\
         user app on nopass +@timeseries -TS.DEL +get\nrdbcompression lz4\nrepl-compression lz4\n";
     with_file("redis.conf", lines, |dir| {
         let file = format!("{dir}/redis.conf");
@@ -84,7 +84,11 @@ fn a_configuration_with_every_bundled_module_starts_with_warnings() {
         let setting = redis::cmd("CONFIG").arg(&["GET", "rdbcompression"]).query(&mut connect(&server));
         assert_eq!(setting, Ok(["rdbcompression", "yes"].map(str::to_owned)));
         let report = Command::new(RUSSET).args(["check-config", &file]).output().expect("it runs").stdout;
-        for warning in ["Time series", "arguments of m/redisearch.so", "search-workers, repl-compression"] {
+        for warning in [
+            "Time series",
+            "arguments of m/redisearch.so",
+            "search-io-threads, search-default-dialect, repl-compression",
+        ] {
             assert!(String::from_utf8_lossy(&report).contains(warning), "{warning}");
         }
     });

@@ -9,6 +9,11 @@ pub use crate::persistence::rdb::newest::{
 };
 pub use crate::persistence::workers::Workers;
 
+/// Like `rdb::indexes::read_one`, with the extension of the definition.
+pub fn read_index(payload: &[u8], version: u64) -> crate::search::catalog::Catalog {
+    crate::persistence::rdb::indexes::read_payload(payload, version)
+}
+
 /// The statistics that CACHE.STATS reports.
 pub mod cache_stats {
     pub use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};

@@ -1,6 +1,6 @@
 //! Methods that Russet's other crates call, but that are not part of the library. See `russet_core::prelude`.
 
-pub use russet_core::prelude::*;
+pub use russet_search::prelude::*;
 
 use crate::base::account::{Account, Ledger};
 use crate::base::slot::Slot;
@@ -18,6 +18,7 @@ use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::workers::Workers;
+use crate::search::index::DocId;
 use crate::storage::{EntryMut, NewValue, OwnedEntry, Shared, Type};
 
 russet_core::workspace_methods! {
@@ -64,6 +65,7 @@ russet_core::workspace_methods! {
     KeyspaceMethods for Keyspace {
         fn active_expire_step(self: &mut Self, limit: usize) -> (usize, bool);
         fn blessed_keys(self: &Self) -> usize;
+        fn retire_document(self: &mut Self, index: &[u8], doc: DocId);
         fn features(self: &mut Self) -> &mut Features;
         fn is_replaying(self: &Self) -> bool;
         fn stored_features(self: &Self) -> Vec<&'static str>;

@@ -6,8 +6,8 @@
 //! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
 #![forbid(unsafe_code)]
 
+pub mod internal;
+pub mod prelude;
 pub mod search;
 
-#[cfg(test)]
-use russet_core::prelude;
 use russet_core::{base, resp, storage, types};

@@ -59,6 +59,14 @@ pub mod cache_stats {
     }
 }
 
+/// The search commands that work on the catalog alone, and the versions of the protocol between shards.
+pub mod search {
+    use crate::service::search::protocol::{VERSION, VERSION_BY_CALLER};
+    pub use crate::service::search::vocabulary::{change_words, dump_dictionary, dump_synonyms, explain};
+
+    pub const PROTOCOL_VERSIONS: [&[u8]; 2] = [VERSION, VERSION_BY_CALLER];
+}
+
 /// The proxy port.
 pub mod proxy {
     pub use crate::server::proxy::handlers::*;

@@ -637,8 +637,8 @@ fn accept_slot_link(node: &mut TestNode, replies: &[&str]) -> LinkId {
 }
 
 #[test]
-fn an_import_from_redis_skips_search_dictionaries_but_no_unknown_write() {
-    for (command, continues) in [("_FT.DICTADD", true), ("_FT.SYNUPDATE", true), ("FT.SUGADD", false)] {
+fn an_import_from_redis_takes_search_dictionaries_but_no_unknown_write() {
+    for (command, continues) in [("_FT.DICTADD", true), ("_FT.UNKNOWN", false)] {
         let secret = vec![Extension::Ambiguous(vec![b'a'; 40])];
         let mut node = member_beside("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383", secret);
         node.links = Some(Vec::new());
@@ -650,6 +650,7 @@ fn an_import_from_redis_skips_search_dictionaries_but_no_unknown_write() {
         let status = node.ask("CLUSTER MIGRATION STATUS ALL");
         assert_eq!(status.contains("unknown command"), !continues, "{command}: {status}");
         assert_eq!(node.node.server.slot_moves.imports.len(), usize::from(continues), "{command}: {status}");
+        assert_eq!(node.ask("FT.DICTDUMP d") == "[w]", continues);
     }
 }
 

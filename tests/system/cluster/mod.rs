@@ -12,6 +12,7 @@ mod namespaces;
 mod redis_cli;
 mod restore;
 mod rolling;
+mod search;
 mod shutdown;
 mod sync_replication;
 

@@ -317,7 +317,11 @@ impl Loader<'_> {
     fn read_entry(&mut self, mut entry: Entry, depth: usize) -> Result<(), LoadError> {
         entry.words[0].make_ascii_lowercase();
         if let Some(directive) = Directive::find(&entry.words[0]) {
-            return self.read_directive(directive, &entry);
+            let result = self.read_directive(directive, &entry);
+            // Earlier releases skipped these directives, so a file with an invalid value must still load.
+            if result.is_ok() || !directive.name().starts_with("search-") || directive.name() == "search-timeout" {
+                return result;
+            }
         }
         match (entry.words[0].as_slice(), entry.words.len()) {
             (b"include", 2) => return self.include(&entry, depth),

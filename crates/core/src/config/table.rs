@@ -33,6 +33,12 @@ const INT_MAX: i64 = i32::MAX as i64;
 const UINT_MAX: i64 = u32::MAX as i64;
 const LONG_MAX: i64 = i64::MAX;
 
+/// Accepts the values of `search-on-timeout`.
+fn timeout_policy(word: &[u8]) -> Result<(), &'static str> {
+    let is_known = ["return", "fail", "return-strict"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+    if is_known { Ok(()) } else { Err("argument must be return, fail or return-strict") }
+}
+
 /// An integer within bounds.
 const fn int(min: i64, max: i64) -> Shape {
     Shape::Int { min, max }
@@ -663,6 +669,24 @@ directives! {
     section "Search" {
         /// Milliseconds after which a query without TIMEOUT fails (0 disables). Partial results are never returned.
         "search-timeout" => search_timeout: u32 = 10_000, MODIFIABLE, int(0, i32::MAX as i64);
+        settings {
+            /// Dialect of a query without DIALECT.
+            "search-default-dialect" => search_default_dialect: i32 = 1, MODIFIABLE, int(1, 4);
+            /// A query that times out always fails.
+            "search-on-timeout" => search_on_timeout: Text = Text::from("fail"), UNUSED, Shape::Text(timeout_policy);
+            /// Queries run on the main thread, in steps.
+            "search-workers" => search_workers: i32 = 0, UNUSED, int(0, INT_MAX);
+            /// All implemented features are always enabled.
+            "search-enable-unstable-features" => search_enable_unstable_features: bool = false, UNUSED;
+            /// A prefix may have any length.
+            "search-min-prefix" => search_min_prefix: i64 = 1, UNUSED, int(1, LONG_MAX);
+            /// A prefix matches all its words.
+            "search-max-prefix-expansions" => search_max_prefix_expansions: i64 = UINT_MAX, UNUSED, int(1, LONG_MAX);
+            /// FT.SEARCH returns at most 1,000,000 results.
+            "search-max-search-results" => search_max_search_results: i64 = 1_000_000, UNUSED, int(-1, LONG_MAX);
+            /// FT.AGGREGATE returns at most 1,000,000 rows without a cursor.
+            "search-max-aggregate-results" => search_max_aggregate_results: i64 = 1_000_000, UNUSED, int(-1, LONG_MAX);
+        }
     }
     section "Bloom and cuckoo filters" {
         /// False positive rate of a Bloom filter that is created without one.

@@ -1,7 +1,7 @@
 //! The data features of Redis 8.12. An older replica would skip their commands, and an older server rejects a file with
 //! them, so the keyspace tracks their use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Db, DbState, Keyspace, OnDue};
 use crate::base::time::MonoTime;
@@ -11,6 +11,8 @@ use crate::base::time::MonoTime;
 pub struct Features {
     /// The addresses of this master's replicas that lack the features, and when each was last connected.
     pub older_replicas: BTreeMap<String, MonoTime>,
+    /// Those of them that run Russet. Unlike Redis, they also lack synonyms and dictionaries.
+    pub older_russet_replicas: BTreeSet<String>,
     /// Whether the running command is from `CLIENT IMPORT-SOURCE`. It ignores expiry, but has a client's limits.
     pub is_import: bool,
     /// Whether a command has used one of them, so that the replication log may contain it.

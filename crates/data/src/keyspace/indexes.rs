@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use crate::base::hash::KeyOrder;
 use crate::base::slot::{SLOTS, Slot};
+use crate::prelude::*;
 use crate::search::Budget;
 use crate::search::catalog::{self, Catalog, Stamp};
-use crate::search::index::Index;
+use crate::search::index::{DocId, Index};
 use crate::search::schema::Schema;
 
 use super::{DbIndex, Events, Keyspace, OnDue};
@@ -175,10 +176,12 @@ impl Keyspace {
         let is_empty = self.dbs[0].table().is_empty();
         let mut old: Vec<_> = std::mem::take(&mut self.indexes.all).into_iter().map(Some).collect();
         for schema in catalog.definitions().iter().map(|definition| &definition.schema) {
+            let extension = catalog.extension(&schema.name);
             let kept = self.indexes.catalog.position(&schema.name).and_then(|position| {
                 old[position].take_if(|live| {
-                    catalog::is_same(live.index.schema(), schema)
-                        || schema.alter_arguments(live.index.schema()).is_some()
+                    live.index.extension().reads_like(extension)
+                        && (catalog::is_same(live.index.schema(), schema)
+                            || schema.alter_arguments(live.index.schema()).is_some())
                 })
             });
             let (mut live, needs_scan) = match kept {
@@ -194,6 +197,7 @@ impl Keyspace {
                     (live, !schema.skips_initial_scan || origin == Origin::Copy)
                 }
             };
+            live.index.set_extension(extension.clone());
             if needs_scan && !is_empty {
                 live.scan_all(origin);
             }
@@ -279,6 +283,13 @@ impl Keyspace {
     pub fn documents_of(&self, name: &[u8]) -> Vec<Vec<u8>> {
         let Some(LiveIndex { index, .. }) = self.indexes.get(name) else { return Vec::new() };
         index.documents_from(0).map(|doc| index.key(doc).to_vec()).collect()
+    }
+
+    /// See `Index::retire`.
+    pub(crate) fn retire_document(&mut self, index: &[u8], doc: DocId) {
+        if let Some(position) = self.indexes.catalog.position(index) {
+            self.indexes.all[position].index.retire(doc);
+        }
     }
 
     /// Called after a flush of database 0. In a cluster the definitions are kept, since all nodes share them.

@@ -199,6 +199,11 @@ impl Replica {
         !(is_tool || self.capa_redis_8_12 || is_redis && has_redis_them)
     }
 
+    /// Does the replica run a release of Russet from before those features?
+    pub(crate) fn is_older_russet(&self) -> bool {
+        self.capa_russet && self.lacks_newest_features(true)
+    }
+
     /// Has the replica asked for an uncompressed snapshot?
     pub(crate) fn rdb_no_compress(&self) -> bool {
         self.rdb_no_compress

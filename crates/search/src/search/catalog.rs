@@ -1,35 +1,45 @@
 //! The definitions of all indexes, and the commands that change them.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::log;
 use crate::resp::CommandError;
 
-use super::schema::{Definition, Schema};
+use super::arguments::{parse_count, take_keyword, take_value};
+use super::schema::extension::Extension;
+use super::schema::{Definition, FieldKind, Schema, parse_vector, vector_arguments};
+use super::vocabulary::{self, Dictionaries, WordChange};
 
 /// The maximum number of indexes on one server.
 pub const INDEXES_MAX: usize = 1024;
 /// The maximum number of aliases of one index.
 pub const ALIASES_MAX: usize = 1024;
 
+static NO_EXTENSION: LazyLock<Arc<Extension>> = LazyLock::new(Arc::default);
+
 /// A command with its arguments.
 pub type Words = Vec<Vec<u8>>;
 
-/// The definitions of all indexes.
+/// The definitions of all indexes, and the spelling dictionaries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
     /// In a cluster, the number of changes to the catalog so far. Zero outside cluster mode.
     pub version: u64,
     /// The index definitions, sorted by index name. The aliases of each index are sorted too.
     definitions: Vec<Definition>,
+    /// The extensions that differ from the default, by index name.
+    extensions: BTreeMap<Vec<u8>, Arc<Extension>>,
+    pub(super) dictionaries: Dictionaries,
 }
 
 /// Identifies a version of the catalog's content. When two catalogs differ, the one with the greater stamp wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stamp {
     pub version: u64,
+    /// The number of indexes, synonyms and dictionary words.
     indexes: usize,
     digest: u64,
 }
@@ -89,17 +99,21 @@ impl Catalog {
     /// Creates a catalog from the definitions in a file. Definitions that a command would reject are skipped with a
     /// warning.
     pub fn new(version: u64, definitions: Vec<Definition>) -> Catalog {
-        let mut catalog = Catalog { version, definitions: Vec::new() };
+        Catalog::extended(version, definitions.into_iter().map(|it| (it, Extension::default())).collect())
+    }
+
+    pub(crate) fn extended(version: u64, definitions: Vec<(Definition, Extension)>) -> Catalog {
+        let mut catalog = Catalog { version, ..Catalog::default() };
         let warn = |name: &[u8], result: Result<usize, CommandError>| {
             if let Err(error) = result {
                 let name = name.escape_ascii().to_string();
                 log::warning(&format!("Search index or alias '{}' was not loaded: {error}", log::user_data(&name)));
             }
         };
-        for Definition { schema, .. } in &definitions {
-            warn(&schema.name, catalog.create(&schema.name, || Ok(schema.clone())));
+        for (Definition { schema, .. }, extension) in &definitions {
+            warn(&schema.name, catalog.create(&schema.name, || Ok((schema.clone(), extension.clone()))));
         }
-        for Definition { schema, aliases } in &definitions {
+        for (Definition { schema, aliases }, _) in &definitions {
             aliases.iter().for_each(|alias| warn(alias, catalog.set_alias(alias, &schema.name)));
         }
         catalog
@@ -137,15 +151,19 @@ impl Catalog {
     pub fn apply(&mut self, change: Change, args: &[&[u8]]) -> Result<Arc<Schema>, CommandError> {
         let [name, rest @ ..] = args else { return Err(CommandError::Syntax) };
         let position = match (change, rest) {
-            (Change::Create, _) => self.create(name, || Schema::parse(args).map(Arc::new))?,
+            (Change::Create, _) => self
+                .create(name, || Schema::parse_extended(args).map(|(schema, extension)| (schema.into(), extension)))?,
             (Change::Alter, _) => {
                 let position = self.resolve(name)?;
-                let schema = &mut self.definitions[position].schema;
-                *schema = Arc::new(schema.altered(rest)?);
+                let old = self.definitions[position].schema.clone();
+                let mut extension = Extension::clone(self.extension(&old.name));
+                self.definitions[position].schema = Arc::new(old.altered_with(&mut extension, rest)?);
+                self.set_extension(&old.name, extension);
                 position
             }
             (Change::Drop, _) => {
                 let position = self.resolve(name)?;
+                self.extensions.remove(&self.definitions[position].schema.name);
                 return Ok(self.definitions.remove(position).schema);
             }
             (Change::AddAlias, [_]) if self.find_alias(name).is_some() => {
@@ -168,8 +186,12 @@ impl Catalog {
         for new in &self.definitions {
             let name = &new.schema.name;
             let mut old = counterpart(older, &new.schema).map(|position| &older.definitions[position]);
-            if let Some(changed) = old.filter(|old| !is_same(&old.schema, &new.schema)) {
-                match new.schema.alter_arguments(&changed.schema) {
+            let (extension, old_extension) = (self.extension(name), older.extension(name));
+            let is_extended = old.is_none_or(|old| {
+                Arc::ptr_eq(extension, old_extension) || extension.extends(old_extension, old.schema.fields.len())
+            });
+            if let Some(changed) = old.filter(|old| !is_same(&old.schema, &new.schema) || !is_extended) {
+                match new.schema.alter_arguments_with(extension, &changed.schema).filter(|_| is_extended) {
                     Some(arguments) => schemas.push(Change::Alter.words(name, arguments)),
                     None => {
                         removals.push(Change::Drop.words(name, []));
@@ -178,8 +200,10 @@ impl Catalog {
                 }
             }
             if old.is_none() {
-                schemas.push(Change::Create.words(name, new.schema.arguments().into_iter().skip(1)));
+                schemas.push(Change::Create.words(name, new.schema.arguments_with(extension).into_iter().skip(1)));
             }
+            let known = if old.is_some() { old_extension } else { &*NO_EXTENSION };
+            schemas.extend(extension.synonyms.commands_since(&known.synonyms, name));
             let old_aliases = old.map_or(&[][..], |old| &old.aliases);
             for alias in old_aliases.iter().filter(|alias| new.aliases.binary_search(alias).is_err()) {
                 removals.push(Change::DeleteAlias.words(alias, []));
@@ -188,7 +212,9 @@ impl Catalog {
                 aliases.push(Change::UpdateAlias.words(alias, [name.clone()]));
             }
         }
-        [removals, schemas, aliases].concat()
+        removals.extend(vocabulary::dictionary_commands(WordChange::Delete, &older.dictionaries, &self.dictionaries));
+        let words = vocabulary::dictionary_commands(WordChange::Add, &self.dictionaries, &older.dictionaries);
+        [removals, schemas, aliases, words].into_iter().flatten().collect()
     }
 
     /// The commands that recreate this catalog on a server that has none.
@@ -210,7 +236,9 @@ impl Catalog {
             .iter()
             .flatten()
             .fold(0, |digest, word| xxhash_rust::xxh3::xxh3_64_with_seed(word, digest));
-        Stamp { version: self.version, indexes: self.definitions.len(), digest }
+        let synonyms = self.extensions.values().map(|extension| extension.synonyms.len());
+        let words: usize = synonyms.chain(self.dictionaries.values().map(|words| words.len())).sum();
+        Stamp { version: self.version, indexes: self.definitions.len() + words, digest }
     }
 
     /// The form that is sent to another node.
@@ -223,14 +251,115 @@ impl Catalog {
     /// # Errors
     /// If the catalog uses a feature that this server lacks.
     pub fn decode(encoded: &Encoded) -> Result<Catalog, CommandError> {
-        let mut catalog = Catalog { version: encoded.version, definitions: Vec::new() };
+        let mut catalog = Catalog { version: encoded.version, ..Catalog::default() };
         for words in &encoded.commands {
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             let (name, args) = words.split_first().ok_or(CommandError::Syntax)?;
+            if let Some(change) = WordChange::ALL.into_iter().find(|change| change.command().as_bytes() == *name) {
+                catalog.change_words(change, args)?;
+                continue;
+            }
             let change = Change::ALL.into_iter().find(|change| change.command() == *name);
             catalog.apply(change.ok_or(CommandError::Syntax)?, args)?;
         }
         Ok(catalog)
+    }
+
+    /// The extension of the index with this name.
+    pub(crate) fn extension(&self, index: &[u8]) -> &Arc<Extension> {
+        self.extensions.get(index).unwrap_or(&NO_EXTENSION)
+    }
+
+    pub(crate) fn has_dictionaries(&self) -> bool {
+        !self.dictionaries.is_empty()
+    }
+
+    /// Like `apply`, for synonyms and dictionaries. Returns the number of changed words.
+    pub(crate) fn change_words(&mut self, change: WordChange, mut args: &[&[u8]]) -> Result<usize, CommandError> {
+        let (name, mut count) = (take_value(&mut args, change.command())?, 0);
+        if change == WordChange::Synonyms {
+            let (schema, group) = (self.find(name)?.schema.clone(), take_value(&mut args, change.command())?);
+            // Queries expand synonyms, so there is no scan to skip.
+            take_keyword(&mut args, "SKIPINITIALSCAN");
+            let mut extension = Extension::clone(self.extension(&schema.name));
+            let others = self.word_bytes() - extension.synonyms.memory_bytes();
+            for term in args {
+                count += usize::from(extension.synonyms.insert(group, term)?);
+            }
+            vocabulary::check_bytes(others + extension.synonyms.memory_bytes())?;
+            self.set_extension(&schema.name, extension);
+            return Ok(count);
+        }
+        let before = self.dictionaries.get(name).cloned();
+        let result = vocabulary::change_dictionary(&mut self.dictionaries, change, name, args);
+        result.and_then(|count| vocabulary::check_bytes(self.word_bytes()).map(|()| count)).inspect_err(|_| {
+            self.dictionaries.remove(name);
+            self.dictionaries.extend(before.map(|words| (name.to_vec(), words)));
+        })
+    }
+
+    /// Adds the indexes and aliases of `other` whose names are unused.
+    pub(crate) fn import(&mut self, other: &Catalog) {
+        let entry =
+            |catalog: &Catalog, it: &Definition| (it.clone(), Extension::clone(catalog.extension(&it.schema.name)));
+        let mut entries: Vec<_> = self.definitions.iter().map(|definition| entry(self, definition)).collect();
+        for definition in other.definitions.iter().filter(|it| self.find(&it.schema.name).is_err()) {
+            let mut added = entry(other, definition);
+            added.0.aliases.retain(|alias| self.find(alias).is_err());
+            entries.push(added);
+        }
+        *self = Catalog {
+            dictionaries: std::mem::take(&mut self.dictionaries),
+            ..Catalog::extended(self.version, entries)
+        };
+    }
+
+    /// Names a feature that release 0.3.0 lacks, if the commands since `older` use one.
+    pub(crate) fn newer_feature(&self, older: &Catalog) -> Option<&'static str> {
+        let feature = |(name, new): (&Vec<u8>, &Arc<Extension>)| match older.extension(name) {
+            old if new.vectors != old.vectors => Some("SVS-VAMANA or COMPRESSION"),
+            old if !new.reads_like(old) => Some("LANGUAGE_FIELD or PAYLOAD_FIELD"),
+            old => (new.synonyms != old.synonyms).then_some("FT.SYNUPDATE"),
+        };
+        self.extensions.iter().find_map(feature).or((self.dictionaries != older.dictionaries).then_some("FT.DICTADD"))
+    }
+
+    /// One record for each field with `VectorOptions`: its number and its arguments, separated by spaces, then a line
+    /// feed and the name of its index. RDB files contain these records.
+    pub(crate) fn vector_option_records(&self) -> Vec<Vec<u8>> {
+        let mut records = Vec::new();
+        for Definition { schema, .. } in &self.definitions {
+            for (&id, &options) in &self.extension(&schema.name).vectors {
+                if let Some(FieldKind::Vector(spec)) = schema.fields.get(usize::from(id)).map(|field| &field.kind) {
+                    let line = format!("{id} {}\n", vector_arguments(spec, options).join(" "));
+                    records.push([line.as_bytes(), &schema.name].concat());
+                }
+            }
+        }
+        records
+    }
+
+    /// Applies one of `vector_option_records`. A record that does not describe an existing field is ignored.
+    pub(crate) fn restore_vector_options(&mut self, record: &[u8]) {
+        let Some((line, [_, name @ ..])) = memchr::memchr(b'\n', record).map(|at| record.split_at(at)) else { return };
+        let words: Vec<_> = line.split(|byte| *byte == b' ').take(64).collect();
+        let (Some(id), Ok((spec, options))) = (parse_count(words[0]), parse_vector(&mut &words[1..])) else { return };
+        let field = self.position(name).and_then(|position| self.definitions[position].schema.fields.get(id));
+        if field.is_some_and(|field| field.kind == FieldKind::Vector(spec)) {
+            let mut extension = Extension::clone(self.extension(name));
+            extension.set_vector(id, options);
+            self.set_extension(name, extension);
+        }
+    }
+
+    fn set_extension(&mut self, index: &[u8], extension: Extension) {
+        self.extensions.extend((extension != **NO_EXTENSION).then(|| (index.to_vec(), Arc::new(extension))));
+    }
+
+    /// The memory of all dictionaries and synonyms.
+    fn word_bytes(&self) -> usize {
+        let dictionaries = self.dictionaries.iter().map(|(name, words)| name.len() + words.memory_bytes());
+        self.extensions.values().map(|extension| extension.synonyms.memory_bytes()).chain(dictionaries).sum()
     }
 
     fn search(&self, name: &[u8]) -> Result<usize, usize> {
@@ -247,7 +376,7 @@ impl Catalog {
     fn create(
         &mut self,
         name: &[u8],
-        schema: impl FnOnce() -> Result<Arc<Schema>, CommandError>,
+        schema: impl FnOnce() -> Result<(Arc<Schema>, Extension), CommandError>,
     ) -> Result<usize, CommandError> {
         let Err(position) = self.search(name) else {
             return Err(CommandError::coded("SEARCH_INDEX_EXISTS Index already exists"));
@@ -258,7 +387,10 @@ impl Catalog {
         if self.find_alias(name).is_some() {
             return Err(CommandError::err("An alias with this name exists"));
         }
-        self.definitions.insert(position, Definition { schema: schema()?, aliases: Vec::new() });
+        let (schema, extension) = schema()?;
+        vocabulary::check_bytes(self.word_bytes() + extension.synonyms.memory_bytes())?;
+        self.definitions.insert(position, Definition { schema, aliases: Vec::new() });
+        self.set_extension(name, extension);
         Ok(position)
     }
 
@@ -289,6 +421,9 @@ pub fn rename_for_shard(words: &mut Words) {
         Change::ALL.into_iter().find(|change| words.first().is_some_and(|name| name == change.command()))
     {
         words[0] = change.shard_command().to_vec();
+    } else if words.first().is_some_and(|name| WordChange::ALL.iter().any(|change| change.command().as_bytes() == name))
+    {
+        words[0].insert(0, b'_');
     }
 }
 
@@ -312,8 +447,16 @@ mod tests {
         let mut catalog = Catalog::default();
         for _ in 0..rng.below(12) {
             let [name, other, field] = [(); 3].map(|()| rng.below(5));
-            let (change, text) = match rng.below(4) {
-                0 | 1 => (Change::Create, format!("{name} SCHEMA f{field} TAG")),
+            let change = WordChange::ALL[rng.below(3) as usize];
+            let words = format!("{name} {other} w{field} SkipInitialScan");
+            _ = catalog.change_words(change, &words.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            let vector = format!(
+                "v VECTOR HNSW 10 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2 COMPRESSION SQ8 TRAINING_THRESHOLD {other}"
+            );
+            let (change, text) = match rng.below(6) {
+                0 => (Change::Create, format!("{name} SCHEMA f{field} TAG")),
+                1 => (Change::Create, format!("{name} PAYLOAD_FIELD {other} SCHEMA f{field} TAG")),
+                4 => (Change::Alter, format!("{name} SCHEMA ADD {vector}")),
                 2 => (Change::Alter, format!("{name} SCHEMA ADD f{field} NUMERIC")),
                 _ => (Change::UpdateAlias, format!("{name} {other}")),
             };

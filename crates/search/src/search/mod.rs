@@ -7,6 +7,8 @@
 pub mod aggregate;
 mod arguments;
 pub mod catalog;
+pub(crate) mod evaluation;
+pub(crate) mod explain;
 pub mod index;
 pub mod plan;
 pub mod query;
@@ -14,6 +16,8 @@ pub mod results;
 pub mod schema;
 pub mod text;
 pub mod vector;
+pub(crate) mod vocabulary;
+mod word_set;
 
 use crate::storage::EntryRef;
 use crate::types::json;

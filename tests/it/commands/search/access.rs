@@ -31,6 +31,12 @@ fn the_key_patterns_must_cover_the_prefixes() {
             "FT.AGGREGATE idx *",
             "FT.INFO idx",
             "FT.TAGVALS idx color",
+            "FT.HYBRID idx SEARCH * VSIM @v x",
+            "FT.PROFILE idx SEARCH QUERY *",
+            "FT.SPELLCHECK idx x",
+            "FT.EXPLAIN idx *",
+            "FT.SYNDUMP idx",
+            "FT.SYNUPDATE idx group x",
             "FT.DROPINDEX idx",
             "FT.CREATE new SCHEMA f TAG",
         ] {

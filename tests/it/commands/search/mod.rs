@@ -2,15 +2,29 @@
 
 mod access;
 mod highlight;
+mod hybrid;
+mod options;
 mod persistence;
 mod replies;
 mod scheduling;
 mod updates;
+mod vocabulary;
 
-use crate::runner::TestNode;
+use crate::runner::{TestNode, check, check3};
 
 const DEBUG: (&str, &str) = ("enable-debug-command", "yes");
 const CREATE: &str = "FT.CREATE idx PREFIX 1 doc: SCHEMA color TAG size NUMERIC";
+
+const NO_REFERENCE: &str = "!reference ends: the reference server lacks the search module\n";
+
+/// Runs a transcript in RESP2, also through the proxy port of a cluster.
+fn check_search(transcript: &[&str]) {
+    check(&[NO_REFERENCE, &transcript.concat()].concat());
+}
+
+fn check_search3(transcript: &[&str]) {
+    check3(&[NO_REFERENCE, &transcript.concat()].concat());
+}
 
 /// The reply of a request that may take several turns.
 fn ask(node: &mut TestNode, request: &str) -> String {

@@ -8,7 +8,12 @@ use crate::runner::{TestNode, encode};
 
 use super::{CREATE, DEBUG, ask, count, fill};
 
-const EDITS: [&str; 5] = [
+const EDITS: [&str; 10] = [
+    "FT.CREATE new PREFIX 1 new: LANGUAGE_FIELD l PAYLOAD_FIELD p SCHEMA t TEXT",
+    "FT.ALTER new SCHEMA ADD v VECTOR SVS-VAMANA 10 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 GRAPH_MAX_DEGREE 9 COMPRESSION LVQ8",
+    "FT.SYNUPDATE new group boy child",
+    "FT.DICTADD words one two three",
+    "FT.DICTDEL words two",
     "FT.CREATE dropped PREFIX 1 temp: SCHEMA f TEXT",
     "HSET temp:1 f x",
     "FT.DROPINDEX dropped DD",
@@ -49,6 +54,24 @@ fn an_aof_restores_the_indexes_before_and_after_a_rewrite() {
         node.finish_snapshot();
         assert_restarts_identically(&mut node, &config);
     }
+}
+
+#[test]
+fn newer_features_are_refused_while_a_replica_lacks_them() {
+    let vamana = "FT.CREATE v SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
+    let writes = ["FT.SYNUPDATE idx g a", "FT.DICTADD d a", "FT.CREATE p PAYLOAD_FIELD p SCHEMA t TEXT", vamana];
+    for (capa, refused) in [("russet", &writes[..]), ("eof", &[vamana]), ("redis-8.12", &[])] {
+        let mut node = TestNode::new(&[]);
+        node.send("r", format!("REPLCONF capa eof capa {capa}\r\nPSYNC ? -1\r\n").as_bytes());
+        assert_eq!(node.ask(CREATE), "OK");
+        for write in writes {
+            assert_eq!(node.ask(write).contains("whose version lacks it"), refused.contains(&write), "{capa}: {write}");
+        }
+    }
+    let mut node = TestNode::new(&[]);
+    node.ask("FT.DICTADD d a");
+    node.ask("REPLCONF capa eof capa russet");
+    assert!(node.ask("PSYNC ? -1").contains("lacks (FT.DICTADD)"));
 }
 
 #[test]

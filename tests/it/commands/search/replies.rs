@@ -39,9 +39,12 @@ fn info_counts_indexes_and_documents() {
     fill(&mut node, 3);
     node.ask("HSET doc:bad size text");
     let info = node.ask("INFO search");
-    for field in
-        ["search_number_of_indexes:1", "search_total_num_docs_in_indexes:3", "search_errors_indexing_failures:1"]
-    {
+    for field in [
+        "search_number_of_indexes:1",
+        "search_total_num_docs_in_indexes:3",
+        "search_errors_indexing_failures:1",
+        "search_fields_tag:Tag=1",
+    ] {
         assert!(info.contains(field), "{field} in {info}");
     }
 }

@@ -269,7 +269,10 @@ pub struct RdbLoader<'a> {
     /// Whether replicas may partially resync from the file's replication history. They still hold the expired keys, so
     /// their deletions must be propagated.
     has_replicas: bool,
-    catalog_version: u64,
+    /// The catalog as far as it has been read.
+    catalog: Catalog,
+    /// The values of `indexes::VECTOR_FIELD`, which precede the definitions.
+    vector_options: Vec<Vec<u8>>,
     report: LoadReport,
     yields_metadata: bool,
     doing: Doing,
@@ -296,7 +299,8 @@ impl<'a> RdbLoader<'a> {
             yields_commands: false,
             command: None,
             has_replicas: false,
-            catalog_version: 0,
+            catalog: Catalog::default(),
+            vector_options: Vec::new(),
             report: LoadReport::default(),
             yields_metadata: false,
             doing: Doing::Start,
@@ -516,8 +520,12 @@ impl<'a> RdbLoader<'a> {
                             .ok_or_else(|| self.reader.bad("an invalid list of pinned databases"))?;
                     }
                     if name == indexes::VERSION_FIELD {
-                        self.catalog_version = String::from_utf8_lossy(&value).parse().unwrap_or(0);
-                        return Ok(Some(Item::Catalog(Catalog::new(self.catalog_version, Vec::new()))));
+                        self.catalog.version = String::from_utf8_lossy(&value).parse().unwrap_or(0);
+                        return Ok(Some(Item::Catalog(self.catalog.clone())));
+                    }
+                    if name == indexes::VECTOR_FIELD {
+                        self.vector_options.push(value);
+                        continue;
                     }
                     self.note_aux(name, value);
                 }
@@ -573,11 +581,17 @@ impl<'a> RdbLoader<'a> {
         self.report.aux.push((name, value));
     }
 
-    /// Reads a module's AUX record. Only index definitions are kept.
+    /// Reads a module's AUX record. Only index definitions and dictionaries are kept.
     fn module_aux(&mut self) -> Result<Option<Catalog>, LoadError> {
         let id = self.reader.number()?;
         if indexes::is_known(id) {
-            return Ok(Some(indexes::read(&mut self.reader, id, self.catalog_version)?));
+            self.catalog = indexes::read(&mut self.reader, id, self.catalog.version)?;
+            self.vector_options.drain(..).for_each(|record| self.catalog.restore_vector_options(&record));
+            return Ok(Some(self.catalog.clone()));
+        }
+        if indexes::is_dictionaries(id) {
+            indexes::read_dictionaries(&mut self.reader, &mut self.catalog)?;
+            return Ok(self.catalog.has_dictionaries().then(|| self.catalog.clone()));
         }
         log::notice(&format!("Skipping AUX data of the unsupported module type '{}'", module::name_of(id)));
         super::module::read_aux(&mut self.reader, drop)?;

@@ -404,6 +404,9 @@ impl PieceSink for RdbWriter {
         for (name, count) in &self.left_out {
             log::warning(&format!("Omitted {count} keys of type {name}, which the target format does not support."));
         }
+        if !self.options.omits_module_types {
+            indexes::write_dictionaries(self, &self.options.catalog.clone());
+        }
         self.buffer.push(opcode::EOF);
         self.flush();
         let checksum = if self.options.checksum { self.crc } else { 0 };

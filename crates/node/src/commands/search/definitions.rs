@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
-use crate::persistence::rdb::indexes;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::search::catalog::{Catalog, Change};
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
@@ -14,7 +14,7 @@ use crate::service::search::purge::DropTask;
 use crate::service::search::{SearchContext, is_alone, scheduler};
 use crate::spec::*;
 
-use super::{READ, WRITE, is_replayed};
+use super::{GROWING_WRITE, READ, WRITE, idempotent, is_replayed};
 
 pub const COMMANDS: &[Command] = &[
     FT_CREATE,
@@ -43,8 +43,6 @@ pub const COMMANDS: &[Command] = &[
     FT_RESTOREIFNX,
     idempotent("ft._restoreifnx", FT_RESTOREIFNX, restore_if_missing),
 ];
-
-const GROWING_WRITE: CommandInfo = CommandInfo { flags: WRITE.flags.or(Flags::DENYOOM), ..WRITE };
 
 const FT_CREATE: Command = Command {
     info: CommandInfo {
@@ -217,20 +215,12 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::Syntax);
     }
     let version = u64::try_from(context::integer(cx.argv[2])?).map_err(|_| CommandError::NotPositive)?;
-    let catalog = cx.server.keyspace.indexes.catalog();
-    let is_unused = |name: &Vec<u8>| catalog.find(name).is_err();
-    if let Some(mut new) = indexes::read_one(cx.argv[3], version).filter(|new| is_unused(&new.schema.name)) {
-        new.aliases.retain(is_unused);
-        // The version can stay unchanged, because among catalogs with equal versions, the one with more indexes takes
-        // precedence.
-        let catalog = Catalog::new(catalog.version, [catalog.definitions(), &[new]].concat());
-        definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
-    }
+    let mut catalog = Catalog::clone(cx.server.keyspace.indexes.catalog());
+    // The version can stay unchanged, because among catalogs with equal versions, the one with more indexes takes
+    // precedence.
+    catalog.import(&russet_data::internal::read_index(cx.argv[3], version));
+    definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
     succeed(cx)
-}
-
-const fn idempotent(name: &'static str, like: Command, run: fn(&mut ServerContext<'_>) -> CommandResult) -> Command {
-    Command { info: CommandInfo { name, is_internal: true, ..like.info }, handler: Handler::Server(run) }
 }
 
 fn create_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {

@@ -1,10 +1,12 @@
 //! The commands of RediSearch. They name no keys, so any node of a cluster accepts them. `service::search` runs them.
 
+pub(crate) mod config;
 pub mod definitions;
 pub mod query;
 pub mod shard;
+pub(crate) mod vocabulary;
 
-use crate::server::{ClientFlags, ServerContext};
+use crate::server::{ClientFlags, Command, CommandResult, Handler, ServerContext};
 use crate::spec::*;
 
 const READ: CommandInfo = CommandInfo {
@@ -15,6 +17,12 @@ const READ: CommandInfo = CommandInfo {
 };
 const WRITE: CommandInfo =
     CommandInfo { flags: Flags::MODULE.or(Flags::WRITE), categories: Categories::SEARCH.or(Categories::WRITE), ..READ };
+const GROWING_WRITE: CommandInfo = CommandInfo { flags: WRITE.flags.or(Flags::DENYOOM), ..WRITE };
+
+/// The internal form of a command, which a master sends to its replicas.
+const fn idempotent(name: &'static str, like: Command, run: fn(&mut ServerContext<'_>) -> CommandResult) -> Command {
+    Command { info: CommandInfo { name, is_internal: true, ..like.info }, handler: Handler::Server(run) }
+}
 
 /// Does the command come from this server's master or its AOF?
 fn is_replayed(cx: &mut ServerContext<'_>) -> bool {

@@ -1,5 +1,7 @@
 //! Commands that read an index.
 
+use russet_server::internal::search::explain;
+
 use crate::resp::CommandError;
 use crate::search::plan::Kind;
 use crate::server::context::{self, Args};
@@ -12,7 +14,18 @@ use crate::spec::*;
 
 use super::READ;
 
-pub const COMMANDS: &[Command] = &[FT_SEARCH, FT_AGGREGATE, FT_INFO, FT_TAGVALS, FT_CURSOR];
+pub const COMMANDS: &[Command] = &[
+    FT_SEARCH,
+    FT_AGGREGATE,
+    FT_INFO,
+    FT_TAGVALS,
+    FT_CURSOR,
+    FT_HYBRID,
+    FT_PROFILE,
+    FT_SPELLCHECK,
+    FT_EXPLAIN,
+    FT_EXPLAINCLI,
+];
 
 const PARAMS: Argument =
     block("params", &[integer("count"), string("name-and-value").multiple()]).token("PARAMS").optional();
@@ -88,6 +101,96 @@ const FT_TAGVALS: Command = Command {
         ..READ
     },
     handler: Handler::Server(|cx| query(cx, Kind::TagValues)),
+};
+
+const FT_HYBRID: Command = Command {
+    info: CommandInfo {
+        name: "ft.hybrid",
+        arity: Arity::AtLeast(7),
+        summary: "Fuses the results of a text search and a vector search.",
+        arguments: &[
+            string("index"),
+            string("query").token("SEARCH"),
+            block("vsim", &[string("field"), string("vector")]).token("VSIM"),
+            string("clause").optional().multiple(),
+            PARAMS,
+            TIMEOUT,
+        ],
+        ..FT_SEARCH.info
+    },
+    handler: Handler::Server(|cx| query(cx, Kind::Aggregate)),
+};
+
+const FT_PROFILE: Command = Command {
+    info: CommandInfo {
+        name: "ft.profile",
+        arity: Arity::AtLeast(5),
+        summary: "Runs a query, and reports its duration on each shard.",
+        arguments: &[
+            string("index"),
+            oneof("type", &[token("search", "SEARCH"), token("aggregate", "AGGREGATE"), token("hybrid", "HYBRID")]),
+            token("limited", "LIMITED").optional(),
+            string("argument").token("QUERY").multiple(),
+        ],
+        ..FT_SEARCH.info
+    },
+    handler: Handler::Server(|cx| query(cx, Kind::Aggregate)),
+};
+
+const FT_SPELLCHECK: Command = Command {
+    info: CommandInfo {
+        name: "ft.spellcheck",
+        arity: Arity::AtLeast(3),
+        complexity: "O(N) for each word of the query, N the number of distinct words",
+        summary: "Suggests corrections for the words of a query.",
+        arguments: &[
+            string("index"),
+            string("query"),
+            integer("distance").token("DISTANCE").optional(),
+            block(
+                "terms",
+                &[oneof("use", &[token("include", "INCLUDE"), token("exclude", "EXCLUDE")]), string("dictionary")],
+            )
+            .token("TERMS")
+            .optional()
+            .multiple(),
+            DIALECT,
+        ],
+        ..READ
+    },
+    // Like FT.INFO, it reads statistics of whole shards, and does not follow migrating keys.
+    handler: Handler::Server(|cx| query(cx, Kind::Info)),
+};
+
+const FT_EXPLAIN: Command = Command {
+    info: CommandInfo {
+        name: "ft.explain",
+        arity: Arity::AtLeast(3),
+        complexity: "O(N), N the length of the query",
+        summary: "Returns the parsed form of a query.",
+        arguments: &[string("index"), string("query"), PARAMS, DIALECT],
+        ..READ
+    },
+    handler: Handler::Server(|cx| {
+        let text = explain(cx)?;
+        cx.reply.bulk(&text);
+        Ok(Outcome::Done)
+    }),
+};
+
+const FT_EXPLAINCLI: Command = Command {
+    info: CommandInfo {
+        name: "ft.explaincli",
+        summary: "Returns the parsed form of a query, line by line.",
+        ..FT_EXPLAIN.info
+    },
+    handler: Handler::Server(|cx| {
+        let text = explain(cx)?;
+        let lines = text.split(|byte| *byte == b'\n');
+        cx.reply.array(lines.clone().count());
+        lines.for_each(|line| cx.reply.bulk(line));
+        Ok(Outcome::Done)
+    }),
 };
 
 fn query(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {

@@ -233,6 +233,11 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     if !rest.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
     }
+    set_directives(cx, rest)
+}
+
+/// Runs CONFIG SET. `rest` holds the names of directives, each followed by its value.
+pub(crate) fn set_directives(cx: &mut ServerContext<'_>, rest: &[&[u8]]) -> CommandResult {
     let disk = cx.server.host.disk();
     let mut pairs: Vec<(&[u8], &[u8])> = rest.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
     let absolute;

@@ -2,7 +2,7 @@
 
 mod backup;
 mod command;
-mod config;
+pub(super) mod config;
 mod debug;
 mod hotkeys;
 mod latency;

@@ -23,6 +23,9 @@ pub struct Arguments<'a> {
     pub loads_all: bool,
     /// Whether WITHCOUNT is given. The reply's total then counts all rows, even if a LIMIT needs fewer.
     pub with_count: bool,
+    /// Whether these are the arguments of FT.HYBRID, which also takes NOSORT and EXPLAINSCORE.
+    pub is_hybrid: bool,
+    pub explains_scores: bool,
     pub clauses: Vec<Clause<'a>>,
 }
 
@@ -60,6 +63,10 @@ pub struct Reduction<'a> {
     pub property: Option<&'a [u8]>,
     /// The property that orders FIRST_VALUE, paired with true if the order is descending.
     pub by: Option<(&'a [u8], bool)>,
+    /// The properties of COLLECT; None for `*`.
+    pub fields: Option<Vec<&'a [u8]>>,
+    /// The SORTBY of COLLECT.
+    pub order: Vec<(&'a [u8], bool)>,
     pub name: Vec<u8>,
 }
 
@@ -68,9 +75,13 @@ type Args<'a> = &'a [&'a [u8]];
 
 impl<'a> Arguments<'a> {
     /// Parses all arguments but the first, which is the query text.
-    pub fn parse(argv: &'a [&'a [u8]]) -> Result<Arguments<'a>, CommandError> {
-        let (mut parsed, mut args) = (Arguments::default(), argv.get(1..).unwrap_or_default());
+    pub fn parse(self, argv: &'a [&'a [u8]]) -> Result<Arguments<'a>, CommandError> {
+        let (mut parsed, mut args) = (self, argv.get(1..).unwrap_or_default());
         while let Some(&word) = args.first() {
+            if parsed.is_hybrid && take_keyword(&mut args, "EXPLAINSCORE") {
+                parsed.explains_scores = true;
+                continue;
+            }
             if parsed.options.take(&mut args)? {
                 continue;
             }
@@ -90,6 +101,8 @@ impl<'a> Arguments<'a> {
                 b"LIMIT" => parsed.change_arrangement(|arrangement| arrangement.parse_limit(&mut args))?,
                 b"WITHCURSOR" => parsed.cursor = Some(parse_cursor(&mut args)?),
                 b"ADDSCORES" => parsed.adds_scores = true,
+                // Any order is valid for NOSORT, and the fused rows are already in the order of their scores.
+                b"NOSORT" if parsed.is_hybrid => {}
                 b"WITHCOUNT" => parsed.with_count = true,
                 b"WITHOUTCOUNT" => parsed.with_count = false,
                 _ => {
@@ -209,10 +222,21 @@ fn parse_reduction<'a>(args: &mut Args<'a>) -> Result<Reduction<'a>, CommandErro
     let mut list = take_bounded_list(args, context)?;
     let name =
         if take_keyword(args, "AS") { take_value(args, "AS")?.to_vec() } else { generated_alias(function, list) };
+    let plain = Reduction {
+        operation: Operation::Count,
+        property: None,
+        by: None,
+        fields: Some(Vec::new()),
+        order: Vec::new(),
+        name,
+    };
+    if keyword(function) == b"COLLECT" {
+        return parse_collect(list, plain);
+    }
     let (property, mut by) = (next(&mut list).map(without_at), None);
     let operation = match &keyword(function)[..] {
         b"COUNT" if property.is_some() => return Err(error("Count accepts 0 values only")),
-        b"COUNT" => return Ok(Reduction { operation: Operation::Count, property, by, name }),
+        b"COUNT" => return Ok(plain),
         b"COUNT_DISTINCT" => Operation::CountDistinct,
         b"COUNT_DISTINCTISH" => Operation::CountDistinctish,
         b"SUM" => Operation::Sum,
@@ -250,8 +274,29 @@ fn parse_reduction<'a>(args: &mut Args<'a>) -> Result<Reduction<'a>, CommandErro
     match (property, next(&mut list)) {
         (None, _) => Err(error(format!("Missing arguments for {context}"))),
         (_, Some(extra)) => Err(bad_arguments(context, &format!("Unknown argument `{}`", excerpt(extra)))),
-        _ => Ok(Reduction { operation, property, by, name }),
+        _ => Ok(Reduction { operation, property, by, ..plain }),
     }
+}
+
+fn parse_collect<'a>(mut args: Args<'a>, plain: Reduction<'a>) -> Result<Reduction<'a>, CommandError> {
+    if !take_keyword(&mut args, "FIELDS") {
+        return Err(bad_arguments("COLLECT", "FIELDS must come first"));
+    }
+    let fields = (!take_keyword(&mut args, "*")).then(|| take_list(&mut args, "FIELDS")).transpose()?;
+    let mut arrangement = Arrangement::default();
+    while let Some(option) = next(&mut args) {
+        match &keyword(option)[..] {
+            b"SORTBY" => arrangement.parse_sort(&mut args)?,
+            b"LIMIT" => arrangement.parse_limit(&mut args)?,
+            _ => return Err(bad_arguments("COLLECT", &format!("Unknown argument `{}`", excerpt(option)))),
+        }
+    }
+    Ok(Reduction {
+        operation: Operation::Collect { offset: arrangement.offset, count: arrangement.count.unwrap_or(usize::MAX) },
+        fields: fields.map(|names| names.iter().copied().map(without_at).collect()),
+        order: arrangement.keys.unwrap_or_default(),
+        ..plain
+    })
 }
 
 /// The name of a reducer's result if it has no AS.

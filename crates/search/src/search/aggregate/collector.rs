@@ -57,8 +57,7 @@ struct Document<'a, 'b> {
 impl Collector {
     pub fn new(request: Rc<Request>, index: &Index, shards: Shards) -> Result<Collector, CommandError> {
         let needs_scores = request.plan.loads.iter().any(|load| matches!(load.source, Source::Score));
-        let language = request.options.language.unwrap_or(index.schema().language);
-        let matcher = Matcher::new(index, &request.query, needs_scores.then_some(request.options.scorer), language)?;
+        let matcher = Matcher::of(index, &request.query, &request.options, needs_scores)?;
         let split = request.plan.split();
         let skipped = match request.plan.steps.get(split) {
             Some(Step::Arrange(arrange)) if arrange.keys.is_none() && shards == Shards::One => arrange.offset,
@@ -219,6 +218,7 @@ impl<'b> Document<'_, 'b> {
         let (doc, now_ms) = (self.found.doc, self.scope.now_ms);
         let value = match source {
             Source::Key => Some(Value::text(self.index.key(doc))),
+            Source::Id => Some(Value::Number(doc.into())),
             Source::Score => Some(Value::Number(self.found.score)),
             Source::Distance(alias) => {
                 let mut distances = distance_names.iter().zip(self.found.distances);
@@ -241,6 +241,7 @@ impl<'b> Document<'_, 'b> {
             }
             Source::AllFields => self.entry(budget).map(|entry| {
                 let fields = all_fields(entry, now_ms, request.options.dialect).into_iter();
+                let fields = fields.filter(|(name, _)| !self.index.extension().hides(name));
                 Value::List(
                     fields.flat_map(|(name, value)| [name, value]).map(|text| Value::Text(text.into())).collect(),
                 )

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::arrange::Sorter;
 use super::group::Grouper;
-use super::plan::{Plan, Step};
+use super::plan::{Column, Plan, Step};
 use super::records::{Records, check_bytes};
 use super::value::{Reader, Value, Work};
 use super::{Partial, Request};
@@ -113,14 +113,10 @@ impl Merger {
             self.page_rows = self.page_len.min(self.pipeline.produced - self.pipeline.written);
             write_header(self.total(), self.page_rows, reply);
         }
-        let (plan, mut row) = (&self.request.plan, Vec::new());
+        let mut row = Vec::new();
         while self.page_rows > 0 {
-            let record =
-                self.pipeline.output.pop().ok().flatten().expect("the output holds the rows that were counted");
-            Reader(record).row(plan.columns.len() + 1, &mut row).expect("the pipeline encoded the row");
-            budget.spend(ROW_NS * row.len() + record.len());
-            write_row(plan, &row, reply);
-            self.pipeline.written += 1;
+            self.take_row(&mut row, budget);
+            write_row(&self.request.plan, &row, reply);
             self.page_rows -= 1;
             if budget.is_spent() && self.page_rows > 0 {
                 return Progress::More;
@@ -151,9 +147,21 @@ impl Merger {
         size_of::<Merger>() + self.input.memory_bytes() + stages + self.pipeline.output.memory_bytes()
     }
 
+    pub(super) fn row_count(&self) -> usize {
+        self.pipeline.produced
+    }
+
+    /// Takes the next row of the result, which must have one: the value of each column, then the list of `LOAD *`.
+    pub(super) fn take_row(&mut self, row: &mut Vec<Value>, budget: &mut Budget) {
+        let record = self.pipeline.output.pop().ok().flatten().expect("the output holds the rows that were counted");
+        Reader(record).row(self.request.plan.columns.len() + 1, row).expect("the pipeline encoded the row");
+        budget.spend(ROW_NS * row.len() + record.len());
+        self.pipeline.written += 1;
+    }
+
     /// The total for the reply: the number of rows before the last SORTBY or LIMIT, or without one, the number of
     /// result rows.
-    fn total(&self) -> usize {
+    pub(super) fn total(&self) -> usize {
         let plan = &self.request.plan;
         let Some(counted) = plan.counted_step else { return self.pipeline.produced };
         match &plan.steps[counted] {
@@ -274,8 +282,25 @@ fn write_header(total: usize, rows: usize, reply: &mut Reply<'_>) {
     reply.array(rows);
 }
 
-/// Writes a row of the output: the value of each column, then the list of `LOAD *`.
 fn write_row(plan: &Plan, row: &[Value], reply: &mut Reply<'_>) {
+    if reply.is_resp3() {
+        reply.map(2);
+        reply.simple("extra_attributes");
+    }
+    write_properties(plan, row, reply, |_, value, reply| value.write(reply));
+    if reply.is_resp3() {
+        reply.simple("values");
+        reply.array(0);
+    }
+}
+
+/// Writes a row of `Merger::take_row` as a map. `write_value` writes the value of a column.
+pub(super) fn write_properties(
+    plan: &Plan,
+    row: &[Value],
+    reply: &mut Reply<'_>,
+    write_value: impl Fn(&Column, &Value, &mut Reply<'_>),
+) {
     let columns = plan.columns.iter().zip(row).filter(|(_, value)| !matches!(value, Value::Missing));
     let fields = match row.last() {
         Some(Value::List(fields)) => fields.as_chunks().0,
@@ -283,18 +308,10 @@ fn write_row(plan: &Plan, row: &[Value], reply: &mut Reply<'_>) {
     };
     let is_new = |[name, _]: &&[Value; 2]| !columns.clone().any(|(column, _)| column.name == *name.to_text());
     let fields: Vec<&[Value; 2]> = fields.iter().filter(is_new).collect();
-    if reply.is_resp3() {
-        reply.map(2);
-        reply.simple("extra_attributes");
-    }
     reply.map(columns.clone().count() + fields.len());
     for (column, value) in columns {
         reply.bulk(&column.name);
-        value.write(reply);
+        write_value(column, value, reply);
     }
     fields.into_iter().flatten().for_each(|value| value.write(reply));
-    if reply.is_resp3() {
-        reply.simple("values");
-        reply.array(0);
-    }
 }

@@ -12,6 +12,7 @@ mod arrange;
 mod collector;
 mod expression;
 mod group;
+pub(crate) mod hybrid;
 mod merger;
 mod plan;
 mod records;
@@ -53,8 +54,8 @@ pub const SAMPLE_LEN_MAX: usize = 1000;
 
 /// A parsed FT.AGGREGATE command.
 pub struct Request {
-    query: Query,
-    options: QueryOptions,
+    pub(crate) query: Query,
+    pub(crate) options: QueryOptions,
     cursor: Option<CursorOptions>,
     plan: Plan,
 }
@@ -72,7 +73,7 @@ impl Request {
     /// Parses the arguments of FT.AGGREGATE. `argv` starts with the query text.
     pub fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
         let Some(text) = argv.first() else { return Err(error("No query string provided")) };
-        let arguments = Arguments::parse(argv)?;
+        let arguments = Arguments::default().parse(argv)?;
         let query = Query::parse(text, schema, &arguments.options)?;
         let plan = Plan::new(schema, &query, &arguments)?;
         Ok(Request { query, options: arguments.options, cursor: arguments.cursor, plan })

@@ -5,6 +5,7 @@ use super::arguments::{Arguments, Arrangement, Clause, Reduction};
 use super::arrange::{Arrange, SortKey};
 use super::expression::Expression;
 use super::group::Group;
+use super::hybrid::slot;
 use super::reducer::{Operation, Reducer};
 use super::value::{Value, Work};
 use super::{PROPERTIES_MAX, error};
@@ -56,6 +57,8 @@ pub struct Load {
 
 pub enum Source {
     Key,
+    /// The document's ID on its shard.
+    Id,
     Score,
     /// The vector distance that the query names with this alias.
     Distance(Vec<u8>),
@@ -76,22 +79,50 @@ struct Planner<'a> {
     /// The number of slots of the current rows.
     width: usize,
     is_grouped: bool,
+    /// Properties that steps and LOAD can name, but that are not in the reply by themselves.
+    hidden: &'a [(&'a [u8], usize)],
 }
 
 impl Plan {
     pub fn new(schema: &Schema, query: &Query, arguments: &Arguments<'_>) -> Result<Plan, CommandError> {
-        let (loads, steps, columns) = (Vec::new(), Vec::new(), Vec::new());
-        let plan = Plan { loads, width: 0, steps, columns, all_fields: None, counted_step: None };
-        let mut planner = Planner { schema, arguments, plan, width: 0, is_grouped: false };
+        let mut planner = Planner::new(schema, arguments, &[]);
         planner.add_query(query)?;
-        for clause in &arguments.clauses {
-            planner.add_clause(clause)?;
+        planner.finish()
+    }
+
+    /// The pipeline of FT.HYBRID, whose input is the fused rows. `aliases` name the slots `hybrid::slot::SCORES`.
+    pub fn of_fusion(
+        schema: &Schema,
+        arguments: &Arguments<'_>,
+        aliases: [Option<&[u8]>; 3],
+    ) -> Result<Plan, CommandError> {
+        let hidden: [(&[u8], usize); 3] =
+            [(b"__key", ID_SLOT), (b"__score", slot::FUSED), (b"__combined_score", slot::FUSED)];
+        let mut planner = Planner::new(schema, arguments, &hidden);
+        planner.add_load(Source::Key)?;
+        planner.add_load(Source::Id)?;
+        planner.mark_read(slot::DOC);
+        (slot::DOC..slot::EXPLANATION).try_for_each(|_| planner.add_slot().map(drop))?;
+        if !arguments.loads_all && !arguments.clauses.iter().any(|clause| matches!(clause, Clause::Load { .. })) {
+            let shown = if aliases[2].is_some() { 1 } else { 2 };
+            hidden[..shown].iter().for_each(|(name, slot)| planner.set_column(name, *slot));
         }
-        let mut plan = planner.plan;
-        if planner.is_grouped {
-            plan.loads.retain(|load| load.is_read || load.slot == ID_SLOT);
+        for (alias, slot) in aliases.into_iter().zip(slot::SCORES).filter_map(|(alias, slot)| Some((alias?, slot))) {
+            if schema.field(alias).is_some() || planner.column(alias).is_some() {
+                return Err(property_error(alias, "already exists in schema or pipeline"));
+            }
+            planner.set_column(alias, slot);
         }
-        Ok(plan)
+        planner.plan.steps.push(ranking(SortKey { slot: slot::FUSED, is_descending: true }, usize::MAX));
+        planner.finish()
+    }
+
+    /// Turns a plan of `of_fusion` into one that yields the whole rows of the `count` best documents of one search.
+    pub fn into_ranking(mut self, source: Source, key: SortKey, count: usize) -> Plan {
+        self.loads.iter_mut().for_each(|load| load.is_read = load.slot == slot::DOC);
+        self.loads.push(Load { slot: key.slot, source, is_read: true });
+        let columns = (0..self.width).map(|slot| Column { name: Vec::new(), slot }).collect();
+        Plan { steps: vec![ranking(key, count)], columns, all_fields: None, counted_step: None, ..self }
     }
 
     /// The index of the first step that needs the rows of all shards, or the number of steps if none does.
@@ -119,7 +150,36 @@ impl Step {
     }
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    fn new(schema: &'a Schema, arguments: &'a Arguments<'a>, hidden: &'a [(&'a [u8], usize)]) -> Planner<'a> {
+        let (loads, steps, columns) = (Vec::new(), Vec::new(), Vec::new());
+        let plan = Plan { loads, width: 0, steps, columns, all_fields: None, counted_step: None };
+        Planner { schema, arguments, plan, width: 0, is_grouped: false, hidden }
+    }
+
+    /// Adds the steps of the arguments.
+    fn finish(mut self) -> Result<Plan, CommandError> {
+        if self.arguments.loads_all {
+            self.plan.all_fields = Some(self.add_load(Source::AllFields)?);
+        }
+        for clause in &self.arguments.clauses {
+            self.add_clause(clause)?;
+        }
+        if self.arguments.is_hybrid && self.plan.counted_step.is_none() {
+            self.add_clause(&Clause::Arrange(Arrangement::default()))?;
+        }
+        if self.arguments.explains_scores && self.is_grouped {
+            return Err(error("EXPLAINSCORE cannot be combined with GROUPBY"));
+        }
+        if self.arguments.explains_scores && self.column(b"score").is_none() {
+            self.set_column(b"score", slot::EXPLANATION);
+        }
+        if self.is_grouped {
+            self.plan.loads.retain(|load| load.is_read || load.slot == ID_SLOT);
+        }
+        Ok(self.plan)
+    }
+
     /// Adds the properties that need no LOAD, and the step that chooses the nearest rows.
     fn add_query(&mut self, query: &Query) -> Result<(), CommandError> {
         self.add_load(Source::Key)?;
@@ -134,9 +194,6 @@ impl Planner<'_> {
         if self.arguments.adds_scores {
             self.load_column(b"__score", Source::Score)?;
         }
-        if self.arguments.loads_all {
-            self.plan.all_fields = Some(self.add_load(Source::AllFields)?);
-        }
         Ok(())
     }
 
@@ -146,7 +203,9 @@ impl Planner<'_> {
                 let is_stored = |slot| self.load(slot).is_some_and(|load| matches!(load.source, Source::Stored(_)));
                 // An explicit LOAD returns the document's original text, not the normalized sort value that an earlier
                 // step may have loaded.
-                if self.column(name).is_none_or(is_stored) {
+                if let Some(slot) = self.hidden_slot(path) {
+                    self.set_column(name, slot);
+                } else if self.column(name).is_none_or(is_stored) {
                     self.load_column(name, self.source(path)?)?;
                 }
                 return Ok(());
@@ -203,19 +262,28 @@ impl Planner<'_> {
     }
 
     fn reducer(&mut self, reduction: &Reduction<'_>) -> Result<Reducer, CommandError> {
-        if reduction.by.is_some() || matches!(reduction.operation, Operation::RandomSample(_)) {
+        if reduction.by.is_some()
+            || matches!(reduction.operation, Operation::RandomSample(_) | Operation::Collect { .. })
+        {
             self.mark_read(ID_SLOT);
         }
+        let all: Vec<_> =
+            self.plan.columns.iter().filter(|_| reduction.fields.is_none()).map(|it| it.name.clone()).collect();
+        let names = reduction.fields.clone().unwrap_or_else(|| all.iter().map(Vec::as_slice).collect());
         let mut read =
             |name| self.read(name)?.ok_or_else(|| property_error(name, "not present in document or pipeline"));
         let slot = reduction.property.map_or(Ok(ID_SLOT), &mut read)?;
-        let by = reduction.by.map(|(name, is_descending)| read(name).map(|slot| SortKey { slot, is_descending }));
-        Ok(Reducer { operation: reduction.operation, slot, by: by.transpose()? })
+        let fields =
+            names.into_iter().map(|name| read(name).map(|slot| (Value::text(name), slot))).collect::<Result<_, _>>()?;
+        let mut key = |(name, is_descending)| read(name).map(|slot| SortKey { slot, is_descending });
+        let by = reduction.by.map(&mut key).transpose()?;
+        let order = reduction.order.iter().copied().map(key).collect::<Result<_, _>>()?;
+        Ok(Reducer { operation: reduction.operation, slot, by, fields, order })
     }
 
     /// The slot of a property that a step reads. Fields of the schema, and any field after `LOAD *`, load implicitly.
     fn read(&mut self, name: &[u8]) -> Result<Option<usize>, CommandError> {
-        let slot = match (self.column(name), self.schema.field(name)) {
+        let slot = match (self.column(name).or(self.hidden_slot(name)), self.schema.field(name)) {
             (Some(slot), _) => slot,
             _ if self.is_grouped => return Ok(None),
             (None, Some((id, field))) if self.prefers_stored(field) => self.load_column(name, Source::Stored(id))?,
@@ -251,6 +319,10 @@ impl Planner<'_> {
 
     fn column(&self, name: &[u8]) -> Option<usize> {
         self.plan.columns.iter().find(|column| column.name == name).map(|column| column.slot)
+    }
+
+    fn hidden_slot(&self, name: &[u8]) -> Option<usize> {
+        self.hidden.iter().find(|(hidden, _)| *hidden == name && !self.is_grouped).map(|(_, slot)| *slot)
     }
 
     /// Assigns a slot to a column name. An existing name keeps its position in the reply.
@@ -293,6 +365,12 @@ impl Planner<'_> {
         *groups.next_back().unwrap_or(&mut self.plan.width) = self.width;
         Ok(self.width - 1)
     }
+}
+
+/// The step that keeps the best rows of FT.HYBRID. As in FT.SEARCH, the lower document ID wins a tie.
+fn ranking(key: SortKey, count: usize) -> Step {
+    let keys = Some(vec![key, SortKey { slot: slot::DOC, is_descending: false }]);
+    Step::Arrange(Arrange { keys, offset: 0, count, counts_all: true })
 }
 
 fn property_error(name: &[u8], reason: &str) -> CommandError {

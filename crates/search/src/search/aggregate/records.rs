@@ -17,7 +17,7 @@ const CHUNK_BYTES: usize = 32 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Partial {
     /// The number of rows that reached the shard's SORTBY or LIMIT.
-    pub(super) seen: u64,
+    pub(crate) seen: u64,
     /// The number of leading rows that the shard omitted for LIMIT. A shard omits rows only if the query has no other
     /// shard.
     pub(super) skipped: u64,
@@ -38,6 +38,16 @@ pub struct Records {
 }
 
 impl Partial {
+    /// A partial result that carries a message of another kind.
+    pub(crate) fn carrying(message: Vec<u8>) -> Partial {
+        Partial { chunks: vec![Chunk(message)], ..Partial::default() }
+    }
+
+    /// The inverse of `carrying`.
+    pub(crate) fn carried(&self) -> &[u8] {
+        self.chunks.first().map_or(&[], |chunk| &chunk.0)
+    }
+
     /// The size of the rows or groups.
     pub fn memory_bytes(&self) -> usize {
         self.chunks.iter().map(|chunk| chunk.0.len()).sum()

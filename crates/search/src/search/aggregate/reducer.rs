@@ -42,6 +42,7 @@ pub enum Operation {
     ToList,
     FirstValue,
     RandomSample(usize),
+    Collect { offset: usize, count: usize },
 }
 
 pub struct Reducer {
@@ -50,6 +51,10 @@ pub struct Reducer {
     pub slot: usize,
     /// The order of FIRST_VALUE. If None, the first row that arrives is chosen.
     pub by: Option<SortKey>,
+    /// The names and slots of the properties that COLLECT keeps.
+    pub fields: Vec<(Value, usize)>,
+    /// The order of COLLECT.
+    pub order: Vec<SortKey>,
 }
 
 /// The state of one reducer for one group.
@@ -72,7 +77,7 @@ pub struct Numbers {
 }
 
 /// A multiset of byte strings. Depending on the reducer, they are hashes of values, numbers, values, or values prefixed
-/// with the hash of their row.
+/// with the hash of their row. An item of COLLECT is a sort key, an entry, and the length of the key.
 #[derive(Default)]
 pub struct Items {
     counts: BTreeMap<SmallVec<[u8; 16]>, u64>,
@@ -90,7 +95,9 @@ impl Reducer {
         use Operation::*;
         match self.operation {
             Count | Sum | Avg | Min | Max | Stddev => State::Numbers(Numbers::default()),
-            CountDistinct | CountDistinctish | Quantile(_) | ToList | RandomSample(_) => State::Items(Box::default()),
+            CountDistinct | CountDistinctish | Quantile(_) | ToList | RandomSample(_) | Collect { .. } => {
+                State::Items(Box::default())
+            }
             FirstValue => State::First(Vec::new()),
         }
     }
@@ -120,7 +127,7 @@ impl Reducer {
                 if self.encode_item(row, buffer)? {
                     items.add(self.capacity(), buffer, 1);
                 }
-                work.charge(ITEM_NS + value.size())
+                work.charge(ITEM_NS + value.size().max(buffer.len()))
             }
             State::First(first) => {
                 if let Some(by) = self.by {
@@ -177,6 +184,15 @@ impl Reducer {
 
     /// Writes to `item` the multiset entry that `row` contributes. Returns false if the row contributes none.
     fn encode_item(&self, row: &[Value], item: &mut Vec<u8>) -> Result<bool, CommandError> {
+        if let Operation::Collect { .. } = self.operation {
+            self.order.iter().try_for_each(|key| row[key.slot].encode_sort_key(key.is_descending, item))?;
+            row[ID_SLOT].encode(item)?;
+            let key_len = item.len() as u32;
+            let present = self.fields.iter().filter(|(_, slot)| row[*slot] != Value::Missing);
+            Value::Map(present.flat_map(|(name, slot)| [name.clone(), row[*slot].clone()]).collect()).encode(item)?;
+            item.extend(key_len.to_le_bytes());
+            return Ok(true);
+        }
         let mut hash = |value: &Value| {
             value.encode(item)?;
             let hash = murmur64a(item, HASH_SEED);
@@ -202,6 +218,7 @@ impl Reducer {
         match self.operation {
             Operation::CountDistinctish => SKETCH_LEN,
             Operation::RandomSample(len) => len,
+            Operation::Collect { offset, count } => offset.saturating_add(count),
             _ => usize::MAX,
         }
     }
@@ -305,10 +322,10 @@ impl Items {
     /// Computes the result. Items are removed one by one even if only their count is needed, so that a large map is
     /// freed in bounded steps.
     fn finish(&mut self, operation: Operation, budget: &mut Budget) -> Result<Option<Value>, CommandError> {
-        let is_list = matches!(operation, Operation::ToList | Operation::RandomSample(_));
+        let is_list = matches!(operation, Operation::ToList | Operation::RandomSample(_) | Operation::Collect { .. });
         if is_list {
             check_limit(self.counts.len(), ROWS_MAX, "values in a list")?;
-            check_row_bytes(self.bytes - ITEM_BYTES * (self.counts.len() + self.values.len()))?;
+            check_row_bytes(self.bytes - ITEM_BYTES * (self.counts.len() + self.taken as usize))?;
         }
         while let Some((item, count)) = self.counts.pop_first() {
             let mut reader = Reader(&item);
@@ -317,6 +334,12 @@ impl Items {
             match operation {
                 Operation::ToList => self.values.push(reader.value()?),
                 Operation::RandomSample(_) => self.values.push(reader.array::<8>().and_then(|_| reader.value())?),
+                Operation::Collect { offset, .. } if self.taken > offset as u64 => {
+                    let entry = item
+                        .split_last_chunk()
+                        .and_then(|(rest, key_len)| rest.get(u32::from_le_bytes(*key_len) as usize..));
+                    self.values.push(Reader(entry.ok_or_else(malformed)?).value()?);
+                }
                 Operation::Quantile(share)
                     if self.values.is_empty() && self.taken as f64 >= share * self.total as f64 =>
                 {

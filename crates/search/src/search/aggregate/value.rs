@@ -8,6 +8,7 @@
 //! NUMBER  8 bytes in numeric order  (END | TEXT ...)      the text is that of a `Formatted` number
 //! TEXT    bytes, with 0 written as 0 1  0 0
 //! LIST    values  END
+//! MAP     names and values  END
 //! MISSING
 //! ```
 
@@ -25,9 +26,10 @@ const NULL: u8 = 1;
 const NUMBER: u8 = 2;
 const TEXT: u8 = 3;
 const LIST: u8 = 4;
+const MAP: u8 = 5;
 const MISSING: u8 = 255;
-/// The maximum nesting depth of lists. Only `split` and reducers create lists, so each GROUPBY adds at most one level.
-const LIST_DEPTH_MAX: usize = GROUPINGS_MAX + 1;
+/// The maximum nesting depth of lists. Only `split` and reducers create lists, and each GROUPBY adds at most two levels.
+const LIST_DEPTH_MAX: usize = 2 * GROUPINGS_MAX + 1;
 const SIGN: u64 = 1 << 63;
 
 /// The value of a property.
@@ -42,6 +44,8 @@ pub enum Value {
     Formatted(f64, Rc<[u8]>),
     Text(Rc<[u8]>),
     List(Rc<[Value]>),
+    /// An entry of COLLECT: names, each followed by its value.
+    Map(Rc<[Value]>),
 }
 
 /// The bytes processed for one row so far.
@@ -80,7 +84,7 @@ impl Value {
             Value::Missing | Value::Null => false,
             Value::Number(number) | Value::Formatted(number, _) => *number != 0.0,
             Value::Text(text) => !text.is_empty(),
-            Value::List(values) => !values.is_empty(),
+            Value::List(values) | Value::Map(values) => !values.is_empty(),
         }
     }
 
@@ -94,7 +98,7 @@ impl Value {
         size_of::<Value>()
             + match self {
                 Value::Text(text) | Value::Formatted(_, text) => text.len(),
-                Value::List(values) => values.iter().map(Value::size).sum(),
+                Value::List(values) | Value::Map(values) => values.iter().map(Value::size).sum(),
                 _ => 0,
             }
     }
@@ -119,10 +123,10 @@ impl Value {
                 }
             }
             Value::Text(text) => encode_text(text, out)?,
-            Value::List(_) if depth == LIST_DEPTH_MAX => return Err(malformed()),
-            Value::List(values) => {
+            Value::List(_) | Value::Map(_) if depth == LIST_DEPTH_MAX => return Err(malformed()),
+            Value::List(values) | Value::Map(values) => {
                 check_row_bytes(out.len() + values.len())?;
-                out.push(LIST);
+                out.push(if matches!(self, Value::Map(_)) { MAP } else { LIST });
                 values.iter().try_for_each(|value| value.encode_nested(depth + 1, out))?;
                 out.push(END);
             }
@@ -145,6 +149,10 @@ impl Value {
             Value::Missing | Value::Null => reply.null(),
             Value::List(values) => {
                 reply.array(values.len());
+                values.iter().for_each(|value| value.write(reply));
+            }
+            Value::Map(values) => {
+                reply.map(values.len() / 2);
                 values.iter().for_each(|value| value.write(reply));
             }
             _ => reply.bulk(&self.to_text()),
@@ -207,13 +215,17 @@ impl<'a> Reader<'a> {
                 _ => return Err(malformed()),
             },
             [TEXT] => Value::Text(self.text()?),
-            [LIST] if depth < LIST_DEPTH_MAX => {
+            [tag @ (LIST | MAP)] if depth < LIST_DEPTH_MAX => {
                 let mut values = Vec::new();
                 while self.0.first() != Some(&END) {
                     values.push(self.nested_value(depth + 1)?);
                 }
                 self.0 = &self.0[1..];
-                Value::List(values.into())
+                match tag {
+                    LIST => Value::List(values.into()),
+                    _ if values.len() % 2 == 0 => Value::Map(values.into()),
+                    _ => return Err(malformed()),
+                }
             }
             _ => return Err(malformed()),
         })

@@ -6,7 +6,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::geohash;
 use crate::base::number::parse_f64;
-use crate::search::schema::{Field, FieldId, FieldKind, KeyType, Schema, VectorSpec};
+use crate::search::schema::extension::Extension;
+use crate::search::schema::{Field, FieldId, FieldKind, KeyType, Language, Schema, VectorSpec};
 use crate::search::{Budget, vector};
 use crate::storage::EntryRef;
 use crate::storage::listpack::Element;
@@ -25,6 +26,7 @@ pub type Text<'a> = Cow<'a, [u8]>;
 pub struct Extractor {
     paths: Vec<Option<Path>>,
     score_path: Option<Path>,
+    language_path: Option<Path>,
 }
 
 /// The indexed content of one key.
@@ -33,6 +35,9 @@ pub struct Content<'a> {
     /// The values of each field, indexed by field ID.
     pub fields: Vec<Values<'a>>,
     pub score: Option<f64>,
+    /// The value of LANGUAGE_FIELD, if it names a language.
+    pub language: Option<Language>,
+    pub payload: Option<Text<'a>>,
     pub expire_at: Option<i64>,
     pub field_expiries: Vec<(FieldId, i64)>,
 }
@@ -50,11 +55,12 @@ pub struct Values<'a> {
 }
 
 impl Extractor {
-    pub fn new(schema: &Schema) -> Extractor {
+    pub fn new(schema: &Schema, extension: &Extension) -> Extractor {
         let compile = |text: &Vec<u8>| (schema.key_type == KeyType::Json).then(|| Path::parse(text).ok()).flatten();
         Extractor {
             paths: schema.fields.iter().map(|field| compile(&field.identifier)).collect(),
             score_path: schema.score_field.as_ref().and_then(compile),
+            language_path: extension.language_field.as_ref().and_then(compile),
         }
     }
 
@@ -63,12 +69,13 @@ impl Extractor {
     pub fn extract<'a>(
         &'a self,
         schema: &Schema,
+        extension: &Extension,
         entry: EntryRef<'a>,
         budget: &mut Budget,
     ) -> Option<Result<Content<'a>, String>> {
         budget.spend(100 * schema.fields.len());
         let content = match schema.key_type {
-            KeyType::Hash => from_hash(schema, HashRef::of(entry)?),
+            KeyType::Hash => from_hash(schema, extension, HashRef::of(entry)?),
             KeyType::Json => self.read_json(schema, json::read(entry)?, budget),
         };
         Some(content.map(|content| Content {
@@ -95,11 +102,14 @@ impl Extractor {
             content.fields.push(from_json(field, &matches)?);
         }
         content.score = select(&self.score_path, budget)?.first().and_then(|value| Some(value.as_number()?.to_f64()));
+        if let Some(Value::String(name)) = select(&self.language_path, budget)?.first() {
+            content.language = Language::parse(name).ok();
+        }
         Ok(content)
     }
 }
 
-fn from_hash<'a>(schema: &Schema, hash: HashRef<'a>) -> Result<Content<'a>, String> {
+fn from_hash<'a>(schema: &Schema, extension: &Extension, hash: HashRef<'a>) -> Result<Content<'a>, String> {
     let mut content = Content { fields: Vec::with_capacity(schema.fields.len()), ..Content::default() };
     for (id, field) in (0..).zip(&schema.fields) {
         let Some(found) = hash.get(&field.identifier) else {
@@ -116,7 +126,10 @@ fn from_hash<'a>(schema: &Schema, hash: HashRef<'a>) -> Result<Content<'a>, Stri
         content.fields.push(values);
         content.field_expiries.extend(found.expire_at.map(|at| (id, at)));
     }
-    content.score = schema.score_field.as_ref().and_then(|name| parse_f64(&text_of(hash.get(name)?.value)));
+    let value_of = |name: &Option<Vec<u8>>| Some(text_of(hash.get(name.as_ref()?)?.value));
+    content.score = value_of(&schema.score_field).and_then(|text| parse_f64(&text));
+    content.language = value_of(&extension.language_field).and_then(|name| Language::parse(&name).ok());
+    content.payload = value_of(&extension.payload_field);
     if hash.len() <= EXPIRING_FIELDS_MAX {
         content.expire_at = hash.iter().try_fold(i64::MIN, |last, field| Some(last.max(field.expire_at?)));
     }

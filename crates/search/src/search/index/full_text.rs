@@ -8,6 +8,7 @@
 //! ```
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use frostem::{Algorithm, Stemmer};
 
@@ -27,6 +28,8 @@ const STEM_WEIGHT: f64 = 0.2;
 /// The distance between the last word of a value and the first word of the field's next value, as in RediSearch.
 const VALUE_DISTANCE: usize = 100;
 const FINGERPRINT_BYTES: usize = 8;
+/// The estimated memory of an entry of `TextIndex::foreign_stems`.
+const FOREIGN_STEM_BYTES: usize = 24;
 
 pub struct TextIndex {
     words: Dictionary,
@@ -34,6 +37,10 @@ pub struct TextIndex {
     stems: Dictionary,
     /// The stem of each word, by word id.
     stem_of: Column<TermId>,
+    /// The stem of a word in another language than the index's, by word id and language number. `NO_ID` if it has none.
+    foreign_stems: BTreeMap<(TermId, u32), TermId>,
+    /// The language numbers of the documents that LANGUAGE_FIELD assigns another language than the index's.
+    languages: Column<u32>,
     /// For each stem, the number of words that refer to it.
     word_counts: Column<u32>,
     records: Column<Option<SmallBytes>>,
@@ -120,6 +127,8 @@ impl TextIndex {
             words: Dictionary::new(seed),
             stems: Dictionary::new(seed),
             stem_of: Column::default(),
+            foreign_stems: BTreeMap::new(),
+            languages: Column::default(),
             word_counts: Column::default(),
             records: Column::default(),
             lengths: Column::default(),
@@ -156,8 +165,18 @@ impl TextIndex {
         &self.stems
     }
 
-    pub fn stem_of(&self, word: TermId) -> Option<TermId> {
-        Some(*self.stem_of.get(word)).filter(|&stem| stem != NO_ID)
+    /// Maps the words of a document to their stems.
+    #[inline]
+    pub fn stemmer(&self, doc: DocId) -> impl Fn(TermId) -> Option<TermId> {
+        let language = *self.languages.get(doc);
+        move |word| {
+            let stem = if language == NO_ID {
+                Some(self.stem_of.get(word))
+            } else {
+                self.foreign_stems.get(&(word, language))
+            };
+            stem.copied().filter(|&stem| stem != NO_ID)
+        }
     }
 
     #[inline]
@@ -193,16 +212,28 @@ impl TextIndex {
         })
     }
 
-    /// Replaces the text of a document.
-    pub fn set(&mut self, schema: &Schema, doc: DocId, values: &[(FieldId, &[u8])], budget: &mut Budget) {
+    /// Replaces the text of a document. `language` selects its stemmer.
+    pub fn set(
+        &mut self,
+        schema: &Schema,
+        doc: DocId,
+        language: Option<Language>,
+        values: &[(FieldId, &[u8])],
+        budget: &mut Budget,
+    ) {
         let bytes: usize = values.iter().map(|(_, value)| value.len()).sum();
         budget.spend(bytes / 4);
         let fingerprint = self.fingerprint(values);
-        if self.records.get(doc).as_deref().map_or(values.is_empty(), |record| record.starts_with(&fingerprint)) {
+        let language = language.filter(|&language| language != self.language && !values.is_empty());
+        let language_number = language.map_or(NO_ID, number_of);
+        let is_same =
+            self.records.get(doc).as_deref().map_or(values.is_empty(), |record| record.starts_with(&fingerprint));
+        if is_same && *self.languages.get(doc) == language_number {
             return;
         }
         let (old_words, old_stems) = self.counts(doc);
-        let record = (!values.is_empty()).then(|| self.encode(schema, fingerprint, values));
+        let record = (!values.is_empty()).then(|| self.encode(schema, language, fingerprint, values));
+        self.languages.replace(doc, language_number);
         self.records.replace(doc, record);
         let (words, stems) = self.counts(doc);
         budget.spend(20 * bytes + POSTING_NS * (old_words.len() + old_stems.len() + words.len() + stems.len()));
@@ -224,7 +255,8 @@ impl TextIndex {
     pub fn memory_bytes(&self) -> usize {
         let dictionaries = self.words.memory_bytes() + self.stems.memory_bytes();
         let links = self.stem_of.memory_bytes() + self.word_counts.memory_bytes();
-        dictionaries + links + self.records.memory_bytes() + self.lengths.memory_bytes()
+        let foreign = self.languages.memory_bytes() + FOREIGN_STEM_BYTES * self.foreign_stems.len();
+        dictionaries + links + foreign + self.records.memory_bytes() + self.lengths.memory_bytes()
     }
 
     /// A seeded hash of a document's text, which detects unchanged text without tokenizing it again.
@@ -236,14 +268,20 @@ impl TextIndex {
     }
 
     /// Builds a record, and adds its words to the dictionary.
-    fn encode(&mut self, schema: &Schema, fingerprint: [u8; 8], values: &[(FieldId, &[u8])]) -> SmallBytes {
+    fn encode(
+        &mut self,
+        schema: &Schema,
+        language: Option<Language>,
+        fingerprint: [u8; 8],
+        values: &[(FieldId, &[u8])],
+    ) -> SmallBytes {
         let (mut record, mut ids) = (fingerprint.to_vec(), Vec::new());
         for &(field, value) in values {
             if value.is_empty() && schema.fields[usize::from(field)].index_empty {
-                varint::push(&mut ids, self.intern_word(b"") as usize);
+                varint::push(&mut ids, self.intern_word(b"", None) as usize);
             }
             for (_, word) in text::tokens(self.language, value).filter(|(_, word)| !text::is_stop_word(schema, word)) {
-                varint::push(&mut ids, self.intern_word(&word) as usize);
+                varint::push(&mut ids, self.intern_word(&word, language) as usize);
             }
             varint::push(&mut record, usize::from(field));
             varint::push(&mut record, ids.len());
@@ -252,36 +290,48 @@ impl TextIndex {
         record[..].into()
     }
 
-    fn intern_word(&mut self, word: &[u8]) -> TermId {
+    fn intern_word(&mut self, word: &[u8], foreign: Option<Language>) -> TermId {
         let (id, is_new) = self.words.intern(word);
-        if is_new && word.len() >= STEMMED_BYTES_MIN {
-            let stem = stem(self.language, word);
-            if *stem != *word {
-                let (stem_id, _) = self.stems.intern(&stem);
-                self.stem_of.replace(id, stem_id);
-                self.word_counts.update(stem_id, |count| *count += 1);
-            }
+        if is_new {
+            let stem = self.intern_stem(self.language, word);
+            self.stem_of.replace(id, stem);
         }
+        if let Some(language) = foreign.filter(|&language| !self.foreign_stems.contains_key(&(id, number_of(language))))
+        {
+            let stem = self.intern_stem(language, word);
+            self.foreign_stems.insert((id, number_of(language)), stem);
+        }
+        id
+    }
+
+    /// Adds a reference to the stem of a word. `NO_ID` if the word is its own stem.
+    fn intern_stem(&mut self, language: Language, word: &[u8]) -> TermId {
+        let stem = (word.len() >= STEMMED_BYTES_MIN).then(|| stem(language, word));
+        let Some(stem) = stem.filter(|stem| **stem != *word) else { return NO_ID };
+        let (id, _) = self.stems.intern(&stem);
+        self.word_counts.update(id, |count| *count += 1);
         id
     }
 
     fn release_word(&mut self, word: TermId) {
         self.words.release(word);
-        let stem = self.stem_of.take(word);
-        if stem != NO_ID && self.word_counts.replace(stem, self.word_counts.get(stem) - 1) == 1 {
-            self.stems.release(stem);
+        let foreign = self.foreign_stems.extract_if((word, 0)..(word, u32::MAX), |_, _| true).map(|(_, stem)| stem);
+        for stem in foreign.chain([self.stem_of.take(word)]).filter(|&stem| stem != NO_ID) {
+            if self.word_counts.replace(stem, self.word_counts.get(stem) - 1) == 1 {
+                self.stems.release(stem);
+            }
         }
     }
 
     /// Returns the counts of a document's distinct words, and those of its distinct stems. Both lists are sorted by
     /// term ID.
     fn counts(&self, doc: DocId) -> (Vec<Count>, Vec<Count>) {
-        let (mut words, mut stems) = (Vec::new(), Vec::new());
+        let (mut words, mut stems, stem_of) = (Vec::new(), Vec::new(), self.stemmer(doc));
         for (field, ids) in self.values(doc) {
             let TextField { bit, word_frequency, stem_frequency } = self.fields[usize::from(field)];
             for word in varint::ids(ids) {
                 words.push(Count { term: word, frequency: word_frequency, fields: bit });
-                if let Some(stem) = self.stem_of(word).filter(|_| stem_frequency > 0) {
+                if let Some(stem) = stem_of(word).filter(|_| stem_frequency > 0) {
                     stems.push(Count { term: stem, frequency: stem_frequency, fields: bit });
                 }
             }
@@ -305,11 +355,16 @@ impl TextIndex {
         assert_eq!(self.words.terms().len(), words.len());
         let word_counts = self.word_counts.checked_cells();
         assert_eq!(self.stems.terms().len(), word_counts.len());
-        let links = self.stem_of.checked_cells().len();
+        let links = self.stem_of.checked_cells().len() + self.foreign_stems.values().filter(|&&id| id != NO_ID).count();
         assert_eq!(word_counts.iter().map(|(_, count)| **count as usize).sum::<usize>(), links);
         let lengths = self.lengths.checked_cells();
         assert_eq!(lengths.iter().map(|(_, length)| u64::from(length.total)).sum::<u64>(), self.total_length);
     }
+}
+
+/// A number for a language that differs from `NO_ID`.
+fn number_of(language: Language) -> u32 {
+    language as u32 + 1
 }
 
 fn merged(mut counts: Vec<Count>) -> Vec<Count> {

@@ -16,6 +16,7 @@ mod interner;
 mod matcher;
 mod numbers;
 mod sorted;
+pub(crate) mod spelling;
 pub mod tag_values;
 mod tags;
 #[cfg(test)]
@@ -24,8 +25,10 @@ mod varint;
 
 use std::sync::Arc;
 
+pub(crate) use full_text::stem;
 pub use matcher::{Match, Matcher, Word};
 
+use super::schema::extension::Extension;
 use super::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 use super::vector::VectorIndex;
 use super::{Budget, text};
@@ -51,6 +54,7 @@ pub type DocId = u32;
 /// A search index.
 pub struct Index {
     schema: Arc<Schema>,
+    extension: Arc<Extension>,
     extractor: Extractor,
     seed: u64,
     documents: Documents,
@@ -96,6 +100,7 @@ struct Documents {
     has_field_expiries: IdSet,
     /// The documents' scores, read from SCORE_FIELD.
     scores: Column<f64>,
+    payloads: Column<Option<SmallBytes>>,
 }
 
 /// The versions of the index at which a document was added and last changed.
@@ -133,7 +138,8 @@ impl Index {
     /// An empty index. The seed keys its hash tables.
     pub fn new(schema: Arc<Schema>, seed: u64) -> Index {
         let mut index = Index {
-            extractor: Extractor::new(&schema),
+            extension: Arc::default(),
+            extractor: Extractor::new(&schema, &Extension::default()),
             seed,
             documents: Documents::new(seed),
             text: TextIndex::new(schema.language, seed),
@@ -152,9 +158,33 @@ impl Index {
 
     /// Switches to a schema that extends the current one with more fields. The caller must then update every key again.
     pub fn extend(&mut self, schema: Arc<Schema>) {
-        self.extractor = Extractor::new(&schema);
+        self.extractor = Extractor::new(&schema, &self.extension);
         self.schema = schema;
         self.add_fields();
+    }
+
+    pub(crate) fn extension(&self) -> &Extension {
+        &self.extension
+    }
+
+    /// Unless the index is empty, the new extension must read documents like the current one.
+    pub(crate) fn set_extension(&mut self, extension: Arc<Extension>) {
+        if !extension.reads_like(&self.extension) {
+            self.extractor = Extractor::new(&self.schema, &extension);
+        }
+        self.extension = extension;
+    }
+
+    /// Hides a document whose key is about to be deleted, in an index that is about to be dropped. Its values stay in
+    /// the structures, like those of an expired key, until the index is freed or the key is written again.
+    pub(crate) fn retire(&mut self, doc: DocId) {
+        self.documents.live.remove(doc);
+        self.documents.expiries.replace(doc, Expiry::RETIRED);
+    }
+
+    /// The value of PAYLOAD_FIELD.
+    pub(crate) fn payload(&self, key: &[u8]) -> Option<&[u8]> {
+        self.documents.payloads.get(self.documents.keys.find(key)?).as_deref()
     }
 
     /// Updates the document of a key that has one of the index's prefixes, from the key's entry. Unchanged fields cost
@@ -164,8 +194,8 @@ impl Index {
     /// indexed, which counts as an indexing failure.
     pub fn update(&mut self, key: &[u8], entry: Option<EntryRef<'_>>, budget: &mut Budget) {
         budget.spend(200);
-        let Index { schema, extractor, documents, text, fields, .. } = self;
-        let mut extracted = entry.and_then(|entry| extractor.extract(schema, entry, budget));
+        let Index { schema, extension, extractor, documents, text, fields, .. } = self;
+        let mut extracted = entry.and_then(|entry| extractor.extract(schema, extension, entry, budget));
         let dictionaries = fields.iter().filter_map(FieldIndex::dictionary).chain([text.words()]);
         if dictionaries.map(Dictionary::terms).chain([&documents.keys]).any(|ids| ids.len() >= IDS_MAX) {
             extracted = extracted.map(|_| Err("The index has too many documents or terms".into()));
@@ -190,7 +220,7 @@ impl Index {
                 texts.extend(values.texts.iter().map(|value| (id, &**value)));
             }
         }
-        text.set(schema, doc, &texts, budget);
+        text.set(schema, doc, content.as_ref().and_then(|content| content.language), &texts, budget);
     }
 
     /// Is the key indexed?
@@ -305,6 +335,7 @@ impl Documents {
             field_expiries: Column::default(),
             has_field_expiries: IdSet::default(),
             scores: Column::default(),
+            payloads: Column::default(),
         }
     }
 
@@ -320,7 +351,7 @@ impl Documents {
     }
 
     fn remove(&mut self, key: &[u8]) -> Option<DocId> {
-        let doc = self.keys.find(key)?;
+        let doc = self.keys.find(key).filter(|&doc| self.live.contains(doc))?;
         self.keys.remove(doc);
         self.version += 1;
         self.versions.take(doc);
@@ -335,12 +366,14 @@ impl Documents {
         self.field_expiries.replace(doc, has_field_expiries.then(|| content.field_expiries[..].into()));
         self.has_field_expiries.set(doc, has_field_expiries);
         self.scores.replace(doc, content.score.filter(|score| score.is_finite()).unwrap_or(f64::NAN));
+        self.payloads.replace(doc, content.payload.as_deref().map(SmallBytes::from));
     }
 
     fn memory_bytes(&self) -> usize {
         let expiries = self.expiries.memory_bytes() + self.field_expiries.memory_bytes();
         let sets = self.live.memory_bytes() + self.has_field_expiries.memory_bytes();
-        self.keys.memory_bytes() + self.versions.memory_bytes() + self.scores.memory_bytes() + expiries + sets
+        let attributes = self.scores.memory_bytes() + self.payloads.memory_bytes();
+        self.keys.memory_bytes() + self.versions.memory_bytes() + attributes + expiries + sets
     }
 }
 
@@ -387,6 +420,10 @@ impl Cell for Versions {
     fn is_vacant(&self) -> bool {
         self.created == u64::MAX
     }
+}
+
+impl Expiry {
+    const RETIRED: Expiry = Expiry(i64::MIN);
 }
 
 impl Cell for Expiry {

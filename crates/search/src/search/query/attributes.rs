@@ -10,6 +10,7 @@ use crate::search::schema::EF_RUNTIME_MAX;
 
 const BOOLEANS: [(&str, bool); 4] = [("true", true), ("1", true), ("false", false), ("0", false)];
 const HYBRID_POLICIES: [(&str, ()); 2] = [("BATCHES", ()), ("ADHOC_BF", ())];
+const SEARCH_HISTORIES: [(&str, ()); 3] = [("OFF", ()), ("ON", ()), ("AUTO", ())];
 
 /// A name and its value.
 struct Attribute<'a> {
@@ -77,7 +78,7 @@ impl<'a> Parser<'a> {
                     let text = format!("Distance field was specified twice for vector query: {first} and {second}");
                     return Err(CommandError::coded(text));
                 }
-                (b"ef_runtime", _) => match attribute.count()? {
+                (b"ef_runtime" | b"search_window_size", _) => match attribute.count()? {
                     ef @ 1..=EF_RUNTIME_MAX => ef_runtime = Some(ef),
                     _ => return Err(attribute.invalid()),
                 },
@@ -114,7 +115,8 @@ impl Attribute<'_> {
     fn check_hint(&self) -> Result<(), CommandError> {
         match &self.name.to_ascii_lowercase()[..] {
             b"hybrid_policy" => lookup(&HYBRID_POLICIES, &self.value).ok_or_else(|| self.invalid()),
-            b"batch_size" => self.count().map(drop),
+            b"use_search_history" => lookup(&SEARCH_HISTORIES, &self.value).ok_or_else(|| self.invalid()),
+            b"batch_size" | b"search_buffer_capacity" => self.count().map(drop),
             b"epsilon" | b"shard_k_ratio" => self.number().map(drop),
             _ => Err(self.unknown()),
         }

@@ -13,6 +13,7 @@ mod tests;
 use std::ops::Bound;
 
 pub use options::QueryOptions;
+pub(crate) use options::{Expander, Rescorer};
 
 use super::arguments::check_limit;
 use super::schema::FieldId;
@@ -203,8 +204,21 @@ impl Node {
         }
     }
 
+    /// Makes tags add nothing to the score, unless they have a `$weight` of their own.
+    pub(crate) fn mute_tags(&mut self) {
+        match self {
+            Node::Tag { .. } => *self = Node::Weighted(0.0, Box::new(std::mem::replace(self, Node::All))),
+            Node::Weighted(_, child) if matches!(**child, Node::Tag { .. }) => {}
+            Node::And(children) | Node::Near(_, children) | Node::Or(children) => {
+                children.iter_mut().for_each(Node::mute_tags)
+            }
+            Node::Not(child) | Node::Optional(child) | Node::Weighted(_, child) => child.mute_tags(),
+            _ => {}
+        }
+    }
+
     /// Passes this node and its descendants to `visitor`, in the order of the query text.
-    fn visit<'a>(&'a self, visitor: &mut impl FnMut(&'a Node)) {
+    pub(crate) fn visit<'a>(&'a self, visitor: &mut impl FnMut(&'a Node)) {
         visitor(self);
         match self {
             Node::And(children) | Node::Near(_, children) | Node::Or(children) => {

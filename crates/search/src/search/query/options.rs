@@ -6,8 +6,8 @@ use super::{PARAMETERS_MAX, Proximity, Scorer};
 use crate::base::number::parse_i64;
 use crate::resp::CommandError;
 use crate::search::arguments::{
-    check_limit, excerpt, invalid_value, is_keyword, lookup, refuse_unsupported, take_count, take_list, take_value,
-    unsupported,
+    check_limit, excerpt, invalid_value, is_keyword, keyword_of, lookup, refuse_unsupported, take_count, take_list,
+    take_value, unsupported,
 };
 use crate::search::schema::{FIELDS_MAX, Language};
 
@@ -19,8 +19,35 @@ const SCORERS: [(&str, Scorer); 6] = [
     ("DISMAX", Scorer::DisMax),
     ("DOCSCORE", Scorer::DocScore),
 ];
-const UNSUPPORTED_SCORERS: [&str; 3] = ["BM25STD.NORM", "BM25STD.TANH", "HAMMING"];
-const UNSUPPORTED_OPTIONS: [&str; 4] = ["EXPANDER", "PAYLOAD", "EXPLAINSCORE", "BM25STD_TANH_FACTOR"];
+const RESCORERS: [(&str, Rescorer); 3] =
+    [("BM25STD.NORM", Rescorer::Norm), ("BM25STD.TANH", Rescorer::Tanh), ("HAMMING", Rescorer::Hamming)];
+const EXPANDERS: [(&str, Expander); 3] = [
+    ("DEFAULT", Expander { stems: true, synonyms: true }),
+    ("SBSTEM", Expander { stems: true, synonyms: false }),
+    ("SYNONYM", Expander { stems: false, synonyms: true }),
+];
+const UNSUPPORTED_OPTIONS: [&str; 1] = ["EXPLAINSCORE"];
+
+/// A scorer that transforms or replaces the score of BM25STD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rescorer {
+    Norm,
+    Tanh,
+    Hamming,
+}
+
+/// The other words that a word of the query matches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expander {
+    pub stems: bool,
+    pub synonyms: bool,
+}
+
+impl Default for Expander {
+    fn default() -> Expander {
+        EXPANDERS[0].1
+    }
+}
 
 /// The options that affect how a query is parsed and evaluated.
 #[derive(Clone, Debug)]
@@ -32,12 +59,16 @@ pub struct QueryOptions {
     pub timeout_ms: Option<u64>,
     /// The query dialect, from 1 to 4.
     pub dialect: u8,
+    pub(crate) rescorer: Option<Rescorer>,
+    pub(crate) tanh_factor: usize,
+    pub(crate) payload: Vec<u8>,
+    pub(crate) expander: Expander,
     pub(super) is_verbatim: bool,
     pub(super) keeps_stop_words: bool,
     pub(super) proximity: Proximity,
     /// The names of INFIELDS; empty without the option.
     pub(super) in_fields: Vec<Vec<u8>>,
-    pub(super) parameters: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) parameters: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Default for QueryOptions {
@@ -47,6 +78,10 @@ impl Default for QueryOptions {
             language: None,
             timeout_ms: None,
             dialect: 1,
+            rescorer: None,
+            tanh_factor: 4,
+            payload: Vec::new(),
+            expander: Expander::default(),
             is_verbatim: false,
             keeps_stop_words: false,
             proximity: Proximity::default(),
@@ -72,9 +107,20 @@ impl QueryOptions {
             b"LANGUAGE" => self.language = Some(Language::parse(take_value(&mut rest, "LANGUAGE")?)?),
             b"SCORER" => {
                 let name = take_value(&mut rest, "SCORER")?;
-                refuse_unsupported(name, &UNSUPPORTED_SCORERS)?;
+                self.rescorer = lookup(&RESCORERS, name);
                 self.scorer = lookup(&SCORERS, name)
+                    .or(self.rescorer.map(|_| Scorer::Bm25Std))
                     .ok_or_else(|| CommandError::coded(format!("No such scorer {}", excerpt(name))))?;
+            }
+            b"BM25STD_TANH_FACTOR" => match take_count(&mut rest, "BM25STD_TANH_FACTOR")? {
+                factor @ 1..=10_000 => self.tanh_factor = factor,
+                _ => return Err(CommandError::coded("BM25STD_TANH_FACTOR must be between 1 and 10000 inclusive")),
+            },
+            b"PAYLOAD" => self.payload = take_value(&mut rest, "PAYLOAD")?.to_vec(),
+            b"EXPANDER" => {
+                let name = take_value(&mut rest, "EXPANDER")?;
+                self.expander =
+                    lookup(&EXPANDERS, name).ok_or_else(|| unsupported(&format!("EXPANDER {}", excerpt(name))))?;
             }
             b"TIMEOUT" => {
                 let timeout_ms = take_count(&mut rest, "TIMEOUT")
@@ -101,6 +147,10 @@ impl QueryOptions {
         }
         *args = rest;
         Ok(true)
+    }
+
+    pub(crate) fn scorer_name(&self) -> &'static str {
+        self.rescorer.map_or(keyword_of(&SCORERS, self.scorer), |rescorer| keyword_of(&RESCORERS, rescorer))
     }
 
     fn set_parameters(&mut self, list: &[&[u8]]) -> Result<(), CommandError> {

@@ -71,15 +71,8 @@ impl Parser<'_> {
         else {
             return Err(self.syntax_error());
         };
-        let (vector, size) = (self.value()?, spec.dim * spec.element.size());
-        if vector.len() != size {
-            return Err(CommandError::coded(format!(
-                "Error parsing vector similarity query: query vector blob size ({}) does not match index's expected \
-                 size ({size}).",
-                vector.len()
-            )));
-        }
-        Ok((id, vector))
+        let vector = self.value()?;
+        spec.check_blob(&vector).map(|()| (id, vector))
     }
 
     /// Parses one or two bounds of a numeric range, or the center and radius of a geo circle.

@@ -41,8 +41,7 @@ impl Collector {
     /// Prepares the query. `index` must have the schema with which the request was parsed.
     pub fn new(request: Rc<Request>, index: &Index, shards: Shards) -> Result<Collector, CommandError> {
         let needs_scores = request.count > 0 && (request.with_scores || matches!(request.order, Order::Score));
-        let language = request.options.language.unwrap_or(index.schema().language);
-        let matcher = Matcher::new(index, &request.query, needs_scores.then_some(request.options.scorer), language)?;
+        let matcher = Matcher::of(index, &request.query, &request.options, needs_scores)?;
         let position_of = |alias: &&[u8]| matcher.distance_names().iter().position(|name| name == alias);
         let is_page = shards == Shards::One;
         Ok(Collector {
@@ -153,13 +152,20 @@ impl Collector {
             self.skip_count -= 1;
             return Ok(());
         }
+        if self.request.with_payloads {
+            self.buffer.push(b"", index.payload(&row.key));
+        }
         if let Some(layout) = &Rc::clone(&self.request).layout {
             let Some(entry) = read(&row.key, scope).filter(|_| index.contains(&row.key)) else {
+                self.buffer = Content::default();
                 self.partial.total -= 1;
                 return Ok(());
             };
             row.content = self.content(layout, distances, index, entry, scope.now_ms, budget)?;
             budget.spend(2 * LOOKUP_NS + row.content.size());
+        } else if self.request.with_payloads {
+            row.content = self.buffer.take();
+            budget.spend(LOOKUP_NS + row.content.size());
         }
         self.partial_bytes += row.size();
         self.partial.rows.push(row);
@@ -207,9 +213,12 @@ impl Collector {
         }
         if layout.has_all_fields {
             let schema = index.schema();
-            let hidden = schema.score_field.as_deref().filter(|_| schema.key_type == KeyType::Hash);
+            let is_hidden = |name: &[u8]| {
+                schema.key_type == KeyType::Hash
+                    && (schema.score_field.as_deref() == Some(name) || index.extension().hides(name))
+            };
             visit_fields(entry, now_ms, self.request.options.dialect, |name, value| {
-                let is_shown = hidden != Some(name) && layout.columns.iter().all(|(column, _)| column != name);
+                let is_shown = !is_hidden(name) && layout.columns.iter().all(|(column, _)| column != name);
                 if is_shown { push(name, Some(value)) } else { Ok(()) }
             })?;
         }

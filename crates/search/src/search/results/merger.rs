@@ -147,14 +147,19 @@ impl Merger {
             label("score", reply);
             reply.double_text(format_f64(row.score).as_bytes());
         }
+        let fields = || row.content.fields().skip(self.request.with_payloads.into());
+        if self.request.with_payloads {
+            label("payload", reply);
+            write_value(row.content.fields().next().and_then(|(_, payload)| payload), reply);
+        }
         if self.request.with_sort_keys {
             label("sortkey", reply);
             write_value(self.sort_key(&row.position.rank).as_deref(), reply);
         }
         if self.request.layout.is_some() {
             label("extra_attributes", reply);
-            reply.map(row.content.fields().count());
-            for (name, value) in row.content.fields() {
+            reply.map(fields().count());
+            for (name, value) in fields() {
                 reply.bulk(name);
                 write_value(value, reply);
             }
@@ -168,6 +173,7 @@ impl Merger {
     fn parts_per_row(&self) -> usize {
         let request = &self.request;
         1 + usize::from(request.with_scores)
+            + usize::from(request.with_payloads)
             + usize::from(request.with_sort_keys)
             + usize::from(request.layout.is_some())
     }

@@ -1,7 +1,7 @@
 //! FT.SEARCH: its arguments, the selection of the best matches on each shard, and the reply.
 //!
 //! Every shard parses the same `Request` and runs a `Collector`, which yields a `Partial`. The coordinator passes the
-//! partial results to a `Merger`. Deliberately absent: payloads and score explanations.
+//! partial results to a `Merger`. Deliberately absent: score explanations.
 
 mod collector;
 mod highlight;

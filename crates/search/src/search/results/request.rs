@@ -5,19 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::highlight::Markup;
 use super::{FILTERS_MAX, INKEYS_MAX, Projection, RESULTS_MAX, RETURN_ARGUMENTS_MAX};
 use crate::resp::CommandError;
-use crate::search::arguments::{
-    Arguments, check_limit, excerpt, refuse_unsupported, take_count, take_keyword, take_list, take_value,
-};
+use crate::search::arguments::{Arguments, check_limit, excerpt, take_count, take_keyword, take_list, take_value};
 use crate::search::query::{Node, Query, QueryOptions};
 use crate::search::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 
-const UNSUPPORTED_OPTIONS: [&str; 1] = ["WITHPAYLOADS"];
 const DEFAULT_COUNT: usize = 10;
 
 /// A parsed FT.SEARCH.
 pub struct Request {
-    pub(super) query: Query,
-    pub(super) options: QueryOptions,
+    pub(crate) query: Query,
+    pub(crate) options: QueryOptions,
     pub(super) in_keys: Option<BTreeSet<Vec<u8>>>,
     pub(super) order: Order,
     pub(super) is_descending: bool,
@@ -25,6 +22,8 @@ pub struct Request {
     pub(super) offset: usize,
     pub(super) count: usize,
     pub(super) with_scores: bool,
+    /// WITHPAYLOADS. The payload is then the first field of each row's content.
+    pub(super) with_payloads: bool,
     pub(super) with_sort_keys: bool,
     /// The fields to return for each document; None for NOCONTENT.
     pub(super) layout: Option<Layout>,
@@ -71,6 +70,7 @@ struct Clauses<'a, 'b> {
     markup: Markup,
     no_content: bool,
     with_scores: bool,
+    with_payloads: bool,
     with_sort_keys: bool,
 }
 
@@ -113,6 +113,7 @@ impl Request {
             offset,
             count,
             with_scores: clauses.with_scores,
+            with_payloads: clauses.with_payloads,
             with_sort_keys: clauses.with_sort_keys,
             layout,
             markup: clauses.markup,
@@ -146,6 +147,7 @@ impl<'a, 'b> Clauses<'a, 'b> {
         match &option.to_ascii_uppercase()[..] {
             b"NOCONTENT" => self.no_content = true,
             b"WITHSCORES" => self.with_scores = true,
+            b"WITHPAYLOADS" => self.with_payloads = true,
             b"WITHSORTKEYS" => self.with_sort_keys = true,
             // These options have no effect, because the count is always exact.
             b"WITHCOUNT" | b"WITHOUTCOUNT" => {}
@@ -167,7 +169,7 @@ impl<'a, 'b> Clauses<'a, 'b> {
             b"HIGHLIGHT" => self.markup.take_highlight(args, schema)?,
             b"SUMMARIZE" => self.markup.take_summary(args, schema)?,
             b"LIMIT" => self.limit = Some(take_limit(args)?),
-            _ => return refuse_unsupported(option, &UNSUPPORTED_OPTIONS).map(|()| false),
+            _ => return Ok(false),
         }
         check_limit(self.filters.len(), FILTERS_MAX, "filters")?;
         Ok(true)

@@ -13,7 +13,7 @@ const NULL_LEN: u32 = u32::MAX;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Partial {
     /// The number of matches.
-    pub(super) total: u64,
+    pub(crate) total: u64,
     /// The best matches, in order.
     pub(super) rows: Vec<Row>,
     /// Are the rows the requested page, because no other shard exists?

@@ -1,5 +1,6 @@
 //! Parses the arguments of FT.CREATE and FT.ALTER, and generates them from a schema.
 
+use super::extension::Extension;
 use super::{
     DEFINITION_BYTES_MAX, FIELDS_MAX, Field, KeyType, Language, PREFIXES_MAX, STOP_WORDS_MAX, Schema, TEXT_FIELDS_MAX,
 };
@@ -10,17 +11,25 @@ use crate::search::arguments::{
 };
 use crate::search::text::lowercase;
 
-const UNSUPPORTED_OPTIONS: [&str; 7] =
-    ["FILTER", "LANGUAGE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "NOOFFSETS", "NOFIELDS", "NOFREQS"];
+const UNSUPPORTED_OPTIONS: [&str; 5] = ["FILTER", "TEMPORARY", "NOOFFSETS", "NOFIELDS", "NOFREQS"];
 
 impl Schema {
     /// Parses the arguments of FT.CREATE. `argv` starts with the index name.
     pub fn parse(argv: &[&[u8]]) -> Result<Schema, CommandError> {
-        parse_create(argv)?.checked()
+        Ok(Schema::parse_extended(argv)?.0)
+    }
+
+    pub(crate) fn parse_extended(argv: &[&[u8]]) -> Result<(Schema, Extension), CommandError> {
+        let (schema, extension) = parse_create(argv)?;
+        Ok((schema.checked(&extension)?, extension))
     }
 
     /// Returns the schema that results from FT.ALTER. `argv` holds the arguments after the index name.
-    pub fn altered(&self, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
+    pub fn altered(&self, argv: &[&[u8]]) -> Result<Schema, CommandError> {
+        self.altered_with(&mut Extension::default(), argv)
+    }
+
+    pub(crate) fn altered_with(&self, extension: &mut Extension, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
         check_size(argv)?;
         if take_keyword(&mut argv, "SKIPINITIALSCAN") {
             return Err(unsupported("SKIPINITIALSCAN in FT.ALTER"));
@@ -32,12 +41,16 @@ impl Schema {
             return Err(CommandError::coded("Unknown action passed to ALTER SCHEMA"));
         }
         let mut schema = self.clone();
-        schema.add_fields(argv)?;
-        schema.checked()
+        schema.add_fields(extension, argv)?;
+        schema.checked(extension)
     }
 
     /// The arguments of an FT.CREATE that defines this index, from the index name on.
     pub fn arguments(&self) -> Vec<Vec<u8>> {
+        self.arguments_with(&Extension::default())
+    }
+
+    pub(crate) fn arguments_with(&self, extension: &Extension) -> Vec<Vec<u8>> {
         let mut out = vec![self.name.clone(), "ON".into(), keyword_of(&KeyType::NAMES, self.key_type).into()];
         push_list(&mut out, "PREFIX", &self.prefixes);
         if self.language != Language::default() {
@@ -46,8 +59,9 @@ impl Schema {
         if self.default_score != 1.0 {
             out.extend(["SCORE".into(), format!("{:?}", self.default_score).into()]);
         }
-        if let Some(score_field) = &self.score_field {
-            out.extend(["SCORE_FIELD".into(), score_field.clone()]);
+        let fields = [&self.score_field, &extension.language_field, &extension.payload_field];
+        for (option, field) in ["SCORE_FIELD", "LANGUAGE_FIELD", "PAYLOAD_FIELD"].into_iter().zip(fields) {
+            out.extend(field.iter().flat_map(|field| [option.into(), field.clone()]));
         }
         if let Some(stop_words) = &self.stop_words {
             push_list(&mut out, "STOPWORDS", stop_words);
@@ -59,62 +73,69 @@ impl Schema {
             out.push("MAXTEXTFIELDS".into());
         }
         out.push("SCHEMA".into());
-        self.fields.iter().for_each(|field| field.push_arguments(&mut out));
+        self.push_fields(extension, 0, &mut out);
         out
     }
 
     /// The arguments, after the index name, of the FT.ALTER that turns `older` into this schema. None if no FT.ALTER
     /// can do that.
     pub fn alter_arguments(&self, older: &Schema) -> Option<Vec<Vec<u8>>> {
+        self.alter_arguments_with(&Extension::default(), older)
+    }
+
+    pub(crate) fn alter_arguments_with(&self, extension: &Extension, older: &Schema) -> Option<Vec<Vec<u8>>> {
         let (kept, added) = self.fields.split_at_checked(older.fields.len())?;
         if added.is_empty() || (Schema { fields: kept.to_vec(), ..self.clone() }) != *older {
             return None;
         }
         let mut out = vec!["SCHEMA".into(), "ADD".into()];
-        added.iter().for_each(|field| field.push_arguments(&mut out));
+        self.push_fields(extension, kept.len(), &mut out);
         Some(out)
     }
 
     /// Does RediSearch need the option MAXTEXTFIELDS for this many TEXT fields?
     pub(super) fn needs_maxtextfields(&self) -> bool {
-        self.text_field_count() > 32
+        self.count_fields("TEXT") > 32
     }
 
     /// Converts the schema to FT.CREATE arguments and parses them again, which applies every limit and default.
-    pub(super) fn reparsed(&self) -> Result<Schema, CommandError> {
-        parse_create(&self.arguments().iter().map(Vec::as_slice).collect::<Vec<_>>())
+    pub(super) fn reparsed(&self, extension: &Extension) -> Result<Schema, CommandError> {
+        Ok(parse_create(&self.arguments_with(extension).iter().map(Vec::as_slice).collect::<Vec<_>>())?.0)
     }
 
     /// Checks that the schema is reproduced by parsing its own FT.CREATE arguments. That must hold, because definitions
     /// are replicated as arguments.
-    pub(super) fn checked(self) -> Result<Schema, CommandError> {
-        if self.reparsed()? != self {
+    pub(super) fn checked(self, extension: &Extension) -> Result<Schema, CommandError> {
+        if self.reparsed(extension)? != self {
             return Err(CommandError::err("a field name is ambiguous with a keyword of the schema"));
         }
         Ok(self)
     }
 
-    fn add_fields(&mut self, mut args: Arguments<'_, '_>) -> Result<(), CommandError> {
+    fn push_fields(&self, extension: &Extension, first: usize, out: &mut Vec<Vec<u8>>) {
+        for (id, field) in self.fields.iter().enumerate().skip(first) {
+            field.push_arguments(extension.vector(id), out);
+        }
+    }
+
+    fn add_fields(&mut self, extension: &mut Extension, mut args: Arguments<'_, '_>) -> Result<(), CommandError> {
         if args.is_empty() {
             return Err(CommandError::coded("Fields arguments are missing"));
         }
         while !args.is_empty() {
-            let field = Field::parse(&mut args, self.key_type)?;
+            let (field, vector_options) = Field::parse(&mut args, self.key_type)?;
             if self.field(&field.name).is_some() {
                 return Err(CommandError::coded(format!("Duplicate field in schema - {}", excerpt(&field.name))));
             }
+            extension.set_vector(self.fields.len(), vector_options);
             self.fields.push(field);
             check_limit(self.fields.len(), FIELDS_MAX, "fields")?;
         }
-        check_limit(self.text_field_count(), TEXT_FIELDS_MAX, "TEXT fields")
-    }
-
-    fn text_field_count(&self) -> usize {
-        self.fields.iter().filter(|field| field.kind.is_text()).count()
+        check_limit(self.count_fields("TEXT"), TEXT_FIELDS_MAX, "TEXT fields")
     }
 }
 
-fn parse_create(mut args: Arguments<'_, '_>) -> Result<Schema, CommandError> {
+fn parse_create(mut args: Arguments<'_, '_>) -> Result<(Schema, Extension), CommandError> {
     check_size(args)?;
     let mut schema = Schema {
         name: take_value(&mut args, "the index name")?.to_vec(),
@@ -127,20 +148,25 @@ fn parse_create(mut args: Arguments<'_, '_>) -> Result<Schema, CommandError> {
         skips_initial_scan: false,
         fields: Vec::new(),
     };
+    let mut extension = Extension::default();
     while !take_keyword(&mut args, "SCHEMA") {
-        take_index_option(&mut schema, &mut args)?;
+        take_index_option(&mut schema, &mut extension, &mut args)?;
     }
     if schema.prefixes.is_empty() {
         schema.prefixes.push(Vec::new());
     }
-    if let Some(score_field) = &schema.score_field {
-        super::field::check_identifier(score_field, schema.key_type)?;
+    for field in schema.score_field.iter().chain(&extension.language_field) {
+        super::field::check_identifier(field, schema.key_type)?;
     }
-    schema.add_fields(args)?;
-    Ok(schema)
+    schema.add_fields(&mut extension, args)?;
+    Ok((schema, extension))
 }
 
-fn take_index_option(schema: &mut Schema, args: &mut Arguments<'_, '_>) -> Result<(), CommandError> {
+fn take_index_option(
+    schema: &mut Schema,
+    extension: &mut Extension,
+    args: &mut Arguments<'_, '_>,
+) -> Result<(), CommandError> {
     let option = *args.split_off_first().ok_or(CommandError::coded("No schema found"))?;
     match &option.to_ascii_uppercase()[..] {
         b"ON" => {
@@ -159,6 +185,8 @@ fn take_index_option(schema: &mut Schema, args: &mut Arguments<'_, '_>) -> Resul
             schema.default_score = score.ok_or(CommandError::coded("Invalid score"))?;
         }
         b"SCORE_FIELD" => schema.score_field = Some(take_value(args, "SCORE_FIELD")?.to_vec()),
+        b"LANGUAGE_FIELD" => extension.language_field = Some(take_value(args, "LANGUAGE_FIELD")?.to_vec()),
+        b"PAYLOAD_FIELD" => extension.payload_field = Some(take_value(args, "PAYLOAD_FIELD")?.to_vec()),
         b"STOPWORDS" => {
             let words = take_list(args, "STOPWORDS")?;
             check_limit(words.len(), STOP_WORDS_MAX, "stop words")?;
@@ -278,7 +306,7 @@ pub(super) mod tests {
             ("k LANGUAGE klingon SCHEMA a TEXT", "ERR LANGUAGE klingon is not supported"),
             ("k SCHEMA a TEXT PHONETIC dm:en", "ERR PHONETIC is not supported"),
             ("k SCHEMA a GEOSHAPE", "ERR GEOSHAPE is not supported"),
-            ("k SCHEMA a VECTOR SVS-VAMANA 0", "ERR SVS-VAMANA is not supported"),
+            ("k SCHEMA a VECTOR SVS-VAMANA 2 M 2", "Bad arguments for algorithm SVS-VAMANA: M"),
         ];
         for (line, expected) in cases {
             assert_eq!(Schema::from_line(line).unwrap_err().to_string(), expected, "{line}");

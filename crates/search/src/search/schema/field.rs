@@ -3,21 +3,11 @@
 //! The options of the type come first, then SORTABLE and NOINDEX. The order matters: after SORTABLE, `weight` is the
 //! name of the next field.
 
-use std::ops::RangeInclusive;
-
-use super::{
-    Algorithm, DIM_MAX, EF_CONSTRUCTION_MAX, EF_RUNTIME_MAX, Element, Field, FieldKind, KeyType, M_MAX, Metric,
-    VectorSpec,
-};
+use super::extension::VectorOptions;
+use super::{Field, FieldKind, KeyType, parse_vector, vector_arguments};
 use crate::resp::CommandError;
-use crate::search::arguments::{
-    Arguments, excerpt, is_keyword, keyword_of, lookup, refuse_unsupported, take_count, take_keyword, take_list,
-    take_number, take_value, unsupported,
-};
+use crate::search::arguments::{Arguments, excerpt, is_keyword, take_keyword, take_number, take_value, unsupported};
 use crate::types::json::Path;
-
-/// The EPSILON of every HNSW field. Range queries are exact, so the option has no effect.
-pub(super) const EPSILON: f64 = 0.01;
 
 const TYPES: [&str; 5] = ["TEXT", "TAG", "NUMERIC", "GEO", "VECTOR"];
 #[rustfmt::skip]
@@ -28,13 +18,17 @@ const OPTIONS: [&str; 11] = [
 
 impl Field {
     /// Consumes the definition of a field.
-    pub(super) fn parse(args: &mut Arguments<'_, '_>, key_type: KeyType) -> Result<Field, CommandError> {
+    pub(super) fn parse(
+        args: &mut Arguments<'_, '_>,
+        key_type: KeyType,
+    ) -> Result<(Field, VectorOptions), CommandError> {
         let identifier = take_value(args, "SCHEMA")?;
         let name = if take_keyword(args, "AS") { take_value(args, "AS")? } else { identifier };
+        let (kind, vector_options) = take_kind(args, name, key_type)?;
         let mut field = Field {
             identifier: identifier.to_vec(),
             name: name.to_vec(),
-            kind: take_kind(args, name, key_type)?,
+            kind,
             is_sortable: false,
             is_unnormalized: false,
             no_index: false,
@@ -51,11 +45,11 @@ impl Field {
                 "Field `{name}` cannot be defined with both `NOINDEX` and `INDEXMISSING`"
             )));
         }
-        Ok(field)
+        Ok((field, vector_options))
     }
 
     /// Appends the arguments that define the field.
-    pub(super) fn push_arguments(&self, out: &mut Vec<Vec<u8>>) {
+    pub(super) fn push_arguments(&self, vector_options: VectorOptions, out: &mut Vec<Vec<u8>>) {
         out.push(self.identifier.clone());
         // Without AS, this identifier could be parsed as an option of the previous field.
         if self.name != self.identifier || OPTIONS.iter().any(|option| is_keyword(&self.identifier, option)) {
@@ -65,7 +59,7 @@ impl Field {
         match &self.kind {
             FieldKind::Text { weight, .. } => out.extend(["WEIGHT".into(), format!("{weight:?}").into()]),
             FieldKind::Tag { separator: Some(separator), .. } => out.extend(["SEPARATOR".into(), vec![*separator]]),
-            FieldKind::Vector(spec) => push_vector_arguments(spec, out),
+            FieldKind::Vector(spec) => out.extend(vector_arguments(spec, vector_options).into_iter().map(Vec::from)),
             FieldKind::Tag { separator: None, .. } | FieldKind::Numeric | FieldKind::Geo => {}
         }
         let flags = [
@@ -154,98 +148,22 @@ fn take_option(args: &mut Arguments<'_, '_>, option: &str) -> bool {
     !is_identifier && take_keyword(args, option)
 }
 
-fn take_kind(args: &mut Arguments<'_, '_>, name: &[u8], key_type: KeyType) -> Result<FieldKind, CommandError> {
+fn take_kind(
+    args: &mut Arguments<'_, '_>,
+    name: &[u8],
+    key_type: KeyType,
+) -> Result<(FieldKind, VectorOptions), CommandError> {
     let Some(kind) = args.split_off_first() else {
         return Err(CommandError::coded(format!("Field `{}` does not have a type", excerpt(name))));
     };
-    Ok(match &kind.to_ascii_uppercase()[..] {
+    let kind = match &kind.to_ascii_uppercase()[..] {
         b"TEXT" => FieldKind::Text { weight: 1.0, no_stem: false },
         b"TAG" => FieldKind::Tag { separator: (key_type == KeyType::Hash).then_some(b','), is_case_sensitive: false },
         b"NUMERIC" => FieldKind::Numeric,
         b"GEO" => FieldKind::Geo,
-        b"VECTOR" => FieldKind::Vector(take_vector(args)?),
+        b"VECTOR" => return parse_vector(args).map(|(spec, options)| (FieldKind::Vector(spec), options)),
         b"GEOSHAPE" => return Err(unsupported("GEOSHAPE")),
         _ => return Err(CommandError::coded(format!("Invalid field type for field `{}`", excerpt(name)))),
-    })
-}
-
-fn take_vector(args: &mut Arguments<'_, '_>) -> Result<VectorSpec, CommandError> {
-    let hnsw = Algorithm::Hnsw { m: 16, ef_construction: 200, ef_runtime: 10, epsilon: EPSILON };
-    refuse_unsupported(args.first().copied().unwrap_or_default(), &["SVS-VAMANA"])?;
-    let mut algorithm = take_choice(args, "algorithm", &[("FLAT", Algorithm::Flat), ("HNSW", hnsw)])?;
-    let algorithm_name = algorithm.name();
-    let options = &mut take_list(args, "vector similarity number of parameters")?;
-    let (mut element, mut dim, mut metric) = (None, None, None);
-    while let Some(option) = options.split_off_first() {
-        match (&option.to_ascii_uppercase()[..], &mut algorithm) {
-            (b"TYPE", _) => element = Some(take_choice(options, "TYPE", &Element::NAMES)?),
-            (b"DIM", _) => dim = Some(take_within(options, "DIM", 1..=DIM_MAX)?),
-            (b"DISTANCE_METRIC", _) => metric = Some(take_choice(options, "DISTANCE_METRIC", &Metric::NAMES)?),
-            (b"M", Algorithm::Hnsw { m, .. }) => *m = take_within(options, "M", 2..=M_MAX)?,
-            (b"EF_CONSTRUCTION", Algorithm::Hnsw { ef_construction, .. }) => {
-                *ef_construction = take_within(options, "EF_CONSTRUCTION", 1..=EF_CONSTRUCTION_MAX)?;
-            }
-            (b"EF_RUNTIME", Algorithm::Hnsw { ef_runtime, .. }) => {
-                *ef_runtime = take_within(options, "EF_RUNTIME", 1..=EF_RUNTIME_MAX)?;
-            }
-            (b"INITIAL_CAP", _) => _ = take_count(options, "INITIAL_CAP")?,
-            (b"BLOCK_SIZE", _) => _ = take_count(options, "BLOCK_SIZE")?,
-            (b"EPSILON", Algorithm::Hnsw { .. }) => _ = take_number(options, "EPSILON")?,
-            // Vectors are stored without compression, which only makes distances more exact.
-            (b"COMPRESSION", Algorithm::Hnsw { .. }) => take_choice(options, "COMPRESSION", &[("SQ8", ())])?,
-            (b"TRAINING_THRESHOLD", Algorithm::Hnsw { .. }) => _ = take_count(options, "TRAINING_THRESHOLD")?,
-            (b"RERANK", Algorithm::Hnsw { .. }) => take_choice(options, "RERANK", &[("TRUE", ()), ("FALSE", ())])?,
-            _ => {
-                let option = excerpt(option);
-                return Err(CommandError::coded(format!("Bad arguments for algorithm {algorithm_name}: {option}")));
-            }
-        }
-    }
-    let missing = |option: &str| {
-        CommandError::coded(format!(
-            "Missing mandatory parameter: cannot create {algorithm_name} index without specifying {option} argument"
-        ))
     };
-    Ok(VectorSpec {
-        element: element.ok_or_else(|| missing("TYPE"))?,
-        dim: dim.ok_or_else(|| missing("DIM"))?,
-        metric: metric.ok_or_else(|| missing("DISTANCE_METRIC"))?,
-        algorithm,
-    })
-}
-
-fn take_choice<T: Copy>(args: &mut Arguments<'_, '_>, option: &str, table: &[(&str, T)]) -> Result<T, CommandError> {
-    let value = take_value(args, option)?;
-    lookup(table, value).ok_or_else(|| {
-        CommandError::coded(format!(
-            "Bad arguments for vector similarity {option}: Unknown argument `{}`",
-            excerpt(value)
-        ))
-    })
-}
-
-fn take_within(
-    args: &mut Arguments<'_, '_>,
-    option: &str,
-    range: RangeInclusive<usize>,
-) -> Result<usize, CommandError> {
-    let count = take_count(args, option)?;
-    if !range.contains(&count) {
-        return Err(CommandError::err(format!("{option} must be between {} and {}", range.start(), range.end())));
-    }
-    Ok(count)
-}
-
-fn push_vector_arguments(spec: &VectorSpec, out: &mut Vec<Vec<u8>>) {
-    let mut options = vec![
-        ("TYPE", keyword_of(&Element::NAMES, spec.element).to_owned()),
-        ("DIM", spec.dim.to_string()),
-        ("DISTANCE_METRIC", keyword_of(&Metric::NAMES, spec.metric).to_owned()),
-    ];
-    if let Algorithm::Hnsw { m, ef_construction, ef_runtime, .. } = spec.algorithm {
-        let counts = [("M", m), ("EF_CONSTRUCTION", ef_construction), ("EF_RUNTIME", ef_runtime)];
-        options.extend(counts.map(|(option, count)| (option, count.to_string())));
-    }
-    out.extend([spec.algorithm.name().into(), (2 * options.len()).to_string().into()]);
-    out.extend(options.into_iter().flat_map(|(option, value)| [option.into(), value.into()]));
+    Ok((kind, VectorOptions::default()))
 }

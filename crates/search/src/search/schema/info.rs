@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::extension::{Extension, VectorOptions};
+use super::vector::algorithm_name;
 use super::{Algorithm, Definition, Element, Field, FieldKind, KeyType, Language, Metric, Schema};
 use crate::base::number::format_f64;
 use crate::resp::Reply;
@@ -65,14 +67,25 @@ impl Summary {
 
 /// Writes the reply of FT.INFO.
 pub fn write(definition: &Definition, summary: &Summary, reply: &mut Reply<'_>) {
-    let schema = &*definition.schema;
+    write_extended(&definition.schema, &Extension::default(), summary, summary.cursors, reply);
+}
+
+/// Like `write`. `all_cursors` is the number of open cursors on all indexes.
+pub(crate) fn write_extended(
+    schema: &Schema,
+    extension: &Extension,
+    summary: &Summary,
+    all_cursors: u64,
+    reply: &mut Reply<'_>,
+) {
+    let attributes = schema.fields.iter().enumerate().map(|(id, field)| attribute(field, extension.vector(id)));
     let mut pairs = vec![
         ("index_name", Item::Name(&schema.name)),
         ("index_options", Item::List(Vec::new())),
-        ("index_definition", index_definition(schema)),
-        ("attributes", Item::List(schema.fields.iter().map(attribute).collect())),
+        ("index_definition", index_definition(schema, extension)),
+        ("attributes", Item::List(attributes.collect())),
     ];
-    pairs.extend(statistics(summary));
+    pairs.extend(statistics(summary, all_cursors));
     if let Some(stop_words) = &schema.stop_words {
         pairs.push(("stopwords_list", Item::List(stop_words.iter().map(|word| Item::Bulk(word)).collect())));
     }
@@ -86,7 +99,7 @@ pub fn write(definition: &Definition, summary: &Summary, reply: &mut Reply<'_>) 
     Item::Map(pairs).write(reply);
 }
 
-fn index_definition(schema: &Schema) -> Item<'_> {
+fn index_definition<'a>(schema: &'a Schema, extension: &'a Extension) -> Item<'a> {
     let mut pairs = vec![
         ("key_type", name(keyword_of(&KeyType::NAMES, schema.key_type))),
         ("prefixes", Item::List(schema.prefixes.iter().map(|prefix| Item::Name(prefix)).collect())),
@@ -94,12 +107,14 @@ fn index_definition(schema: &Schema) -> Item<'_> {
     if schema.language != Language::default() {
         pairs.push(("default_language", name(schema.language.name())));
     }
+    pairs.extend(extension.language_field.as_deref().map(|field| ("language_field", Item::Name(field))));
     pairs.push(("default_score", Item::Number(schema.default_score)));
     pairs.extend(schema.score_field.as_deref().map(|field| ("score_field", Item::Name(field))));
+    pairs.extend(extension.payload_field.as_deref().map(|field| ("payload_field", Item::Name(field))));
     Item::Map(pairs)
 }
 
-fn attribute(field: &Field) -> Item<'_> {
+fn attribute(field: &Field, options: VectorOptions) -> Item<'_> {
     let mut pairs = vec![
         ("identifier", Item::Name(&field.identifier)),
         ("attribute", Item::Name(&field.name)),
@@ -110,14 +125,26 @@ fn attribute(field: &Field) -> Item<'_> {
         FieldKind::Tag { separator, .. } => pairs.push(("SEPARATOR", Item::Name(separator.as_slice()))),
         FieldKind::Vector(spec) => {
             pairs.extend([
-                ("algorithm", name(spec.algorithm.name())),
+                ("algorithm", name(algorithm_name(spec, options))),
                 ("data_type", name(keyword_of(&Element::NAMES, spec.element))),
                 ("dim", Item::Count(spec.dim as u64)),
                 ("distance_metric", name(keyword_of(&Metric::NAMES, spec.metric))),
             ]);
             if let Algorithm::Hnsw { m, ef_construction, .. } = spec.algorithm {
-                pairs.extend([("M", Item::Count(m as u64)), ("ef_construction", Item::Count(ef_construction as u64))]);
+                let counts = match options.vamana_degree {
+                    Some(degree) => [("graph_max_degree", degree), ("construction_window_size", ef_construction)],
+                    None => [("M", m), ("ef_construction", ef_construction)],
+                };
+                pairs.extend(counts.map(|(option, count)| (option, Item::Count(count as u64))));
             }
+            match options.compression {
+                Some((compression, threshold)) => pairs.extend([
+                    ("compression", name(compression)),
+                    ("training_threshold", Item::Count(threshold as u64)),
+                ]),
+                None => pairs.extend(options.vamana_degree.map(|_| ("compression", name("NO_COMPRESSION")))),
+            }
+            pairs.extend(options.reduce.map(|dim| ("reduced_dim", Item::Count(dim as u64))));
         }
         FieldKind::Numeric | FieldKind::Geo => {}
     }
@@ -136,13 +163,17 @@ fn attribute(field: &Field) -> Item<'_> {
 
 /// The statistics of FT.INFO. All memory other than vectors is reported as `inverted_sz_mb`. The other memory fields,
 /// which clients expect, are zero.
-fn statistics(summary: &Summary) -> Vec<(&'static str, Item<'static>)> {
+fn statistics(summary: &Summary, all_cursors: u64) -> Vec<(&'static str, Item<'static>)> {
     let megabytes = |bytes: u64| Item::Number(bytes as f64 / f64::from(1 << 20));
     let average = |sum: u64, count: u64| Item::Number(if count == 0 { 0.0 } else { sum as f64 / count as f64 });
     let inverted_bytes = summary.memory_bytes.saturating_sub(summary.vector_bytes);
-    // go-redis reads these four by position. The global counts cover only this index.
-    let open = summary.cursors;
-    let cursors = [("global_idle", open), ("global_total", open), ("index_capacity", 128), ("index_total", open)];
+    // go-redis reads these four by position.
+    let cursors = [
+        ("global_idle", all_cursors),
+        ("global_total", all_cursors),
+        ("index_capacity", 128),
+        ("index_total", summary.cursors),
+    ];
     vec![
         ("num_docs", Item::Count(summary.documents)),
         ("max_doc_id", Item::Count(summary.documents)),

@@ -4,11 +4,15 @@
 //! and discarded, so two definitions are equal if they behave equally.
 
 mod create;
+pub(crate) mod extension;
 mod field;
 pub mod info;
 pub mod rdb;
+mod vector;
 
 use std::sync::Arc;
+
+pub(crate) use vector::{parse_vector, vector_arguments};
 
 use super::arguments::{excerpt, keyword_of, lookup, unsupported};
 use crate::resp::CommandError;
@@ -172,6 +176,11 @@ impl Schema {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
+    /// The number of fields whose type has this keyword.
+    pub(crate) fn count_fields(&self, type_name: &str) -> usize {
+        self.fields.iter().filter(|field| field.kind.name() == type_name).count()
+    }
+
     /// The field with this name.
     pub fn field(&self, name: &[u8]) -> Option<(FieldId, &Field)> {
         (0..).zip(&self.fields).find(|(_, field)| field.name == name)
@@ -240,6 +249,20 @@ impl FieldKind {
     /// Is the type TEXT?
     pub fn is_text(&self) -> bool {
         matches!(self, FieldKind::Text { .. })
+    }
+}
+
+impl VectorSpec {
+    /// Fails if a query vector has the wrong size.
+    pub(crate) fn check_blob(&self, blob: &[u8]) -> Result<(), CommandError> {
+        match self.dim * self.element.size() {
+            size if size == blob.len() => Ok(()),
+            size => Err(CommandError::coded(format!(
+                "Error parsing vector similarity query: query vector blob size ({}) does not match index's expected \
+                 size ({size}).",
+                blob.len()
+            ))),
+        }
     }
 }
 

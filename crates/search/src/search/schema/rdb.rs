@@ -9,16 +9,18 @@
 //! ```
 //!
 //! Each list is preceded by its count, and each optional `[x]` by a flag. Strings end with a NUL, except stop words and
-//! tag separators.
+//! tag separators. Synonyms are a list of terms, each with a list of groups.
 
 use std::ops::RangeInclusive;
 
-use super::field::EPSILON;
+use super::extension::{Extension, VectorOptions};
+use super::vector::{DEGREES, EPSILON, m_of_degree};
 use super::{
     Algorithm, Definition, EF_CONSTRUCTION_MAX, EF_RUNTIME_MAX, Element, Field, FieldKind, KeyType, Language, M_MAX,
     Metric, Schema, VectorSpec,
 };
 use crate::search::arguments::{excerpt, keyword_of, lookup};
+use crate::search::catalog::Catalog;
 use crate::storage::module::{FieldReader, FieldWriter};
 
 /// The record's encoding version in RediSearch 2.8 and 2.10, which Redis 8 loads too.
@@ -89,6 +91,9 @@ struct Loader<'a> {
     fields: &'a mut dyn FieldReader,
     version: u64,
     buffer: Vec<u8>,
+    extension: Extension,
+    /// The number of fields read so far.
+    field_count: usize,
     /// The first unsupported feature that would change the results of queries.
     blocker: Option<&'static str>,
     /// The unsupported features that are ignored, because they change no query result.
@@ -98,9 +103,14 @@ struct Loader<'a> {
 /// Writes the body of the module AUX record, which follows the record's "when" integer.
 pub fn save(definitions: &[Definition], out: &mut dyn FieldWriter) {
     out.number(definitions.len() as u64);
-    for definition in definitions {
-        save_index(definition, out);
-        out.end_element();
+    definitions.iter().for_each(|definition| save_index(definition, &Extension::default(), out));
+}
+
+/// Like `save`, with the extensions. Vector options are not part of the record.
+pub(crate) fn save_extended(catalog: &Catalog, out: &mut dyn FieldWriter) {
+    out.number(catalog.definitions().len() as u64);
+    for definition in catalog.definitions() {
+        save_index(definition, catalog.extension(&definition.schema.name), out);
     }
 }
 
@@ -111,26 +121,40 @@ pub fn load(
     version: u64,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Definition>, &'static str> {
+    Ok(load_extended(fields, version, warnings)?.into_iter().map(|(definition, _)| definition).collect())
+}
+
+/// Like `load`, with the extensions.
+pub(crate) fn load_extended(
+    fields: &mut dyn FieldReader,
+    version: u64,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<(Definition, Extension)>, &'static str> {
     let count = fields.number()?;
     if count > 0 && !VERSIONS_LOADED.contains(&version) {
         return Err("search index definitions of an unsupported version");
     }
     let mut definitions = Vec::new();
     for _ in 0..count {
-        let mut loader = Loader { fields, version, buffer: Vec::new(), blocker: None, ignored: Vec::new() };
+        let (buffer, extension) = Default::default();
+        let mut loader =
+            Loader { fields, version, buffer, extension, field_count: 0, blocker: None, ignored: Vec::new() };
         let schema = loader.schema()?;
         let aliases = loader.list(Loader::text)?;
         let name = excerpt(&schema.name);
+        let extension = loader.extension;
         let checked = match loader.blocker {
             Some(feature) => Err(format!("{feature} is not supported")),
-            None => schema.reparsed().and_then(Schema::checked).map_err(|error| error.to_string()),
+            None => {
+                schema.reparsed(&extension).and_then(|it| it.checked(&extension)).map_err(|error| error.to_string())
+            }
         };
         match checked {
             Ok(schema) => {
                 warnings.extend(loader.ignored.iter().map(|feature| {
                     format!("Search index '{name}' was loaded without {feature}, which is not supported")
                 }));
-                definitions.push(Definition { schema: schema.into(), aliases });
+                definitions.push((Definition { schema: schema.into(), aliases }, extension));
             }
             Err(reason) => warnings.push(format!("Search index '{name}' was not loaded: {reason}")),
         }
@@ -138,10 +162,11 @@ pub fn load(
     Ok(definitions)
 }
 
-fn save_index(definition: &Definition, out: &mut dyn FieldWriter) {
+fn save_index(definition: &Definition, extension: &Extension, out: &mut dyn FieldWriter) {
     let schema = &*definition.schema;
     save_text(&schema.name, out);
-    out.number(index_flags(schema));
+    let synonyms = &extension.synonyms;
+    out.number(index_flags(schema) | bits(&[(index_flag::SYNONYMS, synonyms.len() > 0)]));
     out.number(schema.fields.len() as u64);
     let (mut sort_positions, mut text_numbers) = (0.., 0..);
     for field in &schema.fields {
@@ -167,8 +192,8 @@ fn save_index(definition: &Definition, out: &mut dyn FieldWriter) {
     }
     save_text(keyword_of(&KeyType::NAMES, schema.key_type).as_bytes(), out);
     save_list(&schema.prefixes, out);
-    for optional in [None, None, schema.score_field.as_ref(), None] {
-        save_optional(optional, out);
+    for optional in [&None, &extension.language_field, &schema.score_field, &extension.payload_field] {
+        save_optional(optional.as_ref(), out);
     }
     out.double(schema.default_score);
     out.number(schema.language as u64);
@@ -176,8 +201,16 @@ fn save_index(definition: &Definition, out: &mut dyn FieldWriter) {
         out.number(stop_words.len() as u64);
         stop_words.iter().for_each(|word| out.string(word));
     }
+    if synonyms.len() > 0 {
+        out.number(synonyms.term_count() as u64);
+        for term in synonyms.terms() {
+            save_text(term, out);
+            save_list(&synonyms.groups_of(term).map(<[u8]>::to_vec).collect::<Vec<_>>(), out);
+        }
+    }
     out.number(NO_TIMEOUT);
     save_list(&definition.aliases, out);
+    out.end_element();
 }
 
 fn save_vector(spec: &VectorSpec, is_multi_value: bool, out: &mut dyn FieldWriter) {
@@ -253,8 +286,12 @@ fn save_optional(text: Option<&Vec<u8>>, out: &mut dyn FieldWriter) {
     text.into_iter().for_each(|text| save_text(text, out));
 }
 
-fn save_text(text: &[u8], out: &mut dyn FieldWriter) {
+pub(crate) fn save_text(text: &[u8], out: &mut dyn FieldWriter) {
     out.string(&[text, b"\0"].concat());
+}
+
+pub(crate) fn load_text(fields: &mut dyn FieldReader) -> Result<Vec<u8>, &'static str> {
+    Ok(fields.string(&mut Vec::new())?.strip_suffix(b"\0").ok_or(MALFORMED)?.to_vec())
 }
 
 impl Loader<'_> {
@@ -271,16 +308,17 @@ impl Loader<'_> {
         let language = Language::NAMES.iter().map(|&(_, language)| language).find(|&it| it as u64 == language_number);
         self.skip_numbers(usize::from(self.version >= 24))?;
         let stop_words = (flags & index_flag::STOP_WORDS != 0).then(|| self.list(Loader::bytes)).transpose()?;
-        let has_synonyms = flags & index_flag::SYNONYMS != 0 && self.skip_synonyms()? > 0;
+        if flags & index_flag::SYNONYMS != 0 {
+            self.synonyms()?;
+        }
+        (self.extension.language_field, self.extension.payload_field) = (language_field, payload_field);
         self.skip_numbers(1)?;
 
         if filter.is_some() {
             self.block("FILTER");
         }
         let text_features = [
-            ("LANGUAGE_FIELD", language_field.is_some()),
             ("its LANGUAGE", language.is_none()),
-            ("FT.SYNUPDATE", has_synonyms),
             ("NOOFFSETS", flags & index_flag::TERM_OFFSETS == 0),
             ("NOFIELDS", flags & index_flag::FIELD_BITS == 0),
             ("NOFREQS", flags & index_flag::FREQUENCIES == 0),
@@ -289,7 +327,6 @@ impl Loader<'_> {
         for (feature, _) in text_features.into_iter().filter(|(_, is_used)| *is_used) {
             if has_text { self.block(feature) } else { self.ignored.push(feature) }
         }
-        self.ignored.extend(payload_field.map(|_| "PAYLOAD_FIELD"));
         self.ignored.extend((flags & index_flag::TEMPORARY != 0).then_some("TEMPORARY"));
         Ok(Schema {
             name,
@@ -325,7 +362,7 @@ impl Loader<'_> {
             }
             field_type::NUMERIC => Some(FieldKind::Numeric),
             field_type::GEO => Some(FieldKind::Geo),
-            field_type::VECTOR => self.vector()?.map(FieldKind::Vector),
+            field_type::VECTOR => Some(FieldKind::Vector(self.vector()?)),
             field_type::GEOSHAPE => {
                 self.skip_numbers(usize::from(self.version >= 22))?;
                 self.block("GEOSHAPE");
@@ -333,6 +370,7 @@ impl Loader<'_> {
             }
             _ => return Err(MALFORMED),
         };
+        self.field_count += 1;
         Ok(kind.map(|kind| Field {
             identifier,
             name,
@@ -346,9 +384,9 @@ impl Loader<'_> {
         }))
     }
 
-    /// Reads the options of a vector field. None if its algorithm is unsupported. HNSW parameters are clamped to
-    /// Russet's limits.
-    fn vector(&mut self) -> Result<Option<VectorSpec>, &'static str> {
+    /// Reads the options of a vector field. The graph's parameters are clamped to Russet's limits, and a compression
+    /// is discarded.
+    fn vector(&mut self) -> Result<VectorSpec, &'static str> {
         let [_vector_bytes, mut algorithm_number] = self.numbers()?;
         if algorithm_number == algorithm::TIERED {
             [algorithm_number, _] = self.numbers()?;
@@ -357,6 +395,12 @@ impl Loader<'_> {
         let has_multi_value_flag = self.version >= 21;
         self.skip_numbers(usize::from(has_multi_value_flag))?;
         let has_capacities = self.version <= 24;
+        let graph = |m: u64, ef_construction: u64, ef_runtime: u64| Algorithm::Hnsw {
+            m: m.clamp(2, M_MAX as u64) as usize,
+            ef_construction: ef_construction.clamp(1, EF_CONSTRUCTION_MAX as u64) as usize,
+            ef_runtime: ef_runtime.clamp(1, EF_RUNTIME_MAX as u64) as usize,
+            epsilon: EPSILON,
+        };
         let algorithm = match algorithm_number {
             algorithm::FLAT => {
                 self.skip_numbers(2 * usize::from(has_capacities))?;
@@ -370,39 +414,37 @@ impl Loader<'_> {
                 }
                 // The rerank flag; since version 28 also the compression and its training threshold.
                 self.skip_numbers(usize::from(self.version >= 27) + 2 * usize::from(self.version >= 28))?;
-                Algorithm::Hnsw {
-                    m: m.clamp(2, M_MAX as u64) as usize,
-                    ef_construction: ef_construction.clamp(1, EF_CONSTRUCTION_MAX as u64) as usize,
-                    ef_runtime: ef_runtime.clamp(1, EF_RUNTIME_MAX as u64) as usize,
-                    epsilon: EPSILON,
-                }
+                graph(m, ef_construction, ef_runtime)
             }
             algorithm::SVS_VAMANA => {
-                self.skip_numbers(5)?;
+                let [_compression, degree, construction_window, _reduce, search_window] = self.numbers()?;
                 self.fields.double()?;
-                self.block("SVS-VAMANA");
-                return Ok(None);
+                let degree = degree.clamp(*DEGREES.start() as u64, *DEGREES.end() as u64) as usize;
+                let options = VectorOptions { vamana_degree: Some(degree), ..VectorOptions::default() };
+                self.extension.set_vector(self.field_count, options);
+                graph(m_of_degree(degree) as u64, construction_window, search_window)
             }
             _ => return Err(MALFORMED),
         };
-        Ok(Some(VectorSpec {
+        Ok(VectorSpec {
             element: Element::NAMES.iter().find(|(_, it)| *it as u64 == element).ok_or(MALFORMED)?.1,
             dim: dim.try_into().map_err(|_| MALFORMED)?,
             metric: Metric::NAMES.iter().find(|(_, it)| *it as u64 == metric).ok_or(MALFORMED)?.1,
             algorithm,
-        }))
+        })
     }
 
-    /// Skips the synonym map, and returns its number of terms.
-    fn skip_synonyms(&mut self) -> Result<u64, &'static str> {
-        let count = self.fields.number()?;
-        for _ in 0..count {
-            self.text()?;
+    fn synonyms(&mut self) -> Result<(), &'static str> {
+        for _ in 0..self.fields.number()? {
+            let term = self.text()?;
             for _ in 0..self.fields.number()? {
-                self.text()?;
+                let group = self.text()?;
+                if self.blocker.is_none() && self.extension.synonyms.insert(&group, &term).is_err() {
+                    self.block("a synonym map of this size or with NUL bytes");
+                }
             }
         }
-        Ok(count)
+        Ok(())
     }
 
     /// Reads a whole list, but keeps only as many items as are needed to detect that it exceeds a limit.
@@ -420,8 +462,7 @@ impl Loader<'_> {
     }
 
     fn text(&mut self) -> Result<Vec<u8>, &'static str> {
-        let text = self.fields.string(&mut self.buffer)?.strip_suffix(b"\0").ok_or(MALFORMED)?;
-        Ok(text.to_vec())
+        load_text(self.fields)
     }
 
     fn bytes(&mut self) -> Result<Vec<u8>, &'static str> {
@@ -585,6 +626,30 @@ mod tests {
     }
 
     #[test]
+    fn synonyms_and_the_language_and_payload_fields_equal_those_of_redisearch() {
+        let record = "1 'i~ 524627 1 't~ 0 1 0 -1 0 d1.0 'HASH~ 1 '~ 0 1 'l~ 0 1 'p~ d1.0 0 \
+            2 'boy~ 1 'g1~ 'child~ 2 'g1~ 'g2~ -1000 0";
+        let catalog = Catalog::extended(0, load_extended(&mut words(record), 23, &mut Vec::new()).unwrap());
+        let commands: Vec<_> =
+            catalog.commands().iter().map(|words| words.join(&b' ').escape_ascii().to_string()).collect();
+        let create = "FT.CREATE i ON HASH PREFIX 1  LANGUAGE_FIELD l PAYLOAD_FIELD p SCHEMA t TEXT WEIGHT 1.0";
+        assert_eq!(commands, [create, "FT.SYNUPDATE i g1 boy child", "FT.SYNUPDATE i g2 child"]);
+        let mut saved = Words::default();
+        save_extended(&catalog, &mut saved);
+        assert_eq!(saved.0, words(record).0);
+    }
+
+    #[test]
+    fn a_vamana_field_loads_as_a_graph() {
+        let record =
+            "1 'i~ 32851 1 'v~ 0 16 0 -1 8 2 3 10240 0 2 1 0 8 40 250 0 20 d0.01 'HASH~ 1 '~ 0 0 0 0 d1.0 0 0 -1000 0";
+        let line = "i SCHEMA v VECTOR SVS-VAMANA 12 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP GRAPH_MAX_DEGREE 40 \
+            CONSTRUCTION_WINDOW_SIZE 250 SEARCH_WINDOW_SIZE 20";
+        let (loaded, extension) = load_extended(&mut words(record), 25, &mut Vec::new()).unwrap().remove(0);
+        assert_eq!((loaded, extension.vector(0).vamana_degree), (definition(line), Some(40)));
+    }
+
+    #[test]
     fn unsupported_features_are_reported() {
         let record = "3 'f~ 788307 2 'a~ 0 1 8 -1 0 d1.0 'b~ 0 32 0 -1 1 'HASH~ 1 '~ 1 '@a>1~ 1 'l~ 0 1 'p~ d1.0 0 \
             2 'aa~ 1 'g1~ 'bb~ 1 'g1~ 1000000 0 \
@@ -621,7 +686,7 @@ mod tests {
             let position = rng.below(fields.0.len() as u64) as usize;
             fields.0[position] = replacements[rng.below(replacements.len() as u64) as usize].to_owned();
             for loaded in load(&mut fields, 23, &mut Vec::new()).unwrap_or_default() {
-                assert_eq!(loaded.schema.reparsed().as_ref(), Ok(&*loaded.schema));
+                assert_eq!(loaded.schema.reparsed(&Extension::default()).as_ref(), Ok(&*loaded.schema));
             }
         }
     }

@@ -736,6 +736,20 @@ fn write_search(server: &Server, out: &mut String) {
         "search_used_memory_indexes": stats.iter().map(|stats| stats.memory_bytes).sum::<usize>();
         "search_errors_indexing_failures": stats.iter().map(|stats| stats.failures).sum::<u64>();
         "search_global_total_user": server.search.cursors.len();
+        "search_global_idle_user": server.search.cursors.len();
+        "search_smallest_memory_index": stats.iter().map(|stats| stats.memory_bytes).min().unwrap_or(0);
+        "search_largest_memory_index": stats.iter().map(|stats| stats.memory_bytes).max().unwrap_or(0);
+        "search_used_memory_vector_index": stats.iter().map(|stats| stats.vector_bytes).sum::<usize>();
+        "search_errors_for_index_with_max_failures": stats.iter().map(|stats| stats.failures).max().unwrap_or(0);
+        "search_total_active_queries": server.search.tasks.values().filter(|running| running.task.is_query()).count();
+        "search_query_timeout_ms": server.config.search_timeout;
+    }
+    for label in ["Text", "Numeric", "Tag", "Geo", "Vector"] {
+        let keyword = label.to_uppercase();
+        let count: usize = indexes.iter().map(|live| live.index.schema().count_fields(&keyword)).sum();
+        if count > 0 {
+            let _ = write!(out, "search_fields_{}:{label}={count}\r\n", label.to_lowercase());
+        }
     }
 }
 

@@ -21,8 +21,11 @@ pub(crate) fn is_older(server: &Server, replica: &Replica) -> bool {
 /// # Errors
 /// If the keyspace has a feature that the replica of `client` lacks. Redis and Valkey log the error and try again.
 pub fn check_sync(server: &Server, client: ClientId) -> Result<(), CommandError> {
-    let features = server.keyspace.stored_features();
-    if features.is_empty() || server.replication.replicas.get(client.0).is_some_and(|it| !is_older(server, it)) {
+    let (mut features, replica) = (server.keyspace.stored_features(), server.replication.replicas.get(client.0));
+    if replica.is_some_and(|it| it.is_older_russet()) {
+        features.extend(server.keyspace.indexes.catalog().newer_feature(&Default::default()));
+    }
+    if features.is_empty() || replica.is_some_and(|it| !is_older(server, it)) {
         return Ok(());
     }
     let reason = format!(
@@ -38,6 +41,7 @@ pub fn check_sync(server: &Server, client: ClientId) -> Result<(), CommandError>
 /// until all replicas of the shard are connected, and otherwise for `repl-timeout`.
 pub(crate) fn update(server: &mut Server) {
     let mut listed = std::mem::take(&mut server.keyspace.features().older_replicas);
+    let mut russets = std::mem::take(&mut server.keyspace.features().older_russet_replicas);
     let (now, attached) = (server.now.mono, || server.replication.replicas.attached());
     if server.replication.master.is_some()
         || server.persistence.loading.is_some()
@@ -51,10 +55,13 @@ pub(crate) fn update(server: &mut Server) {
     });
     for (client, replica) in attached() {
         let name = name_of(&server.replication, &server.clients, client);
+        russets.extend(replica.is_older_russet().then(|| name.clone()));
         match is_older(server, replica) {
             true => listed.insert(name, now),
             false => listed.remove(&name),
         };
     }
-    server.keyspace.features().older_replicas = listed;
+    russets.retain(|name| listed.contains_key(name));
+    let features = server.keyspace.features();
+    (features.older_replicas, features.older_russet_replicas) = (listed, russets);
 }

@@ -23,6 +23,9 @@ const RETRY_US_MAX: u64 = 2_000_000;
 /// The error text that follows the name of a node that lacks a feature.
 const OLDER_VERSION: &str = ", which runs an older version; upgrade every master";
 
+/// The error of a node that cannot decode a request.
+const MALFORMED: &str = "ERR Malformed search message";
+
 /// Requests in flight.
 #[derive(Default)]
 pub(crate) struct Calls(Vec<(NodeId, Call)>);
@@ -51,7 +54,7 @@ impl Calls {
             let call = if Some(node) == myself {
                 Call::Local(Box::new(Execution::new(cx.now.mono, request.clone())))
             } else {
-                let inbox = links::send(cx, node, &[name.as_bytes(), protocol::VERSION, &payload]);
+                let inbox = links::send(cx, node, &[name.as_bytes(), request.version(), &payload]);
                 inbox.map_or_else(
                     || Call::Done(Err(unavailable(cx.cluster, node, "its address is unknown"))),
                     Call::Remote,
@@ -86,6 +89,9 @@ impl Calls {
                         Err(Failure::Error(line)) if line.ends_with(" is not supported") => Err(Failure::Error(
                             format!("{line} by {}{OLDER_VERSION}", name_of(server.cluster.as_deref(), *node)),
                         )),
+                        Err(Failure::Error(line)) if line == CommandError::Syntax.to_string() => {
+                            Err(refusal(server, *node, MALFORMED))
+                        }
                         result => result,
                     },
                     Err(line) => Err(refusal(server, *node, &line)),
@@ -222,7 +228,7 @@ fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
         Some("ERR") if line.starts_with("ERR unknown command") => {
             format!("ERR {name} does not support Russet's search; upgrade every master")
         }
-        Some("ERR") if line.starts_with("ERR Malformed search message") => {
+        Some("ERR") if line.starts_with(MALFORMED) || line.starts_with("ERR Unsupported version of the search") => {
             format!("ERR This command is not supported by {name}{OLDER_VERSION}")
         }
         Some("ERR" | "MISCONF" | "NOREPLICAS") => format!("{line} (at {name})"),

@@ -21,6 +21,7 @@ use crate::service::search::SearchContext;
 use super::calls::{self, Attempts, Calls, Results, cluster_of};
 use super::definitions::{Edit, Listing};
 use super::protocol::{Failure, Request, Response, Rule};
+use super::vocabulary::WordEdit;
 use super::{ready, scheduler};
 
 /// Microseconds between two background repairs.
@@ -90,11 +91,17 @@ pub enum Purpose {
 
 /// Reads or changes the catalog of a cluster.
 pub struct CatalogTask {
-    purpose: Purpose,
+    goal: Goal,
     attempts: Attempts,
     stage: Stage,
     /// Has any shard been asked to delete documents?
     has_purged: bool,
+}
+
+/// `Purpose`, which cannot grow, and the edits of words.
+enum Goal {
+    Released(Purpose),
+    Words(WordEdit),
 }
 
 enum Stage {
@@ -111,17 +118,31 @@ enum Stage {
 
 impl CatalogTask {
     pub fn new(config: &Config, now: MonoTime, purpose: Purpose) -> CatalogTask {
-        CatalogTask { purpose, attempts: Attempts::new(config, now), stage: Stage::Start, has_purged: false }
+        CatalogTask::of(config, now, Goal::Released(purpose))
+    }
+
+    pub(super) fn of_words(config: &Config, now: MonoTime, edit: WordEdit) -> CatalogTask {
+        CatalogTask::of(config, now, Goal::Words(edit))
+    }
+
+    fn of(config: &Config, now: MonoTime, goal: Goal) -> CatalogTask {
+        CatalogTask { goal, attempts: Attempts::new(config, now), stage: Stage::Start, has_purged: false }
     }
 
     fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
         let deadline = self.attempts.deadline;
         self.stage = match &mut self.stage {
             Stage::Start => {
-                let spares = if matches!(self.purpose, Purpose::Repair) { spare_masters(server)? } else { Vec::new() };
+                let spares = if matches!(self.goal, Goal::Released(Purpose::Repair)) {
+                    spare_masters(server)?
+                } else {
+                    Vec::new()
+                };
                 // An index that an older master rejects can still be listed and dropped.
-                let ignores_rejections =
-                    matches!(self.purpose, Purpose::List(_) | Purpose::Edit(Edit { change: Change::Drop, .. }));
+                let ignores_rejections = matches!(
+                    self.goal,
+                    Goal::Released(Purpose::List(_) | Purpose::Edit(Edit { change: Change::Drop, .. }))
+                );
                 Stage::Repair(Box::new(Repair {
                     ignores_rejections,
                     ..Repair::new(&mut SearchContext::of(server), spares)?
@@ -129,13 +150,20 @@ impl CatalogTask {
             }
             Stage::Repair(repair) => {
                 let newest = ready!(repair.step(server, deadline)?);
-                match &self.purpose {
-                    Purpose::Edit(edit) => begin_edit(&mut SearchContext::of(server), edit, &newest)?,
-                    Purpose::List(listing) => {
+                match &mut self.goal {
+                    Goal::Words(edit) => match edit.apply(&SearchContext::of(server), &newest)? {
+                        Some(catalog) => validate(&mut SearchContext::of(server), catalog)?,
+                        None => {
+                            edit.write(reply);
+                            return Ok(Step::Done(()));
+                        }
+                    },
+                    Goal::Released(Purpose::Edit(edit)) => begin_edit(&mut SearchContext::of(server), edit, &newest)?,
+                    Goal::Released(Purpose::List(listing)) => {
                         listing.write(server, &newest, reply)?;
                         return Ok(Step::Done(()));
                     }
-                    Purpose::Repair => return Ok(Step::Done(())),
+                    Goal::Released(Purpose::Repair) => return Ok(Step::Done(())),
                 }
             }
             Stage::Validate(calls, catalog) => {
@@ -170,7 +198,11 @@ impl CatalogTask {
                 if stamps.iter().any(|other| other.version == stamp.version && other != stamp) {
                     return Err(uncertain(Failure::Outdated, "was overwritten by a concurrent one"));
                 }
-                reply.ok();
+                if let Goal::Words(edit) = &self.goal {
+                    edit.write(reply)
+                } else {
+                    reply.ok()
+                }
                 return Ok(Step::Done(()));
             }
         };
@@ -198,7 +230,7 @@ impl Task for CatalogTask {
     }
 
     fn outlives_client(&self) -> bool {
-        matches!(self.purpose, Purpose::Edit(_))
+        matches!(self.goal, Goal::Released(Purpose::Edit(_)) | Goal::Words(_))
     }
 }
 
@@ -240,17 +272,21 @@ fn spare_masters(server: &Server) -> Result<Vec<NodeId>, Failure> {
 fn begin_edit(cx: &mut SearchContext<'_>, edit: &Edit, newest: &Catalog) -> Result<Stage, Failure> {
     let (catalog, index) = edit.apply(cx.cluster, cx.acl, cx.commands, newest)?;
     if matches!(edit.change, Change::Create | Change::Alter) {
-        // Version 0 makes this a dry run: a master decodes the catalog before it compares versions, and never installs
-        // version 0 under this rule.
-        let mut trial = catalog.clone();
-        trial.version = 0;
-        let request = Request::Install { catalog: trial.encode(), rule: Rule::Version, origin: Origin::Command };
-        let owners = calls::owners(cx.cluster)?;
-        return Ok(Stage::Validate(Calls::to(cx, &owners, &request), catalog));
+        return validate(cx, catalog);
     }
     let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(cx, catalog) };
     let owners = calls::owners(cx.cluster)?;
     Ok(Stage::Purge(Calls::to(cx, &owners, &Request::Purge { caller, index }), catalog))
+}
+
+fn validate(cx: &mut SearchContext<'_>, catalog: Catalog) -> Result<Stage, Failure> {
+    // Version 0 makes this a dry run: a master decodes the catalog before it compares versions, and never installs
+    // version 0 under this rule.
+    let mut trial = catalog.clone();
+    trial.version = 0;
+    let request = Request::Install { catalog: trial.encode(), rule: Rule::Version, origin: Origin::Command };
+    let owners = calls::owners(cx.cluster)?;
+    Ok(Stage::Validate(Calls::to(cx, &owners, &request), catalog))
 }
 
 fn commit(cx: &mut SearchContext<'_>, catalog: Catalog) -> Result<Stage, Failure> {

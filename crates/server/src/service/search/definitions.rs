@@ -6,6 +6,7 @@ use crate::acl::Acl;
 use crate::cluster::Cluster;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::keyspace::{Freeing, Keyspace, Notify};
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};
@@ -48,6 +49,9 @@ impl Edit {
     /// Applies this edit to this server alone, within a command.
     pub fn run_locally(&self, cx: &mut SearchContext<'_>, framing: Framing) -> Result<(), CommandError> {
         let (catalog, index) = self.apply(cx.cluster, cx.acl, cx.commands, cx.keyspace.indexes.catalog())?;
+        if self.caller.is_some() {
+            check_replicas(cx, &catalog)?;
+        }
         let keys = if self.deletes_documents { documents_of(cx.keyspace, &index) } else { Vec::new() };
         let origin = if cx.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
         // The index is dropped first, which saves removing each document from it.
@@ -66,6 +70,23 @@ pub enum Framing {
     Apart,
     /// In the transaction that the running command may be part of.
     Together,
+}
+
+/// Fails if a replica could not apply the change to `catalog`. It would skip the commands, and could still be promoted.
+pub(super) fn check_replicas(cx: &mut SearchContext<'_>, catalog: &Catalog) -> Result<(), CommandError> {
+    if cx.keyspace.features().older_replicas.is_empty() {
+        return Ok(());
+    }
+    let Some(feature) = catalog.newer_feature(cx.keyspace.indexes.catalog()) else { return Ok(()) };
+    let has_vectors = catalog.vector_option_records() != cx.keyspace.indexes.catalog().vector_option_records();
+    let features = cx.keyspace.features();
+    match features.older_replicas.keys().find(|name| has_vectors || features.older_russet_replicas.contains(*name)) {
+        Some(replica) => Err(CommandError::err(format!(
+            "{feature} cannot be used while this server has a replica whose version lacks it. Upgrade {replica}; if it \
+             runs Redis 8.12 or later, set replica-assumed-rdb-version 17"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Replaces the catalog, and propagates the difference.

@@ -1,5 +1,7 @@
 //! Runs a query on this server's index.
 
+use russet_search::internal::evaluation::{Collector, Plan};
+
 use crate::base::time::MonoTime;
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::Keyspace;
@@ -7,7 +9,7 @@ use crate::keyspace::db::is_due;
 use crate::keyspace::indexes::{INDEXED_DB, LiveIndex};
 use crate::resp::CommandError;
 use crate::search::catalog::not_found;
-use crate::search::plan::{Collector, Partial, Plan};
+use crate::search::plan::Partial;
 use crate::search::schema::info::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
 use crate::service::search::SearchContext;
@@ -44,7 +46,7 @@ impl LocalQuery {
     pub(super) fn prepare(&mut self, cx: &mut SearchContext<'_>, deadline: MonoTime) -> Result<bool, CommandError> {
         cx.search.indexed_bytes += alloc::measure(|| cx.keyspace.index_changed_keys()).1;
         let live = self.live(cx.keyspace)?;
-        if !live.is_backfilling() || self.collector.is_some() || matches!(self.plan, Plan::Info) {
+        if !live.is_backfilling() || self.collector.is_some() || self.plan.is_info() {
             return Ok(false);
         }
         let (now, percent) = (MonoTime(cx.host.mono_us()), (live.scanned_share() * 100.0) as u32);
@@ -85,7 +87,11 @@ impl LocalQuery {
         } else if cx.host.mono_us() >= deadline.0 {
             return Err(timed_out());
         }
-        let Some(collector) = &mut self.collector else { return Ok(Some(Partial::Info(summary(cx, live)))) };
+        let Some(collector) = &mut self.collector else {
+            let all_cursors =
+                cx.search.cursors.values().filter(|cursor| !cursor.is_stale(&cx.keyspace.indexes)).count();
+            return Ok(Some(self.plan.info(summary(cx, live), all_cursors as u64)));
+        };
         let (keyspace, now_ms) = (&*cx.keyspace, cx.now.unix().0);
         let read = |key: &[u8]| keyspace.inspect(INDEXED_DB, key).filter(|entry| !is_due(entry.expire_at(), now_ms));
         let allows = coverage.map(|Coverage { slots, except }| {
@@ -95,7 +101,7 @@ impl LocalQuery {
             }
         });
         let allows = allows.as_ref().map(|allows| allows as KeyFilter<'_>);
-        collector.step(&live.index, Scope { now_ms, read: &read, allows }, &mut Budget::step())
+        collector.step(&live.index, Scope { now_ms, read: &read, allows }, &|| cx.host.mono_us(), &mut Budget::step())
     }
 
     fn live<'a>(&self, keyspace: &'a Keyspace) -> Result<&'a LiveIndex, CommandError> {

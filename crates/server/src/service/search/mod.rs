@@ -16,6 +16,7 @@ pub mod purge;
 pub mod query;
 pub mod scheduler;
 pub mod shard;
+pub(crate) mod vocabulary;
 
 pub use super::task::access;
 pub use context::SearchContext;

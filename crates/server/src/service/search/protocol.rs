@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 
+use russet_search::internal::evaluation;
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::indexes::Origin;
@@ -15,6 +16,8 @@ use super::access::Caller;
 pub use crate::service::sweep::{Prefix, SweepRequest, Swept};
 
 pub const VERSION: &[u8] = b"1";
+/// The version of a `Query` whose command is not named by its `Kind`, but by its `Caller`. An older node refuses it.
+pub(crate) const VERSION_BY_CALLER: &[u8] = b"1.1";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Request {
@@ -98,6 +101,14 @@ pub(crate) enum Failure {
 }
 
 impl Request {
+    /// The protocol version that a node needs for this request.
+    pub(crate) fn version(&self) -> &'static [u8] {
+        match self {
+            Request::Query(query) if !evaluation::is_released(query.caller.command()) => VERSION_BY_CALLER,
+            _ => VERSION,
+        }
+    }
+
     /// Whether the request must be sent with `_FT.WRITE`.
     pub fn writes(&self) -> bool {
         matches!(self, Request::Install { .. } | Request::Purge { .. } | Request::Sweep(_))

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::keyspace::Keyspace;
 use crate::keyspace::indexes::LiveIndex;
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::not_found;
 use crate::search::index::{DocId, Index};
@@ -50,15 +51,17 @@ impl Purge {
         let is_complete = !live.is_backfilling();
         let (mut budget, mut commands) = (Budget::step(), Vec::new());
         while !budget.is_spent()
-            && let Some(key) = take_key(&self.live(cx.keyspace)?.index, &mut left)
+            && let Some((doc, key)) = take_key(&self.live(cx.keyspace)?.index, &mut left)
         {
+            // Removing each document from the index would cost many times as much as deleting its key.
+            cx.keyspace.retire_document(&self.index, doc);
             commands.push(definitions::delete_document(cx.keyspace, key));
             cx.keyspace.index_some_changed_keys(&mut budget);
             budget.spend(writes::DELETE_NS);
         }
         definitions::propagate(cx.propagation, &commands, Framing::Apart);
         if !is_complete {
-            // The backfill reuses freed document IDs, so the next step starts from the first ID again.
+            // The backfill may reuse document IDs, so the next step starts from the first ID again.
             cx.keyspace.backfill(Some(&self.index), &mut budget);
             return Ok(Progress::More);
         }
@@ -130,9 +133,9 @@ impl Task for DropTask {
     }
 }
 
-/// Returns the key of the first document in `range`, and advances the range past that document.
-fn take_key(index: &Index, range: &mut Range<DocId>) -> Option<Vec<u8>> {
+/// Returns the first document in `range` with its key, and advances the range past that document.
+fn take_key(index: &Index, range: &mut Range<DocId>) -> Option<(DocId, Vec<u8>)> {
     let doc = index.documents_from(range.start).next().filter(|doc| range.contains(doc))?;
     range.start = doc + 1;
-    Some(index.key(doc).to_vec())
+    Some((doc, index.key(doc).to_vec()))
 }

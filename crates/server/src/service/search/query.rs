@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use russet_search::internal::evaluation::{self, Merger, Plan};
+
 use crate::acl::Acl;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Stamp};
-use crate::search::plan::{Kind, Merger, Partial, Plan};
+use crate::search::plan::{Kind, Partial};
 use crate::search::schema::Definition;
 use crate::search::{Budget, Progress, Shards};
 use crate::server::search::{Step, Task};
@@ -35,6 +37,7 @@ pub struct QueryTask {
     /// The arguments starting at the index name, kept for a retry if other shards take part.
     args: Vec<Vec<u8>>,
     attempts: Attempts,
+    started: MonoTime,
     stage: Stage,
 }
 
@@ -63,11 +66,13 @@ struct Parsed {
 impl QueryTask {
     /// Creates the task for a query. `args` are the command's arguments, starting at the index name.
     pub fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
+        let args = &*evaluation::with_defaults(caller.command(), args, server.settings().search_default_dialect as u8);
         let mut task = QueryTask {
             kind,
             caller,
             args: Vec::new(),
             attempts: Attempts::new(&server.config, server.now.mono),
+            started: server.now.mono,
             stage: Stage::Start,
         };
         if super::is_alone(server) {
@@ -97,7 +102,7 @@ impl QueryTask {
     ) -> Result<Parsed, CommandError> {
         let definition = catalog.find(args[0])?.clone();
         self.caller.check(acl, commands, &definition.schema, access::READ)?;
-        let plan = Plan::parse(self.kind, &definition.schema, &args[1..])?;
+        let plan = Plan::parse(self.caller.command(), self.kind, catalog, &definition.schema, &args[1..])?;
         plan.timeout_ms().into_iter().for_each(|ms| self.attempts.set_timeout(ms));
         Ok(Parsed { index_id: keyspace.indexes.id_of(&definition.schema.name), definition, plan })
     }
@@ -171,20 +176,21 @@ impl QueryTask {
                     let Stage::Merge(parsed, merger) = std::mem::replace(&mut self.stage, Stage::Start) else {
                         continue;
                     };
-                    match (merger, parsed.plan.cursor()) {
-                        (Merger::Aggregate(rows), Some(options)) => Stage::Page(Page::first(
+                    match parsed.plan.cursor() {
+                        Some(options) => Stage::Page(Page::first(
                             server,
-                            rows,
+                            merger.into_rows().expect("only FT.AGGREGATE has a cursor"),
                             &parsed.definition.schema.name,
                             parsed.index_id,
                             &self.caller.user,
                             options,
                         )?),
-                        (merger, _) => Stage::Write(merger),
+                        None => Stage::Write(merger),
                     }
                 }
                 Stage::Write(merger) => {
-                    return Ok(if merger.write(reply, &mut budget) == Progress::Done {
+                    let elapsed_us = || MonoTime(server.host.mono_us()).since(self.started);
+                    return Ok(if merger.write(reply, &elapsed_us, &mut budget) == Progress::Done {
                         Step::Done(())
                     } else {
                         Step::More

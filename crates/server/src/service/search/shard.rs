@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use russet_search::internal::evaluation::Plan;
+
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -10,7 +12,7 @@ use crate::cluster::slots::SlotSet;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Encoded};
-use crate::search::plan::{Kind, Plan};
+use crate::search::plan::Kind;
 use crate::search::{Progress, Shards};
 use crate::server::Server;
 use crate::server::search::{MigrationHold, Step, Task};
@@ -162,9 +164,11 @@ impl ShardQuery {
         if cx.keyspace.indexes.stamp() != query.stamp {
             return Err(Failure::Outdated);
         }
-        let schema = &cx.keyspace.indexes.catalog().find(&query.index)?.schema;
+        let catalog = cx.keyspace.indexes.catalog();
+        let schema = &catalog.find(&query.index)?.schema;
         query.caller.check(cx.acl, cx.commands, schema, access::READ)?;
-        let plan = Plan::parse(query.kind, schema, &query.args.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        let args: Vec<_> = query.args.iter().map(Vec::as_slice).collect();
+        let plan = Plan::parse(query.caller.command(), query.kind, catalog, schema, &args)?;
         let local = LocalQuery::new(cx.keyspace, cx.now.mono, &schema.name, plan, Shards::Several);
         let slots = match &query.moved {
             Some(moved) => slot_set(&moved.slots),
@@ -260,6 +264,9 @@ impl ShardQuery {
 
 fn install(cx: &mut SearchContext<'_>, encoded: &Encoded, rule: Rule, origin: Origin) -> Result<Response, Failure> {
     let (catalog, own) = (Catalog::decode(encoded)?, cx.keyspace.indexes.stamp());
+    if rule == Rule::Version {
+        definitions::check_replicas(cx, &catalog)?;
+    }
     let myself = cluster_of(cx.cluster)?.nodes().myself();
     let is_newer = match rule {
         Rule::Stamp => catalog.stamp() > own || myself.slot_count == 0,

@@ -260,7 +260,7 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     }
     let is_from_redis = import.fetch.is_some();
     let name = server.commands.entry(id).full_name.as_str();
-    if matches!(name, "_ft._restoreifnx" | "ft._restoreifnx") {
+    if matches!(name.trim_start_matches('_'), "ft._restoreifnx" | "ft.dictadd" | "ft.dictdel" | "ft.synupdate") {
         if is_from_redis || permission::check(server, index, id, argv).is_ok() {
             return apply_definitions(server, index, id, argv, "search indexes");
         }

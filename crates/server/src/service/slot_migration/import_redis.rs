@@ -2,7 +2,6 @@
 //! the slots. One link carries the snapshot. Writes arrive on a second link, and wait until the snapshot is complete.
 
 use crate::base::link::LinkEnd;
-use crate::base::log;
 use crate::base::slot::Slot;
 use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
@@ -27,9 +26,6 @@ const WAITING_MAX: usize = 4 << 20;
 const LAG_MAX: usize = 64 << 10;
 /// Microseconds between two ACKs.
 const ACK_INTERVAL_US: u64 = 1_000_000;
-/// Commands for search features that Russet lacks. They change no key, so the import continues without them.
-const SKIPPED_COMMANDS: [&str; 6] =
-    ["_FT.DICTADD", "_FT.DICTDEL", "_FT.SYNUPDATE", "FT.DICTADD", "FT.DICTDEL", "FT.SYNUPDATE"];
 const LOST_SOURCE: &str = "Connection lost to source";
 
 /// Starts pulling slots from a node. Returns false if its address is unknown.
@@ -238,11 +234,6 @@ fn apply(server: &mut Server, number: u64) {
         }
         match crate::dispatch::find_command(server, &argv) {
             Ok(id) => import::take(server, index, id, &argv),
-            Err(error) if SKIPPED_COMMANDS.iter().any(|name| argv[0].eq_ignore_ascii_case(name.as_bytes())) => {
-                log::warning(&format!(
-                    "Cannot import a search dictionary or synonym group of the source node: {error}"
-                ));
-            }
             Err(error) => abort(
                 &mut MigrationContext::of(server),
                 number,

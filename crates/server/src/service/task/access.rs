@@ -29,6 +29,11 @@ impl Caller {
         Caller { user: cx.client().user.clone(), command: cx.server.commands.entry(cx.command).info().name.into() }
     }
 
+    /// The name of the command.
+    pub(crate) fn command(&self) -> &str {
+        &self.command
+    }
+
     /// Checks that one selector allows the command, and this access to every key that the index can contain.
     pub(crate) fn check(
         &self,

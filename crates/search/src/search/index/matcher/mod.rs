@@ -10,7 +10,7 @@
 
 mod knn;
 mod operator;
-mod pattern;
+pub(super) mod pattern;
 mod proximity;
 mod range;
 mod score;
@@ -21,12 +21,12 @@ use std::ops::{ControlFlow, Range};
 use super::id_set::{BLOCK_IDS, Bitmap};
 use super::{DocId, Index, varint};
 use crate::resp::CommandError;
-use crate::search::query::{Query, Scorer};
+use crate::search::query::{Expander, Query, QueryOptions, Rescorer, Scorer};
 use crate::search::schema::{FieldId, Language};
 use crate::search::{Budget, Progress, Scope};
 use knn::KnnSearch;
 use operator::{Compiler, Operator};
-use score::Scoring;
+use score::{Rescoring, Scoring};
 use terms::Concordance;
 
 /// The maximum number of terms that the patterns of one query expand to. Further patterns are checked document by
@@ -60,6 +60,9 @@ pub struct Matcher {
     filter: Filter,
     knn: Option<KnnSearch>,
     scoring: Option<Scoring>,
+    rescoring: Option<Rescoring>,
+    /// For BM25STD.NORM: a first run of the query, which finds the highest score.
+    survey: Option<Box<Matcher>>,
     distance_names: Vec<Vec<u8>>,
 }
 
@@ -115,8 +118,34 @@ impl Matcher {
         scorer: Option<Scorer>,
         language: Language,
     ) -> Result<Matcher, CommandError> {
+        Matcher::compile(index, query, scorer, language, Expander::default())
+    }
+
+    /// Like `new`, with all options of a request.
+    pub(crate) fn of(
+        index: &Index,
+        query: &Query,
+        options: &QueryOptions,
+        needs_scores: bool,
+    ) -> Result<Matcher, CommandError> {
+        let (scorer, language) =
+            (needs_scores.then_some(options.scorer), options.language.unwrap_or(index.schema.language));
+        let compile = || Matcher::compile(index, query, scorer, language, options.expander);
+        let rescorer = options.rescorer.filter(|_| needs_scores);
+        let survey = (rescorer == Some(Rescorer::Norm)).then(|| compile().map(Box::new)).transpose()?;
+        Ok(Matcher { rescoring: rescorer.map(|rescorer| Rescoring::new(rescorer, options)), survey, ..compile()? })
+    }
+
+    fn compile(
+        index: &Index,
+        query: &Query,
+        scorer: Option<Scorer>,
+        language: Language,
+        expander: Expander,
+    ) -> Result<Matcher, CommandError> {
         let distance_names = query.knn.iter().map(|knn| knn.alias.clone()).collect();
-        let mut compiler = Compiler { index, language, distance_names, matches_absence: false };
+        let mut compiler =
+            Compiler { index, language, expander, synonym_count: 0, distance_names, matches_absence: false };
         let root = compiler.compile(&query.filter)?;
         let knn = query.knn.as_ref().map(|knn| KnnSearch::new(index, knn, &query.filter));
         let filter = Filter {
@@ -133,7 +162,7 @@ impl Matcher {
         let scorer =
             scorer.filter(|&scorer| scorer == Scorer::DocScore || knn.as_ref().is_none_or(KnnSearch::has_filter));
         let scoring = scorer.map(|scorer| Scoring::new(index, scorer));
-        Ok(Matcher { filter, knn, scoring, distance_names: compiler.distance_names })
+        Ok(Matcher { filter, knn, scoring, rescoring: None, survey: None, distance_names: compiler.distance_names })
     }
 
     /// The distance aliases of the KNN clause (first) and of vector ranges, in the order of `Match::distances`.
@@ -150,6 +179,23 @@ impl Matcher {
         budget: &mut Budget,
         sink: &mut dyn FnMut(Match<'_>, &mut Budget),
     ) -> Result<Progress, CommandError> {
+        if let (Some(survey), Some(Rescoring::Norm(highest))) = (&mut self.survey, &mut self.rescoring) {
+            if survey.step(index, scope, budget, &mut |found, _| *highest = highest.max(found.score))? == Progress::More
+            {
+                return Ok(Progress::More);
+            }
+            self.survey = None;
+        }
+        let mut rescored;
+        let sink: &mut dyn FnMut(Match<'_>, &mut Budget) = match &self.rescoring {
+            Some(rescoring) => {
+                rescored = |found: Match<'_>, budget: &mut Budget| {
+                    sink(Match { score: rescoring.score(index, &found, budget), ..found }, budget);
+                };
+                &mut rescored
+            }
+            None => &mut *sink,
+        };
         let scoring = self.scoring.as_ref();
         let progress = match &mut self.knn {
             Some(knn) => knn.step(&mut self.filter, index, scope, scoring, budget, sink),

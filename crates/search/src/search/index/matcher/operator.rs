@@ -2,16 +2,17 @@
 
 use std::ops::Range;
 
-use super::Visit;
 use super::pattern::TermPattern;
 use super::proximity::{self, Spans};
 use super::range::RangeScan;
 use super::score::Scoring;
 use super::terms::{Phrase, Selector, Source, TermScan};
+use super::{EXPANSIONS_MAX, Visit};
 use crate::resp::CommandError;
+use crate::search::arguments::check_limit;
 use crate::search::index::id_set::Bitmap;
 use crate::search::index::{DocId, Index, full_text};
-use crate::search::query::{Node, Pattern, Proximity};
+use crate::search::query::{Expander, Node, Pattern, Proximity};
 use crate::search::schema::{FieldId, Language};
 use crate::search::vector::Probe;
 use crate::search::{Budget, Progress};
@@ -67,6 +68,9 @@ enum Kind {
 pub struct Compiler<'a> {
     pub index: &'a Index,
     pub language: Language,
+    pub expander: Expander,
+    /// The number of synonyms that words have been expanded to.
+    pub synonym_count: usize,
     pub distance_names: Vec<Vec<u8>>,
     /// Does the query have a negation or a test for a missing field?
     pub matches_absence: bool,
@@ -91,7 +95,7 @@ impl Compiler<'_> {
             }
             Node::Word { fields, pattern, stems } => match (TermPattern::compile(pattern)?, pattern) {
                 (Some(pattern), _) => self.terms(Source::Words, fields, Selector::Pattern(pattern)),
-                (None, Pattern::Exact(word)) if *stems && !word.is_empty() => self.stemmed_word(fields, word),
+                (None, Pattern::Exact(word)) if *stems && !word.is_empty() => self.expanded_word(fields, word)?,
                 (None, _) => self.terms(Source::Words, fields, Selector::exact([pattern])),
             },
             Node::Phrase { fields, words } => self.phrase(fields, words),
@@ -146,20 +150,27 @@ impl Compiler<'_> {
         self.index.schema.fields.get(usize::from(field)).is_some_and(|field| !field.no_index)
     }
 
-    /// Matches the word itself, and in stemmed fields also its stem and all words with that stem.
-    fn stemmed_word(&self, fields: &[FieldId], word: &[u8]) -> Kind {
+    /// Matches the word itself, its synonyms, and in stemmed fields also its stem and all words with that stem.
+    fn expanded_word(&mut self, fields: &[FieldId], word: &[u8]) -> Result<Kind, CommandError> {
         let text = &self.index.text;
         let is_stemmed = |field: &FieldId| text.fields().get(usize::from(*field)).is_some_and(|f| f.stem_frequency > 0);
         let stemmed: Vec<FieldId> = fields.iter().copied().filter(is_stemmed).collect();
         let stem = full_text::stem(self.language, word);
         let mut forms = vec![self.term(Source::Words, fields, word)];
-        if text.stems().terms().find(&stem).is_some() {
+        if self.expander.stems && text.stems().terms().find(&stem).is_some() {
             forms.push(self.term(Source::Stems, &stemmed, &stem));
         }
-        if *stem != *word && text.words().terms().find(&stem).is_some() {
+        if self.expander.stems && *stem != *word && text.words().terms().find(&stem).is_some() {
             forms.push(self.term(Source::Words, &stemmed, &stem));
         }
-        any_of(forms)
+        let mut synonyms = Vec::new();
+        for synonym in self.index.extension.synonyms.of(word).take_while(|_| self.expander.synonyms) {
+            self.synonym_count += 1 + synonym.len() / 64;
+            check_limit(self.synonym_count, EXPANSIONS_MAX, "synonyms in the query")?;
+            synonyms.extend((synonym != word).then(|| Pattern::Exact(synonym.to_vec())));
+        }
+        forms.extend((!synonyms.is_empty()).then(|| self.terms(Source::Words, fields, Selector::exact(&synonyms))));
+        Ok(any_of(forms))
     }
 
     fn phrase(&self, fields: &[FieldId], words: &[Vec<u8>]) -> Kind {

@@ -73,7 +73,7 @@ impl TermPattern {
     pub fn cost_ns(&self, term: &[u8]) -> usize {
         match self {
             TermPattern::Wildcard(_, symbols) => 20 + term.len() * (1 + symbols.len() / 4),
-            TermPattern::Fuzzy(word, edits) => 20 + ((8 + word.len().min(term.len()) / 4) << (2 * edits.min(&3))),
+            TermPattern::Fuzzy(word, edits) => 20 + ((8 + word.len().min(term.len()) / 4) << (2 * edits.min(&4))),
             _ => 20 + term.len() / 8,
         }
     }

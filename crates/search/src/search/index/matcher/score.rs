@@ -1,9 +1,10 @@
 //! The scoring functions of RediSearch.
 
-use super::Visit;
 use super::operator::Operator;
+use super::{Match, Visit};
+use crate::search::Budget;
 use crate::search::index::{DocId, Index};
-use crate::search::query::Scorer;
+use crate::search::query::{QueryOptions, Rescorer, Scorer};
 
 // The BM25 parameters. RediSearch stores them in single precision, which affects its scores.
 const K1: f64 = 1.2f32 as f64;
@@ -18,6 +19,41 @@ pub struct Scoring {
     scorer: Scorer,
     documents: f64,
     average_length: f64,
+}
+
+/// The state of a `Rescorer`.
+pub enum Rescoring {
+    /// The highest score of the query on this shard.
+    Norm(f64),
+    Tanh(f64),
+    /// The payload of the query.
+    Hamming(Vec<u8>),
+}
+
+impl Rescoring {
+    pub fn new(rescorer: Rescorer, options: &QueryOptions) -> Rescoring {
+        match rescorer {
+            Rescorer::Norm => Rescoring::Norm(0.0),
+            Rescorer::Tanh => Rescoring::Tanh(options.tanh_factor as f64),
+            Rescorer::Hamming => Rescoring::Hamming(options.payload.clone()),
+        }
+    }
+
+    pub fn score(&self, index: &Index, found: &Match<'_>, budget: &mut Budget) -> f64 {
+        match self {
+            Rescoring::Norm(highest) if *highest > 0.0 => (found.score / highest).min(1.0),
+            Rescoring::Norm(_) => 0.0,
+            Rescoring::Tanh(factor) => (found.score / factor).tanh(),
+            Rescoring::Hamming(wanted) => match index.documents.payloads.get(found.doc).as_deref() {
+                Some(payload) if payload.len() == wanted.len() && !wanted.is_empty() => {
+                    budget.spend(wanted.len());
+                    let bits: u64 = payload.iter().zip(wanted).map(|(a, b)| u64::from((a ^ b).count_ones())).sum();
+                    1.0 / (1 + bits) as f64
+                }
+                _ => 0.0,
+            },
+        }
+    }
 }
 
 impl Scoring {

@@ -431,12 +431,13 @@ impl TermScan {
                 }
             }
         } else {
+            let stem_of = index.text.stemmer(doc);
             for (field, first, words) in index.text.positioned_values(doc) {
                 let is_in_fields = self.fields.binary_search(&field).is_ok() && !visit.is_expired(field);
                 let options = index.text.fields()[usize::from(field)];
                 for (word, position) in varint::ids(words).zip(first..) {
                     let (term, frequency) = match self.source {
-                        Source::Stems => (index.text.stem_of(word), options.stem_frequency),
+                        Source::Stems => (stem_of(word), options.stem_frequency),
                         _ => (Some(word), options.word_frequency),
                     };
                     if let Some(term) = term.filter(|&term| is_selected(term) && frequency > 0) {
@@ -460,10 +461,11 @@ impl Concordance {
         }
         visit.cost_ns += cost_ns;
         let Concordance { words, stems } = &mut **visit.concordance.insert(Box::default());
+        let stem_of = text.stemmer(visit.doc);
         for (field, first, ids) in text.positioned_values(visit.doc) {
             for (word, position) in varint::ids(ids).zip(first..) {
                 words.entry(word).or_default().push((field, position));
-                if let Some(stem) = text.stem_of(word) {
+                if let Some(stem) = stem_of(word) {
                     stems.entry(stem).or_default().push((field, position));
                 }
             }
