@@ -191,7 +191,7 @@ fn convert_files(
     if form.is_some_and(|form| form != Form::Redis) && size.has_arrays {
         eprintln!("Arrays require Redis 8.8 or later: other servers reject a file that contains one.");
     }
-    if form.is_some_and(|form| form != Form::Redis) && !catalog.definitions().is_empty() {
+    if form.is_some_and(|form| form != Form::Redis) && !catalog.commands_since(&Default::default()).is_empty() {
         eprintln!("The target format lacks search indexes: their definitions are omitted.");
     }
     let keys = size.keys();

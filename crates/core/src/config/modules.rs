@@ -15,7 +15,7 @@ pub struct BuiltInModule {
 pub const BUILT_IN_MODULES: [BuiltInModule; 4] = [
     BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so"] },
     BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
-    BuiltInModule { name: "search", version: 80_400, files: &["redisearch.so", "libsearch.so"] },
+    BuiltInModule { name: "search", version: 80_000, files: &["redisearch.so", "libsearch.so"] },
     BuiltInModule { name: "vectorset", version: 1, files: &["vset.so"] },
 ];
 

@@ -104,12 +104,6 @@ impl Catalog {
 
     pub(crate) fn extended(version: u64, definitions: Vec<(Definition, Extension)>) -> Catalog {
         let mut catalog = Catalog { version, ..Catalog::default() };
-        let warn = |name: &[u8], result: Result<usize, CommandError>| {
-            if let Err(error) = result {
-                let name = name.escape_ascii().to_string();
-                log::warning(&format!("Search index or alias '{}' was not loaded: {error}", log::user_data(&name)));
-            }
-        };
         for (Definition { schema, .. }, extension) in &definitions {
             warn(&schema.name, catalog.create(&schema.name, || Ok((schema.clone(), extension.clone()))));
         }
@@ -300,18 +294,18 @@ impl Catalog {
 
     /// Adds the indexes and aliases of `other` whose names are unused.
     pub(crate) fn import(&mut self, other: &Catalog) {
-        let entry =
-            |catalog: &Catalog, it: &Definition| (it.clone(), Extension::clone(catalog.extension(&it.schema.name)));
-        let mut entries: Vec<_> = self.definitions.iter().map(|definition| entry(self, definition)).collect();
-        for definition in other.definitions.iter().filter(|it| self.find(&it.schema.name).is_err()) {
-            let mut added = entry(other, definition);
-            added.0.aliases.retain(|alias| self.find(alias).is_err());
-            entries.push(added);
+        for Definition { schema, aliases } in &other.definitions {
+            if self.find(&schema.name).is_ok() {
+                continue;
+            }
+            let extension = Extension::clone(other.extension(&schema.name));
+            warn(&schema.name, self.create(&schema.name, || Ok((schema.clone(), extension))));
+            for alias in aliases {
+                if self.find(alias).is_err() {
+                    warn(alias, self.set_alias(alias, &schema.name));
+                }
+            }
         }
-        *self = Catalog {
-            dictionaries: std::mem::take(&mut self.dictionaries),
-            ..Catalog::extended(self.version, entries)
-        };
     }
 
     /// Names a feature that release 0.3.0 lacks, if the commands since `older` use one.
@@ -424,6 +418,13 @@ pub fn rename_for_shard(words: &mut Words) {
     } else if words.first().is_some_and(|name| WordChange::ALL.iter().any(|change| change.command().as_bytes() == name))
     {
         words[0].insert(0, b'_');
+    }
+}
+
+fn warn(name: &[u8], result: Result<usize, CommandError>) {
+    if let Err(error) = result {
+        let name = name.escape_ascii().to_string();
+        log::warning(&format!("Search index or alias '{}' was not loaded: {error}", log::user_data(&name)));
     }
 }
 

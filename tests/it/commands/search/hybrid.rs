@@ -18,13 +18,13 @@ OK
 #[test]
 fn both_fusions_rank_the_documents_of_both_searches() {
     check_search(&[DOCUMENTS, "
-> FT.HYBRID idx SEARCH red SCORER DISMAX VSIM @v $v COMBINE RRF 2 CONSTANT 1 PARAMS 2 v d
-[total_results (int) 3 results [[__key ...2 __score 0.833333333333] [__key ...1 __score 0.583333333333] [__key ...3 __score 0.5]] warnings [] execution_time ...]
-> FT.HYBRID idx SEARCH red SCORER DISMAX YIELD_SCORE_AS a VSIM @v $v YIELD_SCORE_AS b COMBINE LINEAR 6 ALPHA 1 BETA 10 YIELD_SCORE_AS s LOAD 1 @n PARAMS 2 v d
+> FT.HYBRID idx SEARCH red SCORER DISMAX VSIM @v $V COMBINE RRF 2 CONSTANT 1 PARAMS 2 V d
+[total_results (int) 3 results [[__key ...2\" __score 0.833333333333] [__key ...1\" __score 0.583333333333] [__key ...3\" __score 0.5]] warnings [] execution_time ...]
+> FT.HYBRID idx SEARCH red SCORER DISMAX YIELD_SCORE_AS a VSIM @v $V YIELD_SCORE_AS b COMBINE LINEAR 6 ALPHA 1 BETA 10 YIELD_SCORE_AS s LOAD 1 @n PARAMS 2 V d
 [total_results (int) 3 results [[b 1 s 10 n 3] [a 2 b 0.5 s 7 n 2] [a 1 b 0.1 s 2 n 1]] warnings [] execution_time ...]
-> FT.HYBRID idx SEARCH red SCORER DISMAX VSIM @v $v COMBINE LINEAR 2 WINDOW 1 LOAD 2 @n @__score PARAMS 2 v d
+> FT.HYBRID idx SEARCH red SCORER DISMAX VSIM @v $V COMBINE LINEAR 2 WINDOW 1 LOAD 2 @n @__score PARAMS 2 V d
 [total_results (int) 2 results [[n 3 __score 0.7] [n 2 __score 0.6]] warnings [] execution_time ...]
-> FT.HYBRID idx SEARCH @c:{y} VSIM @v $v KNN 2 K 1 COMBINE LINEAR 0 LOAD 2 @n @__score PARAMS 2 v d
+> FT.HYBRID idx SEARCH @c:{y} VSIM @v $V KNN 2 K 1 COMBINE LINEAR 0 LOAD 2 @n @__score PARAMS 2 V d
 [total_results (int) 2 results [[n 3 __score 0.7] [n 2 __score 0]] warnings [] execution_time ...]
 "]);
 }
@@ -34,9 +34,9 @@ fn the_vector_search_takes_a_range_and_a_filter() {
     check_search(&[
         DOCUMENTS,
         "
-> FT.HYBRID idx SEARCH none VSIM @v $v RANGE 4 RADIUS 1 EPSILON 0.1 LOAD 1 @n PARAMS 2 v d
+> FT.HYBRID idx SEARCH none VSIM @v $V RANGE 4 RADIUS 1 EPSILON 0.1 LOAD 1 @n PARAMS 2 V d
 [total_results (int) 2 results [[n 3] [n 2]] ...]
-> FT.HYBRID idx SEARCH none VSIM @v $v KNN 2 K 2 FILTER @c:{$c} LOAD 1 @n PARAMS 4 v d c x
+> FT.HYBRID idx SEARCH none VSIM @v $V KNN 2 K 2 FILTER @c:{$C} LOAD 1 @n PARAMS 4 V d C x
 [total_results (int) 2 results [[n 3] [n 1]] ...]
 > FT.HYBRID idx SEARCH none VSIM @v d FILTER 3 @c:{y} POLICY ADHOC NOSORT LOAD *
 [total_results (int) 1 results [[t \"red red hat\" c y n 2 v c]] ...]
@@ -65,8 +65,8 @@ fn errors_name_the_clause() {
 (error) SEARCH keyword is required
 > FT.HYBRID idx SEARCH red VSIM @t d
 (error) Expected a VECTOR field `t`
-> FT.HYBRID idx SEARCH red VSIM @v $v
-(error) No such parameter `v`
+> FT.HYBRID idx SEARCH red VSIM @v $V
+(error) No such parameter `V`
 > FT.HYBRID idx SEARCH red VSIM @v dd
 (error) Error parsing vector similarity query: ...
 > FT.HYBRID idx SEARCH red VSIM @v d KNN 2 K 0
@@ -75,7 +75,7 @@ fn errors_name_the_clause() {
 (error) LINEAR needs both ALPHA and BETA, or neither
 > FT.HYBRID idx SEARCH red YIELD_SCORE_AS n VSIM @v d
 (error) Property `n` already exists in schema or pipeline
-> FT.HYBRID idx SEARCH '*=>[KNN 1 @v $v]' VSIM @v $v PARAMS 2 v d
+> FT.HYBRID idx SEARCH '*=>[KNN 1 @v $V]' VSIM @v $V PARAMS 2 V d
 (error) Vector expressions are not allowed ...
 > FT.HYBRID idx SEARCH red VSIM @v d WITHCURSOR
 (error) ERR WITHCURSOR in FT.HYBRID is not supported

@@ -76,7 +76,7 @@ OK
 [... algorithm SVS-VAMANA ... graph_max_degree (int) 41 construction_window_size (int) 200 compression LeanVec4x8 training_threshold (int) 10240 reduced_dim (int) 1] ... compression SQ8 ...]
 > HSET a v \"\\x00\\x40\"
 (int) 1
-> FT.SEARCH idx '*=>[KNN 1 @v $v SEARCH_WINDOW_SIZE 5 USE_SEARCH_HISTORY ON AS d]' PARAMS 2 v \"\\x00\\x00\" RETURN 1 d DIALECT 2
+> FT.SEARCH idx '*=>[KNN 1 @v $V SEARCH_WINDOW_SIZE 5 USE_SEARCH_HISTORY ON AS d]' PARAMS 2 V \"\\x00\\x00\" RETURN 1 d DIALECT 2
 [(int) 1 a [d 4]]
 > FT.CREATE bad SCHEMA v VECTOR SVS-VAMANA 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2
 (error) SVS-VAMANA and COMPRESSION support only the types FLOAT32 and FLOAT16
@@ -95,7 +95,7 @@ OK
 > HSET a t x
 (int) 1
 > FT.PROFILE idx SEARCH LIMITED QUERY x NOCONTENT
-[[(int) 1 a] [Shards [...[\"Total profile time\" ... Steps (int) 1 Matches (int) 1]...] Coordinator [\"Total Coordinator time\" ...]]]
+[[(int) 1 a] [Shards [...[Total profile time ... Steps (int) 1 Matches (int) 1]...] Coordinator [Total Coordinator time ...]]]
 > FT.PROFILE idx AGGREGATE QUERY x LOAD 1 t
 [[(int) 1 [t x]] [Shards ...]]
 > FT.PROFILE idx AGGREGATE QUERY x WITHCURSOR

@@ -91,12 +91,14 @@ fn unknown_words_get_suggestions_from_the_index_and_dictionaries() {
 fn large_dictionaries_are_read_in_steps_and_have_a_limit() {
     let mut node = TestNode::new(&[]);
     node.ask("FT.CREATE idx SCHEMA t TEXT");
-    let words: Vec<_> = (10_000..15_000).map(|number| format!("w{number}")).collect();
-    assert_eq!(node.ask(&format!("FT.DICTADD d {}", words.join(" "))), "(int) 5000");
+    let words: Vec<_> = (10_000..40_000).map(|number| format!("w{number}")).collect();
+    for words in words.chunks(5000) {
+        assert_eq!(node.ask(&format!("FT.DICTADD d {}", words.join(" "))), "(int) 5000");
+    }
     node.send("b", b"FT.DICTDUMP d\r\n");
     assert_eq!(node.read("b"), None);
     assert_eq!(ask(&mut node, "FT.DICTDUMP d"), format!("[{}]", words.join(" ")));
-    assert_eq!(ask(&mut node, "FT.SPELLCHECK idx x14999 TERMS INCLUDE d"), "[[TERM x14999 [[0 w14999]]]]");
+    assert_eq!(ask(&mut node, "FT.SPELLCHECK idx x39999 TERMS INCLUDE d"), "[[TERM x39999 [[0 w39999]]]]");
     let reply = node.ask("EVAL \"return redis.pcall('FT.DICTADD', 'd', 'new', string.rep('x', 2^23))\" 0");
     assert!(reply.contains("too many bytes in dictionaries and synonyms"), "{reply}");
     assert_eq!(node.ask("FT.DICTDEL d new w10000"), "(int) 1");

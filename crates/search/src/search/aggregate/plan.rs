@@ -247,7 +247,13 @@ impl<'a> Planner<'a> {
     fn add_group(&mut self, properties: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<(), CommandError> {
         let key = |name: &&[u8]| self.read(name)?.ok_or_else(|| error(format!("No such property `{}`", excerpt(name))));
         let keys = properties.iter().map(key).collect::<Result<_, _>>()?;
-        let reducers = reductions.iter().map(|reduction| self.reducer(reduction)).collect::<Result<_, _>>()?;
+        let (mut reducers, mut collected) = (Vec::new(), 0);
+        for reduction in reductions {
+            let reducer = self.reducer(reduction)?;
+            collected += reducer.fields.len() + reducer.order.len();
+            check_limit(collected, PROPERTIES_MAX, "properties in COLLECT")?;
+            reducers.push(reducer);
+        }
         self.plan.steps.push(Step::Group(Group { keys, reducers, width: ID_SLOT + 1 }));
         self.plan.columns.clear();
         (self.plan.all_fields, self.plan.counted_step, self.width, self.is_grouped) = (None, None, ID_SLOT + 1, true);

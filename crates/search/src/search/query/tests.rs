@@ -245,7 +245,7 @@ fn options_affect_words() {
         ("PARAMS 3 a b c", "Parameters must be specified in PARAM VALUE pairs"),
         ("PARAMS 4 a b a c", "Duplicate parameter `a`"),
         ("slop x", "Bad arguments for SLOP: Could not convert argument to expected type"),
-        ("expander x", "ERR EXPANDER is not supported"),
+        ("expander x", "ERR EXPANDER x is not supported"),
     ] {
         assert_eq!(options(line).unwrap_err().to_string(), expected);
     }

@@ -237,7 +237,7 @@ fn errors_name_the_cause() {
             ("* // LIMIT 0 1000001", "LIMIT exceeds maximum of 1000000"),
             ("* // LIMIT 1000001 1", "OFFSET exceeds maximum of 1000000"),
             ("* // FILTER n a 2", "Bad lower range: a"),
-            ("* // withpayloads", "ERR WITHPAYLOADS is not supported"),
+            ("* // explainscore", "ERR EXPLAINSCORE is not supported"),
         ],
     );
 }

@@ -80,6 +80,25 @@ fn an_index_can_be_freed_by_another_thread() {
 }
 
 #[test]
+fn the_stems_of_other_languages_are_released_with_their_words() {
+    let (mut rng, mut index) = (Rng::new(1), index_of("SCHEMA t TEXT"));
+    index.set_extension(Arc::new(Extension { language_field: Some("l".into()), ..Extension::default() }));
+    for _ in 0..2000 {
+        let mut pick = |choices: [&'static str; 4]| choices[rng.below(4) as usize];
+        let (key, language) = (pick(["a", "b", "c", "d"]), pick(["german", "french", "english", "none"]));
+        put_hash(
+            &mut index,
+            key,
+            &[("l", language), ("t", pick(["kinder kinds", "chevaux kinder", "kind", "running"]))],
+        );
+        index.update(pick(["a", "b", "x", "y"]).as_bytes(), None, &mut Budget::step());
+        index.check_invariants();
+    }
+    [b"a", b"b", b"c", b"d"].iter().for_each(|key| index.update(*key, None, &mut Budget::step()));
+    assert_eq!((index.stats().terms, index.stats().records), (0, 0));
+}
+
+#[test]
 fn a_hash_with_an_invalid_value_is_removed_and_counted() {
     let vector = "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
     for (kind, valid, invalid, reason) in [
