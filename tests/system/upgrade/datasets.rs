@@ -55,6 +55,9 @@ pub const MODULES: &str = r#"
     FT.CREATE hashes PREFIX 1 item: SCHEMA title TEXT tag TAG price NUMERIC SORTABLE place GEO
     FT.CREATE documents ON JSON SCHEMA $.v AS v VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2
     FT.ALIASADD alias hashes
+    FT.CREATE extended PREFIX 1 item: LANGUAGE_FIELD language PAYLOAD_FIELD tag SCHEMA title TEXT
+    FT.ALTER extended SCHEMA ADD v VECTOR SVS-VAMANA 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 COMPRESSION LVQ8
+    FT.SYNUPDATE extended group running jogging; FT.DICTADD dictionary word
     HSET item:1 title running tag red price 5 place 13.4,52.5; HSET item:2 title running tag blue price 5
     JSON.SET json $ {"v":[1,0.5],"nested":{"text":"é","none":null,"yes":true}}
     ? VSIM vectors VALUES 2 0 1
@@ -68,6 +71,8 @@ pub const MODULES: &str = r#"
     ? TDIGEST.BYRANK t-digest 0 1 2
     ? JSON.GET json
     ? FT.SEARCH alias (@title:run)(@tag:{red}) NOCONTENT SORTBY price
+    ? FT.SEARCH extended jogging INKEYS 1 item:1 WITHPAYLOADS NOCONTENT
+    ? FT.DICTDUMP dictionary
     ? FT.SEARCH documents * NOCONTENT"#;
 
 pub const ALL: &[&str] = &[CLASSIC, FIELD_TTLS, REDIS_8_10, MODULES];
