@@ -275,7 +275,8 @@ impl Acknowledged {
 fn find(world: &mut World, words: &[String]) -> Vec<String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_answer = |lines: &Vec<String>| !lines.iter().any(|line| line.starts_with("-"));
-    let found = (0..world.nodes()).find_map(|index| exchange(world, index, &[&words]).filter(is_answer));
+    // A failback can move the slot to a node that has already been asked.
+    let found = (0..world.nodes()).chain(0..world.nodes()).find_map(|index| exchange(world, index, &[&words]).filter(is_answer));
     found.unwrap_or_else(|| panic!("no node serves {words:?}"))
 }
 
