@@ -38,6 +38,7 @@ from .commands import (
     slot_moves,
     stalls,
     sync_replication,
+    timeseries,
     values,
     vectors,
 )
@@ -76,6 +77,7 @@ COMMANDS = {
         slot_moves,
         stalls,
         sync_replication,
+        timeseries,
         values,
         vectors,
     )

@@ -9,11 +9,12 @@ import subprocess
 import sys
 import time
 from functools import partial
+from pathlib import Path
 
 from russet_bench import BenchError, options
 from russet_bench.deployment import is_russet
 
-from . import full_cluster, incidents, proxy, standalone, verdict
+from . import full_cluster, incidents, proxy, standalone, timeseries, verdict
 from .search import Search
 from .sweep import cost, sizes, syntax
 from .target import Starter
@@ -32,6 +33,8 @@ def main() -> None:
             has_passed = full_cluster.check(args.russet, args.reference, args.confirmations)
         elif args.incidents:
             has_passed = incidents.check(args.russet, args.reference)
+        elif args.timeseries:
+            has_passed = timeseries.check(args.russet, args.reference, args.timeseries, args.seeds)
         elif args.sweep:
             has_passed = SWEEPS[args.sweep](args.russet, [args.reference, *args.also], args.released)
         else:
@@ -58,13 +61,14 @@ def parse_arguments() -> argparse.Namespace:
     add("--also", type=options.program, action="append", default=[], help="a further reference for --sweep")
     add("--released", type=options.program, help="an earlier Russet, which must accept what --sweep sends it")
     add("--proxy", choices=["pinned", "0"], help="run the seeds in this database, on the proxy port of a cluster")
+    add("--timeseries", type=Path, metavar="MODULE", help="run the seeds as TS.* sessions beside redistimeseries.so")
     add("--jobs", type=options.at_least(1), default=1, help="seeds that run concurrently (default: %(default)s)")
     add("--confirmations", type=options.at_least(0), default=2, help="reruns of a finding (default: %(default)s)")
     add("--no-shrink", action="store_true", help="report a failing seed with all its clients")
     add("--verbose", action="store_true", help="also print the counts of seeds that pass")
     args = parser.parse_args()
-    if args.proxy and not args.seeds:
-        parser.error("--proxy needs --seeds")
+    if (args.proxy or args.timeseries) and not args.seeds:
+        parser.error(f"{'--proxy' if args.proxy else '--timeseries'} needs --seeds")
     return args
 
 

@@ -33,6 +33,7 @@ DOCUMENTED = [
     "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
     "sketches --binary p --module m --redis r --preload l --scale 0.5",
+    "timeseries --binary p --module m --redis r --preload l --scale 0.5",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
     "stalls --binary p --keys 9 --realtime",
     "sync-replication --seconds 1 --program p --valkey v",

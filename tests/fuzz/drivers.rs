@@ -7,6 +7,7 @@ pub mod json;
 pub mod reply_scanner;
 pub mod search;
 pub mod sketch;
+pub mod timeseries;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

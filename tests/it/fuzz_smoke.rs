@@ -376,3 +376,36 @@ fn the_cluster_bus_survives_any_peer() {
     smoke_changed("bus_packet", drivers::bus::packet, &samples.each_ref().map(Vec::as_slice), 5000);
     smoke(drivers::bus::state_machine, 100);
 }
+
+#[test]
+fn time_series_and_suggestions_are_usable_or_refused() {
+    let mut node = crate::runner::TestNode::new(&[("ts-compaction-policy", "twa:10m:0m;avg:7m:0m:2m;std.p:9m:0m")]);
+    for request in [
+        "TS.ADD 0 1 1 CHUNK_SIZE 48 LABELS a b",
+        "TS.MADD 0 2 0.1 0 40 0.2 0 900 0.3 0 99999 7 0 9999999999 0.7 0 9999999999999 1e9",
+        "FT.SUGADD 1 Hello 1 PAYLOAD p",
+        "FT.SUGADD 1 help 2",
+        "TS.ADD 2 5 1 ENCODING UNCOMPRESSED CHUNK_SIZE 48 RETENTION 9",
+    ] {
+        node.ask(request);
+    }
+    for (key, selector) in [("0", 2), ("1", 3), ("2", 2)] {
+        node.send("a", format!("DUMP {key}\r\n").as_bytes());
+        let dump = node.take_bulk("a");
+        smoke_changed(
+            "timeseries_payload",
+            drivers::timeseries::payload,
+            &[&[&[selector], &dump[10..dump.len() - 10]].concat()],
+            3000,
+        );
+    }
+    let requests: [&[u8]; 6] = [
+        b"1 900 LATEST FILTER_BY_TS 1 9 FILTER_BY_VALUE 0 99 COUNT 9 ALIGN - AGGREGATION twa 9 BUCKETTIMESTAMP ~ EMPTY FILTER a=b",
+        b"- + SELECTED_LABELS a AGGREGATION avg 9223372036854775807 FILTER a=(b,c) d!= GROUPBY a REDUCE max",
+        b"RETENTION 50 CHUNK_SIZE 48 ENCODING UNCOMPRESSED DUPLICATE_POLICY sum IGNORE 1 2 LABELS a b",
+        b"AGGREGATION twa 10 9223372036854775807",
+        b"VALUES a FILTER a=b c!=(d,e)",
+        b"max:1M:1h;twa:10s:5d:10m",
+    ];
+    smoke_changed("timeseries_request", drivers::timeseries::request, &requests, 6000);
+}

@@ -16,7 +16,7 @@ use crate::runner::{Target, TestNode, Where};
 pub const TABLE: &str = include_str!("../data/keyspace_hits.tsv");
 
 /// Commands that name keys and are not in the table: no server at hand knows them, or they read what others in the table read.
-const ELSEWHERE: [&str; 37] = [
+const ELSEWHERE: [&str; 40] = [
     "bitconvert",
     "bitrangeintarray",
     "bitroarop",
@@ -51,13 +51,16 @@ const ELSEWHERE: [&str; 37] = [
     "sttl",
     "sunioncard",
     "sunsubscribe",
+    "ts.nrange",
+    "ts.nrevrange",
+    "ts.read",
     "xnack",
     "zmove",
     "zmovemember",
 ];
 
 /// What makes a key of each type.
-pub const TYPES: [(&str, &[&str]); 17] = [
+pub const TYPES: [(&str, &[&str]); 19] = [
     ("string", &["SET {k} a"]),
     ("int", &["SET {k} 5"]),
     ("hll", &["PFADD {k} a b"]),
@@ -74,6 +77,8 @@ pub const TYPES: [(&str, &[&str]); 17] = [
     ("cms", &["CMS.INITBYDIM {k} 8 2"]),
     ("topk", &["TOPK.RESERVE {k} 2"]),
     ("tdigest", &["TDIGEST.CREATE {k}", "TDIGEST.ADD {k} 1 2"]),
+    ("timeseries", &["TS.ADD {k} 1 1"]),
+    ("suggestions", &["FT.SUGADD {k} a 1"]),
     ("json", &[r#"JSON.SET {k} $ '{"a":1,"r":[1]}'"#]),
 ];
 

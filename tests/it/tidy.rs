@@ -23,7 +23,7 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["event", "decoder", "pinned", "slot_migration", "task", "proxy"],
     &["sweep"],
     &["search"],
-    &["cache_purge", "epoch"],
+    &["cache_purge", "epoch", "timeseries"],
     &["snapshot"],
     &["aof"],
     &["history"],

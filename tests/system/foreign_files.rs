@@ -57,7 +57,7 @@ fn unsupported_content_is_named() {
         (&b"VCS\x01\x03\x00\x01"[..], "an unknown codec"),
         (b"VALKEY081\x17\x04tree", "Key 'tree' is a path hash"),
         (b"VALKEY082", "version 82"),
-        (b"REDIS0012\x07\x03cpu\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x08", "it is a time series"),
+        (b"REDIS0012\x07\x03cpu\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x63", "'TSDB-TYPE' (encoding version 99)"),
     ] {
         assert!(load(file).is_err_and(|error| error.contains(cause)), "{:?}", load(file));
     }
@@ -76,15 +76,17 @@ fn an_aof_continues_after_an_lz4_preamble_and_is_truncated_at_the_right_offset()
 #[test]
 fn a_configuration_with_every_bundled_module_starts_with_warnings() {
     let lines = b"loadmodule m/redisbloom.so\nloadmodule m/rejson.so\nloadmodule m/redisearch.so WORKERS 4 NOGC\n\
-        loadmodule m/redistimeseries.so RETENTION_POLICY 20\nts-num-threads 3\nsearch-workers 2\n\
+        loadmodule m/redistimeseries.so RETENTION_POLICY 20\nts-num-threads 3\nts-encoding x\nsearch-workers 2\n\
         user app on nopass +@timeseries -TS.DEL +get\nrdbcompression lz4\nrepl-compression lz4\n";
     with_file("redis.conf", lines, |dir| {
         let file = format!("{dir}/redis.conf");
         let server = Server::start(RUSSET, &[&file]);
         let setting = redis::cmd("CONFIG").arg(&["GET", "rdbcompression"]).query(&mut connect(&server));
         assert_eq!(setting, Ok(["rdbcompression", "yes"].map(str::to_owned)));
+        let setting = redis::cmd("CONFIG").arg(&["GET", "ts-retention-policy"]).query(&mut connect(&server));
+        assert_eq!(setting, Ok(["ts-retention-policy", "20"].map(str::to_owned)));
         let report = Command::new(RUSSET).args(["check-config", &file]).output().expect("it runs").stdout;
-        for warning in ["Time series", "arguments of m/redisearch.so", "search-workers, repl-compression"] {
+        for warning in ["ts-encoding", "arguments of m/redisearch.so", "search-workers, repl-compression"] {
             assert!(String::from_utf8_lossy(&report).contains(warning), "{warning}");
         }
     });

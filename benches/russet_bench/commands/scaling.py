@@ -169,12 +169,21 @@ VALUES = (
         "TDIGEST.ADD k {n}",
         "TDIGEST.ADD k {n} | TDIGEST.MIN k | TDIGEST.MAX k | TDIGEST.INFO k | TDIGEST.RESET k",
     ),
+    Value(
+        "time series",
+        "TS.CREATE k DUPLICATE_POLICY LAST",
+        "TS.ADD k {n} {n}",
+        "TS.ADD k {n} 1 | TS.MADD k {n} 2 | TS.INCRBY k 1 | TS.DECRBY k 1 | TS.GET k | TS.INFO k | TS.ALTER k "
+        "| TS.RANGE k {n} + COUNT 1 | TS.REVRANGE k - {n} COUNT 1 | TS.READ k {n} MAX_COUNT 1 "
+        "| TS.NRANGE 1 k {n} + COUNT 1 | TS.NREVRANGE 1 k - {n} COUNT 1 | TS.DEL k {n} {n}",
+    ),
+    Value("suggestions", "", "FT.SUGADD k e{n}. 1", "FT.SUGADD k e{n}. 2 | FT.SUGGET k e{n}. | FT.SUGLEN k | FT.SUGDEL k e{n}."),
 )
 
 # These create, send, copy or free a whole value, take only numbers, or need another configuration.
 EXEMPT = """get getdel getex getset psetex setex cache.get cache.set cache.absent cache.invalidate dump restore
 restore-asking copy unlink incr incrby incrbyfloat increx decr decrby cl.throttle bf.reserve cf.reserve cms.initbydim
-cms.initbyprob tdigest.create clusterscan object|freq"""
+cms.initbyprob tdigest.create ts.create ts.createrule ts.deleterule clusterscan object|freq"""
 
 
 def add_arguments(parser: ArgumentParser) -> None:

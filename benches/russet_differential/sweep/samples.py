@@ -26,10 +26,10 @@ NOT_TRIED = {
     "cluster|failover cluster|flushslot cluster|forget cluster|migration cluster|replica* cluster|slaves cluster|reset "
     "cluster|setslot cluster|count-failure-reports cluster|cancelslotmigrations",
     "its declaration does not describe its syntax": "vadd",
-    "the references lack its module; transcripts cover it": "json.* ft.* bf.* cf.* cms.* topk.* tdigest.*",
+    "the references lack its module; transcripts cover it": "json.* ft.* bf.* cf.* cms.* topk.* tdigest.* ts.*",
     "the references predate it; transcripts cover it": "saddex sexpire* spexpire* sttl spttl spersist bless|* zmove* "
     "bzmove bitrangeintarray bitconvert bitroarop acl|*role*",
-    "only Russet has it": "cache.* cl.throttle client|async-replication _proxy|* _ft.*",
+    "only Russet has it": "cache.* cl.throttle client|async-replication _proxy|* _ft.* _ts.*",
     "it takes seconds": "pfselftest",
     "it needs a state that other tests set up": "client|caching client|import-source object|freq latency|graph "
     "function|restore",

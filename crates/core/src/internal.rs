@@ -6,6 +6,7 @@ pub use crate::base::cpu_list::parse_cpu_list;
 pub use crate::base::disk_budget::{Content, DiskBudget, SpillBudget};
 pub use crate::base::lzf_stream::LzfStream;
 pub use crate::base::temp_file::TempFile;
+pub use crate::config::built_in::ALL_MODULES;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
 pub use crate::config::table::Settings;
 pub use crate::resp::output::spill::{
@@ -24,6 +25,8 @@ pub use crate::types::hash_template::TemplateRange;
 pub use crate::types::list_compression::compress_list;
 pub use crate::types::sketch::count_min::has_sized_cells;
 pub use crate::types::string_edit::change_ranges;
+pub use crate::types::suggestions::{Suggestion, Suggestions};
+pub use crate::types::timeseries::{is_newer_series, read_series};
 
 /// The fields of hashes and the members of sets, with their expiries.
 pub mod subkey {

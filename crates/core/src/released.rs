@@ -149,7 +149,10 @@ conversions! {
     Type = storage::Type {
         String, List, Set, Zset, Hash, VectorSet, Stream, Array, Bloom, Cuckoo, CountMin, TopK, TDigest, Json,
     }
-    later {}
+    later {
+        TimeSeries => CountMin,
+        Suggestions => CountMin,
+    }
 }
 
 impl Type {

@@ -1,6 +1,7 @@
 //! Methods that Russet's other crates call, but that are not part of the library. See `russet_core::prelude`.
 
 pub use russet_core::prelude::*;
+use russet_timeseries::{LabelIndex, Labels};
 
 use crate::base::account::{Account, Ledger};
 use crate::base::slot::Slot;
@@ -55,6 +56,8 @@ russet_core::workspace_methods! {
             self: &'a mut Self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>
         ) -> EntryMut<'a>;
         fn has_expiring_sets(self: &Self) -> bool;
+        fn label_index(self: &Self) -> &LabelIndex;
+        fn set_labels(self: &mut Self, key: &[u8], labels: Labels);
         fn set_blessed(self: &mut Self, key: &[u8], is_blessed: bool);
         fn set_without_expired(self: &mut Self, key: &[u8]) -> Option<OwnedEntry>;
         fn prefetch_elements(self: &Self, key: &[u8], arguments: &[&[u8]], step: usize);
@@ -65,6 +68,7 @@ russet_core::workspace_methods! {
         fn active_expire_step(self: &mut Self, limit: usize) -> (usize, bool);
         fn blessed_keys(self: &Self) -> usize;
         fn features(self: &mut Self) -> &mut Features;
+        fn has_new_types(self: &Self) -> bool;
         fn is_replaying(self: &Self) -> bool;
         fn stored_features(self: &Self) -> Vec<&'static str>;
         fn take_expired_members(self: &mut Self) -> Vec<bool>;

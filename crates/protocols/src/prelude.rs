@@ -44,6 +44,8 @@ russet_core::workspace_methods! {
         fn capa_access_hints(self: &Self) -> bool;
         fn set_capa_access_hints(self: &mut Self);
         fn set_capa_redis_8_12(self: &mut Self);
+        fn set_capa_timeseries(self: &mut Self);
+        fn lacks_new_types(self: &Self) -> bool;
         fn lacks_newest_features(self: &Self, has_redis_them: bool) -> bool;
         fn rdb_no_compress(self: &Self) -> bool;
         fn set_rdb_no_compress(self: &mut Self, rdb_no_compress: bool);

@@ -59,6 +59,11 @@ pub mod cache_stats {
     }
 }
 
+/// The commands of time series.
+pub mod timeseries {
+    pub use crate::service::timeseries::*;
+}
+
 /// The proxy port.
 pub mod proxy {
     pub use crate::server::proxy::handlers::*;

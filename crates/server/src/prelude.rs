@@ -40,6 +40,7 @@ russet_core::workspace_methods! {
         fn allows(self: &Self, argv: &[&[u8]]) -> bool;
     }
     DataContextMethods for DataContext<'_> {
+        fn use_new_types(self: &mut Self, feature: &str) -> Result<(), CommandError>;
         fn use_newest(self: &mut Self, feature: &str) -> Result<(), CommandError>;
         fn settings(self: &Self) -> &Settings;
     }

@@ -14,7 +14,7 @@ use crate::cli::output::{bar, counted};
 use crate::cli::session::Session;
 
 /// Pairs of a type name, as TYPE reports it, and a command whose presence shows that a server can load the type.
-pub(super) const TYPES: [(&str, &str); 15] = [
+pub(super) const TYPES: [(&str, &str); 16] = [
     ("string", "get"),
     ("list", "llen"),
     ("set", "scard"),
@@ -30,6 +30,7 @@ pub(super) const TYPES: [(&str, &str); 15] = [
     ("TopK-TYPE", "topk.add"),
     ("TDIS-TYPE", "tdigest.add"),
     ("TSDB-TYPE", "ts.add"),
+    ("trietype0", "ft.sugadd"),
 ];
 
 /// A feature that the source uses, and the command whose presence shows that a server supports it.

@@ -236,6 +236,7 @@ fn length_command(kind: &[u8]) -> &'static str {
         b"array" => "ARCOUNT",
         b"vectorset" => "VCARD",
         b"MBbloom--" => "BF.CARD",
+        b"trietype0" => "FT.SUGLEN",
         _ => "EXISTS",
     }
 }

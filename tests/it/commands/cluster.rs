@@ -638,7 +638,7 @@ fn accept_slot_link(node: &mut TestNode, replies: &[&str]) -> LinkId {
 
 #[test]
 fn an_import_from_redis_skips_search_dictionaries_but_no_unknown_write() {
-    for (command, continues) in [("_FT.DICTADD", true), ("_FT.SYNUPDATE", true), ("FT.SUGADD", false)] {
+    for (command, continues) in [("_FT.DICTADD", true), ("_FT.SYNUPDATE", true), ("GRAPH.QUERY", false)] {
         let secret = vec![Extension::Ambiguous(vec![b'a'; 40])];
         let mut node = member_beside("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383", secret);
         node.links = Some(Vec::new());

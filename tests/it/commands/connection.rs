@@ -70,7 +70,7 @@ fn a_password_is_asked_for() {
          OK
          b> HELLO 2 AUTH default secret SETNAME me
          !reference differs: its version and modules
-         [server redis version 8.12.0 proto (int) 2 id (int) ... mode standalone role master modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]
+         [server redis version 8.12.0 proto (int) 2 id (int) ... mode standalone role master modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name timeseries ver (int) 81000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]
          b> CLIENT GETNAME
          me",
     );
@@ -91,7 +91,7 @@ fn hello_chooses_the_protocol() {
     check(
         "> HELLO 3
          !reference differs: its version and modules
-         {server: redis, version: 8.12.0, proto: (int) 3, id: (int) $a, mode: standalone, role: master, modules: [{name: ReJSON, ver: (int) 81000, path: \"\", args: []} {name: bf, ver: (int) 80800, path: \"\", args: []} {name: search, ver: (int) 80000, path: \"\", args: []} {name: vectorset, ver: (int) 1, path: \"\", args: []}]}
+         {server: redis, version: 8.12.0, proto: (int) 3, id: (int) $a, mode: standalone, role: master, modules: [{name: ReJSON, ver: (int) 81000, path: \"\", args: []} {name: bf, ver: (int) 80800, path: \"\", args: []} {name: search, ver: (int) 80000, path: \"\", args: []} {name: timeseries, ver: (int) 81000, path: \"\", args: []} {name: vectorset, ver: (int) 1, path: \"\", args: []}]}
          > HELLO 4
          (error) NOPROTO unsupported protocol version
          > HELLO x
@@ -104,7 +104,7 @@ fn hello_chooses_the_protocol() {
          (nil)
          > HELLO 2
          !reference differs: its version and modules
-         [server redis version 8.12.0 proto (int) 2 id (int) $a mode standalone role master modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]",
+         [server redis version 8.12.0 proto (int) 2 id (int) $a mode standalone role master modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name timeseries ver (int) 81000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]",
     );
     check3("> HELLO\n!reference differs: its version\n{server: redis, version: 8.12.0, proto: (int) 3...");
 }

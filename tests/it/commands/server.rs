@@ -129,7 +129,7 @@ fn graphical_tools_find_the_built_in_modules_and_load_none() {
     check(&format!(
         "!reference differs: it has other modules
          > MODULE LIST
-         [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]
+         [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name timeseries ver (int) 81000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]
          > MODULE LIST all
          (error) ERR wrong number of arguments for 'module|list' command
          > MODULE
@@ -424,13 +424,13 @@ fn the_zone_is_told_where_there_is_one() {
         &[("availability-zone", "north-1")],
         "!reference ends: the zone is Valkey's
          > HELLO
-         [server redis ... modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]] availability_zone north-1]
+         [server redis ... modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name timeseries ver (int) 81000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]] availability_zone north-1]
          > INFO server
          \"...availability_zone:north-1...
          > CONFIG SET availability-zone \"\"
          OK
          > HELLO
-         [server redis ... modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]",
+         [server redis ... modules [[name ReJSON ver (int) 81000 path \"\" args []] [name bf ver (int) 80800 path \"\" args []] [name search ver (int) 80000 path \"\" args []] [name timeseries ver (int) 81000 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]",
     );
 }
 

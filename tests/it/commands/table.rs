@@ -120,8 +120,9 @@ fn facts_are_those_of_the_real_servers() {
         }
         let ours = line_of(&name, info);
         match facts.get(name.as_str()) {
-            // The versions of RedisJSON and RediSearch at hand do not describe their commands.
-            None if ["json.", "ft.", "_ft.", "_proxy"].iter().any(|prefix| name.starts_with(prefix)) => {}
+            // The versions of RedisJSON, RediSearch and RedisTimeSeries at hand do not describe their commands.
+            None if ["json.", "ft.", "_ft.", "ts.", "_ts.", "_proxy"].iter().any(|prefix| name.starts_with(prefix)) => {
+            }
             None => wrong.push(format!("{name}: no such command")),
             Some(theirs) if is_sketch(&name) && without_permissions(theirs) == without_permissions(&ours) => {}
             Some(theirs) if *theirs != ours => wrong.push(format!("  ours: {ours}\ntheirs: {theirs}")),

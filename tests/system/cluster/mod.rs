@@ -14,6 +14,7 @@ mod restore;
 mod rolling;
 mod shutdown;
 mod sync_replication;
+mod timeseries;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};

@@ -123,6 +123,7 @@ fn group_heading(info: &CommandInfo) -> &'static str {
             None => "Vector sets",
             Some(("json", _)) => "JSON",
             Some(("ft", _)) => "Search",
+            Some(("ts", _)) => "Time series",
             Some(("bf" | "cf" | "cms" | "tdigest" | "topk", _)) => "Bloom filters and sketches",
             Some((prefix, _)) => panic!("add a heading for the commands {prefix}.*"),
         },

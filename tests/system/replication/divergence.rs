@@ -16,7 +16,7 @@ fn a_failing_command_of_the_master_is_counted_or_stops_the_replica() {
         let (mut master, mut replica) = (client(&first), client(&second));
         text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
         wait_until("the replica is in sync", || is_in_step(&mut master, &mut replica));
-        text(&mut master, &["DEBUG", "REPLICATE", "TS.ADD", "series", "1", "1"]);
+        text(&mut master, &["DEBUG", "REPLICATE", "GRAPH.DELETE", "graph"]);
         text(&mut master, &["SET", "key", "1"]);
         if survives {
             assert_eq!(text(&mut master, &["WAIT", "1", "60000"]), "1");
@@ -41,9 +41,9 @@ fn a_failing_command_of_the_aof_stops_loading_only_under_panic() {
 
 #[test]
 fn a_key_of_an_unknown_module_leaves_the_old_data_in_place() {
-    // A string, then a time series: type 7, and the ID of "TSDB-TYPE" in version 8.
+    // A string, then a time series: type 7, and the ID of "TSDB-TYPE" in an unknown version.
     const SNAPSHOT: &[u8] = b"REDIS0012\xfe\x00\xfb\x02\x00\x00\x03new\x011\
-        \x07\x06series\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x08\x00\xff\0\0\0\0\0\0\0\0";
+        \x07\x06series\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x63\x00\xff\0\0\0\0\0\0\0\0";
     for mode in ["disabled", "on-empty-db", "swapdb"] {
         let server = ours(&["--repl-diskless-load", mode, "--logfile", "log"]);
         let mut replica = client(&server);

@@ -317,7 +317,11 @@ impl Loader<'_> {
     fn read_entry(&mut self, mut entry: Entry, depth: usize) -> Result<(), LoadError> {
         entry.words[0].make_ascii_lowercase();
         if let Some(directive) = Directive::find(&entry.words[0]) {
-            return self.read_directive(directive, &entry);
+            let result = self.read_directive(directive, &entry);
+            // Any `ts-*` line is accepted, as it was before these directives had an effect.
+            if result.is_ok() || entry.words.len() < 2 || !entry.words[0].starts_with(b"ts-") {
+                return result;
+            }
         }
         match (entry.words[0].as_slice(), entry.words.len()) {
             (b"include", 2) => return self.include(&entry, depth),
@@ -373,14 +377,19 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Records a `loadmodule` line. RedisBloom's arguments are applied as pairs of a directive and its value. The
-    /// arguments of other modules are skipped.
+    /// Records a `loadmodule` line. The arguments of RedisBloom and RedisTimeSeries are applied as pairs of a directive
+    /// and its value. The arguments of other modules are skipped.
     fn add_module(&mut self, entry: Entry) -> Result<(), LoadError> {
         if BuiltInModule::of_path(&entry.words[1]).is_some_and(|module| module.name == "bf") {
             for pair in entry.words[2..].chunks(2) {
                 let directive = modules::directive_of(&pair[0]).and_then(|name| Directive::find(&name));
                 let directive = directive.ok_or_else(|| entry.error("Unknown module argument"))?;
                 self.read_directive(directive, &Entry { words: pair.to_vec(), ..entry.clone() })?;
+            }
+        } else if modules::is_time_series(&entry.words[1]) {
+            for [name, value] in entry.words[2..].as_chunks().0 {
+                let words = vec![modules::time_series_directive(name), value.clone()];
+                self.read_entry(Entry { words, ..entry.clone() }, 0)?;
             }
         } else if entry.words.len() > 2 {
             self.loaded.skipped.push(format!("the arguments of {}", entry.words[1].escape_ascii()));

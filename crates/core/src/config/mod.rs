@@ -3,6 +3,7 @@
 //! a change (the caller of [`set`](set::set) applies them), Sentinel's own directives, and ACL rules. `main` loads the
 //! configuration, `commands/config` reads and changes it, and all modules read its fields.
 
+pub(crate) mod built_in;
 mod choice;
 mod databases;
 mod directive;
@@ -17,6 +18,7 @@ pub mod set;
 mod setting;
 mod special;
 pub(crate) mod table;
+mod timeseries;
 pub mod toml;
 pub mod words;
 

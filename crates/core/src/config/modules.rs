@@ -11,7 +11,7 @@ pub struct BuiltInModule {
     files: &'static [&'static str],
 }
 
-/// All built-in modules.
+/// The built-in modules other than `timeseries`.
 pub const BUILT_IN_MODULES: [BuiltInModule; 4] = [
     BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so"] },
     BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
@@ -19,17 +19,26 @@ pub const BUILT_IN_MODULES: [BuiltInModule; 4] = [
     BuiltInModule { name: "vectorset", version: 1, files: &["vset.so"] },
 ];
 
+pub(super) const TIME_SERIES: BuiltInModule =
+    BuiltInModule { name: "timeseries", version: 81_000, files: &["redistimeseries.so"] };
+
 impl BuiltInModule {
     /// The module whose shared library this path names.
     pub fn of_path(path: &[u8]) -> Option<BuiltInModule> {
         let file = path.rsplit(|byte| *byte == b'/').next()?;
-        BUILT_IN_MODULES.into_iter().find(|module| module.files.iter().any(|name| name.as_bytes() == file))
+        super::built_in::ALL_MODULES.into_iter().find(|module| module.files.iter().any(|name| name.as_bytes() == file))
     }
 }
 
-/// Does this path name RedisTimeSeries? It is not built in, but the stock configuration of Redis 8 loads it.
+/// Does this path name RedisTimeSeries?
 pub fn is_time_series(path: &[u8]) -> bool {
-    path.rsplit(|byte| *byte == b'/').next() == Some(b"redistimeseries.so")
+    BuiltInModule::of_path(path).is_some_and(|module| module.name == TIME_SERIES.name)
+}
+
+/// The directive that an argument of RedisTimeSeries sets, such as `RETENTION_POLICY`.
+pub(super) fn time_series_directive(argument: &[u8]) -> Vec<u8> {
+    let name = String::from_utf8_lossy(argument).to_ascii_lowercase().replace('_', "-");
+    format!("ts-{}", name.strip_prefix("ts-").unwrap_or(&name).replace("chunk-type", "encoding")).into_bytes()
 }
 
 /// The directive that a module argument sets. RedisBloom also accepts three older names.

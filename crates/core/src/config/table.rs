@@ -17,6 +17,7 @@ use super::prefixes;
 use super::released;
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
+use super::timeseries;
 
 const IMMUTABLE: Flags = Flags::IMMUTABLE;
 const MODIFIABLE: Flags = Flags::MODIFIABLE;
@@ -663,6 +664,26 @@ directives! {
     section "Search" {
         /// Milliseconds after which a query without TIMEOUT fails (0 disables). Partial results are never returned.
         "search-timeout" => search_timeout: u32 = 10_000, MODIFIABLE, int(0, i32::MAX as i64);
+    }
+    section "Time series" {
+        settings {
+            /// Default size of a time series' chunks in bytes, rounded down to a multiple of 8.
+            "ts-chunk-size-bytes" => ts_chunk_size_bytes: i64 = 4096, MODIFIABLE, int(48, 1 << 20);
+            /// Compaction rules of a time series that a sample creates, such as `avg:1M:30d;max:1h:0m`.
+            "ts-compaction-policy" => ts_compaction_policy: Text = Text::default(), MODIFIABLE, Shape::Text(timeseries::compaction_policy);
+            /// Default treatment of a sample whose time exists: block, first, last, min, max or sum.
+            "ts-duplicate-policy" => ts_duplicate_policy: Text = Text::from("block"), MODIFIABLE, Shape::Text(timeseries::duplicate_policy);
+            /// Default encoding of a time series: compressed or uncompressed.
+            "ts-encoding" => ts_encoding: Text = Text::from("compressed"), MODIFIABLE, Shape::Text(timeseries::encoding);
+            /// Default time difference of IGNORE, in milliseconds.
+            "ts-ignore-max-time-diff" => ts_ignore_max_time_diff: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
+            /// Default value difference of IGNORE.
+            "ts-ignore-max-val-diff" => ts_ignore_max_val_diff: Text = Text::from("0"), MODIFIABLE, Shape::Text(timeseries::difference);
+            /// Threads of RedisTimeSeries for queries across shards. Russet runs them on the event loop.
+            "ts-num-threads" => ts_num_threads: i32 = 3, IMMUTABLE.or(UNUSED), int(1, 16);
+            /// Default retention period of a time series, in milliseconds (0 keeps all samples).
+            "ts-retention-policy" => ts_retention_policy: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
+        }
     }
     section "Bloom and cuckoo filters" {
         /// False positive rate of a Bloom filter that is created without one.

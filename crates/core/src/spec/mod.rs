@@ -73,6 +73,7 @@ bits! {
         TDIGEST = 26, "tdigest";
         JSON = 27, "json";
         SEARCH = 28, "search";
+        TIMESERIES = 29, "timeseries";
     }
 }
 

@@ -49,6 +49,8 @@ numbered_enum! {
         TopK = 11,
         TDigest = 12,
         Json = 13,
+        TimeSeries = 14,
+        Suggestions = 15,
     }
 }
 
@@ -84,6 +86,8 @@ impl Type {
             Type::TopK => "TopK-TYPE",
             Type::TDigest => "TDIS-TYPE",
             Type::Json => "ReJSON-RL",
+            Type::TimeSeries => "TSDB-TYPE",
+            Type::Suggestions => "trietype0",
         }
     }
 }

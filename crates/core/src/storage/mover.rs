@@ -172,13 +172,13 @@ impl TreePath {
 /// A defragmentation cursor within a value. It selects one of the value's trees, and a path in that tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodePlace {
-    pub(super) tree: u32,
+    pub(crate) tree: u32,
     pub(super) path: TreePath,
 }
 
 impl NodePlace {
     /// The cursor after one step in a value with `trees` trees. `next` is the next path in the current tree, if any.
-    pub(super) fn after(self, next: Option<TreePath>, trees: u32) -> Option<NodePlace> {
+    pub(crate) fn after(self, next: Option<TreePath>, trees: u32) -> Option<NodePlace> {
         match next {
             Some(path) => Some(NodePlace { path, ..self }),
             None => (self.tree + 1 < trees).then(|| NodePlace { tree: self.tree + 1, path: TreePath::default() }),

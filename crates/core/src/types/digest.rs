@@ -50,9 +50,15 @@ pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
         Type::Zset => mix_zset(digest, entry),
         Type::Stream => mix_stream(digest, entry),
         Type::Array => mix_array(digest, entry),
-        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest | Type::Json => {
-            mix_module(digest, entry)
-        }
+        Type::VectorSet
+        | Type::Bloom
+        | Type::Cuckoo
+        | Type::CountMin
+        | Type::TopK
+        | Type::TDigest
+        | Type::Json
+        | Type::TimeSeries
+        | Type::Suggestions => mix_module(digest, entry),
     }
     if entry.expire_at().is_some() {
         digest.add(b"!!expire!!");

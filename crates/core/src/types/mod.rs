@@ -22,6 +22,8 @@ pub mod stream;
 pub mod string;
 pub(crate) mod string_edit;
 pub(crate) mod subkey;
+pub(crate) mod suggestions;
+pub(crate) mod timeseries;
 pub mod vectors;
 pub mod zset;
 

@@ -6,7 +6,7 @@ use crate::storage::module::{FieldReader, ModuleValue};
 use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
 
 use super::sketch::{self, bloom::Bloom, count_min::CountMin, cuckoo::Cuckoo, tdigest::TDigest, topk::TopK};
-use super::{json, vectors};
+use super::{json, suggestions, timeseries, vectors};
 
 /// The characters of a type's name in its RDB id.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -37,6 +37,8 @@ impl ModuleType {
             Type::TopK => Some(sketch::module_type::<TopK>()),
             Type::TDigest => Some(sketch::module_type::<TDigest>()),
             Type::Json => Some(json::module_type()),
+            Type::TimeSeries => Some(timeseries::module_type()),
+            Type::Suggestions => Some(suggestions::module_type()),
             Type::String | Type::List | Type::Set | Type::Zset | Type::Hash | Type::Stream | Type::Array => None,
         }
     }

@@ -623,7 +623,7 @@ impl Db<'_> {
 
 /// Whether blocking commands can wait for keys of this type.
 fn is_blocking_type(type_: Type) -> bool {
-    matches!(type_, Type::List | Type::Zset | Type::Stream)
+    matches!(type_, Type::List | Type::Zset | Type::Stream | Type::TimeSeries)
 }
 
 /// Has this expiry time passed?

@@ -17,6 +17,9 @@ pub struct Features {
     pub were_used: bool,
     /// Whether the keyspace has held a count-min sketch of encoding version 1 since it was last flushed.
     pub has_sized_cells: bool,
+    /// Like `older_replicas` and `were_used`, for time series and suggestions.
+    pub replicas_without_new_types: BTreeMap<String, MonoTime>,
+    pub were_new_types_used: bool,
 }
 
 impl Keyspace {
@@ -40,6 +43,11 @@ impl Keyspace {
             ("count-min-cell-size", self.features.has_sized_cells),
         ];
         features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name).collect()
+    }
+
+    /// Would a snapshot contain a time series or suggestions?
+    pub(crate) fn has_new_types(&self) -> bool {
+        self.dbs.iter().chain(self.arrivals.dbs()).any(|db| db.new_types().count > 0)
     }
 
     /// The number of blessed keys in all databases.

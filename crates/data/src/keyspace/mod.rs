@@ -23,6 +23,7 @@ pub mod fields;
 mod footprint;
 pub mod indexes;
 mod key_scan;
+mod labels;
 pub mod lazyfree;
 pub mod leases;
 pub mod load;

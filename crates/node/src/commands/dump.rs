@@ -226,6 +226,9 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some(feature) = feature {
         cx.use_newest(feature)?;
     }
+    if matches!(entry.read().value_type(), Type::TimeSeries | Type::Suggestions) {
+        cx.use_new_types("Time series and suggestions")?;
+    }
     // A replica accepts the value, but perhaps not the version of this payload or the blessing in it.
     let older_payload = (is_newer_payload(payload) && cx.propagates()).then(|| encode::dump(entry.read()));
     let arrives_blessed = entry.read().is_blessed();

@@ -31,6 +31,8 @@ pub mod sketch;
 pub mod stream;
 pub mod string;
 mod subkey_expiry;
+mod suggestions;
+mod timeseries;
 pub mod transactions;
 pub mod vectors;
 pub mod zset;
@@ -73,6 +75,13 @@ pub const FAMILIES: &[&[Command]] = &[
     sketch::topk::COMMANDS,
     stream::COMMANDS,
     string::COMMANDS,
+    suggestions::COMMANDS,
+    timeseries::create::COMMANDS,
+    timeseries::range::COMMANDS,
+    timeseries::read::COMMANDS,
+    timeseries::rules::COMMANDS,
+    timeseries::select::COMMANDS,
+    timeseries::write::COMMANDS,
     transactions::COMMANDS,
     vectors::COMMANDS,
     zset::COMMANDS,

@@ -312,6 +312,7 @@ fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Resul
             b"russet" => replica.capa_russet = true,
             b"access-hints" => replica.set_capa_access_hints(),
             b"redis-8.12" => replica.set_capa_redis_8_12(),
+            b"timeseries" => replica.set_capa_timeseries(),
             b"keep-data" => replica.offers.keeps_data = true,
             b"replace-empty" => replica.offers.replaces_empty = true,
             b"replace-stale" => replica.offers.replaces_stale = true,

@@ -94,6 +94,8 @@ pub struct Replica {
     pub(crate) rdb_no_compress: bool,
     capa_access_hints: bool,
     capa_redis_8_12: bool,
+    /// Has it announced time series and suggestions?
+    capa_timeseries: bool,
     /// Whether the replica's snapshot should include the functions, and whether it should include the keys.
     pub wants: (bool, bool),
     /// The next offset of the stream to send to the replica.
@@ -155,6 +157,7 @@ impl Replica {
             rdb_no_compress: false,
             capa_access_hints: false,
             capa_redis_8_12: false,
+            capa_timeseries: false,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
             log_end_seen: ReplOffset::MAX,
@@ -194,9 +197,25 @@ impl Replica {
     /// Would the replica skip the commands of Redis 8.12's data features? Redis does not announce its version, so the
     /// caller decides for it. Tools that do not follow the stream as a server do not count.
     pub(crate) fn lacks_newest_features(&self, has_redis_them: bool) -> bool {
-        let is_tool = self.rdb_only || self.uses_sync || matches!(self.channel, Channel::Snapshot(_));
-        let is_redis = !self.capa_russet && self.version.is_none();
-        !(is_tool || self.capa_redis_8_12 || is_redis && has_redis_them)
+        !(self.is_tool() || self.capa_redis_8_12 || self.is_redis() && has_redis_them)
+    }
+
+    /// Records `REPLCONF capa timeseries`.
+    pub(crate) fn set_capa_timeseries(&mut self) {
+        self.capa_timeseries = true;
+    }
+
+    /// Would the replica skip the commands of time series and suggestions? Redis is assumed to have the modules.
+    pub(crate) fn lacks_new_types(&self) -> bool {
+        !(self.is_tool() || self.capa_timeseries || self.is_redis())
+    }
+
+    fn is_tool(&self) -> bool {
+        self.rdb_only || self.uses_sync || matches!(self.channel, Channel::Snapshot(_))
+    }
+
+    fn is_redis(&self) -> bool {
+        !self.capa_russet && self.version.is_none()
     }
 
     /// Has the replica asked for an uncompressed snapshot?

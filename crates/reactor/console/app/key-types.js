@@ -17,6 +17,8 @@ export const TYPE_NAMES = new Map([
   ["CMSk-TYPE", "Count-min sketch"],
   ["TopK-TYPE", "Top-K"],
   ["TDIS-TYPE", "t-digest"],
+  ["TSDB-TYPE", "Time series"],
+  ["trietype0", "Suggestions"],
 ]);
 
 /** @param {string} type */

@@ -18,7 +18,7 @@ use crate::base::log;
 use crate::base::sha;
 use crate::commands;
 use crate::config::file::{self, ConfigFiles, Entry, LoadError, Loaded, Role, Sources};
-use crate::config::modules::{BuiltInModule, is_time_series};
+use crate::config::modules::BuiltInModule;
 use crate::config::{Config, Directive, ReplDisklessLoad, Text};
 use crate::node::Node;
 use crate::prelude::*;
@@ -267,10 +267,6 @@ fn check_modules(load_modules: &[Entry], module_settings: &[Entry], skipped: &[S
     }
     for library in load_modules.iter().filter_map(|entry| entry.words.get(1)) {
         let path = String::from_utf8_lossy(library);
-        if is_time_series(library) {
-            log::warning(&format!("WARNING: Time series (TS.*) are not supported; {path} is not loaded"));
-            continue;
-        }
         let Some(BuiltInModule { name, .. }) = BuiltInModule::of_path(library) else {
             return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
         };

@@ -243,7 +243,8 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
             let dbs: Result<BTreeSet<i64>, Why> = list.split(|&byte| byte == b',').map(database).collect();
             selector.set_dbs(Some(dbs?));
         }
-        [b'+' | b'-', name @ ..] if is_time_series(name) || name.eq_ignore_ascii_case(b"@pathhash") => {}
+        [b'+' | b'-', name @ ..]
+            if is_unknown_time_series(catalog, name) || name.eq_ignore_ascii_case(b"@pathhash") => {}
         [b'+', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Allow)?,
         [b'-', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Deny)?,
         [b'+', name @ ..] => allow_command(selector, catalog, name)?,
@@ -255,10 +256,9 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
     Ok(())
 }
 
-/// Whether this is a time series command. Russet lacks these, but ACL users imported from Redis 8 may name them in
-/// rules.
-fn is_time_series(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"@timeseries") || name.to_ascii_lowercase().starts_with(b"ts.")
+/// Whether this names a time series command that Russet lacks. Such rules have always been accepted, and dropped.
+fn is_unknown_time_series(catalog: &Catalog, name: &[u8]) -> bool {
+    name.to_ascii_lowercase().starts_with(b"ts.") && catalog.find(name).is_none()
 }
 
 /// Patterns and first arguments must not contain whitespace, or they could not be written to a file.

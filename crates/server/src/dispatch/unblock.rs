@@ -13,6 +13,7 @@ use crate::server::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};
 use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Server};
+use crate::storage::Type;
 
 use super::call::{self, Called};
 use super::deliver::after_command;
@@ -179,8 +180,19 @@ pub fn handle_deadlines(server: &mut Server, now: MonoTime) {
         if blocked.is_some_and(|blocked| blocked.deadline.is_none_or(|deadline| deadline > now)) {
             retry_command(server, id);
             after_command(server);
-        } else if !unblock_client(server, id, None) {
+        } else if !flush_samples(server, id) && !unblock_client(server, id, None) {
             forget_blocked(server, id);
         }
     }
+}
+
+/// A TS.READ that times out replies with the samples that exist, so it runs once more without its final BLOCK option.
+/// Returns whether that has unblocked the client.
+fn flush_samples(server: &mut Server, id: ClientId) -> bool {
+    let blocked = server.clients.get_mut(id).and_then(|client| client.blocked.as_mut());
+    let Some(blocked) = blocked.filter(|it| it.block.wanted == Some(Type::TimeSeries.into())) else { return false };
+    blocked.argv.truncate(blocked.argv.len().saturating_sub(3));
+    retry_command(server, id);
+    after_command(server);
+    server.clients.get(id).is_none_or(|client| client.blocked.is_none())
 }

@@ -68,6 +68,18 @@ impl DataContext<'_> {
         Ok(())
     }
 
+    /// Like `use_newest`, before a command creates a time series or suggestions.
+    pub(crate) fn use_new_types(&mut self, feature: &str) -> Result<(), CommandError> {
+        let features = self.db.keyspace().features();
+        if let Some(replica) = features.replicas_without_new_types.keys().next() {
+            return Err(CommandError::err(format!(
+                "{feature} cannot be used while this server has a replica whose version lacks them. Upgrade {replica}"
+            )));
+        }
+        features.were_new_types_used = true;
+        Ok(())
+    }
+
     /// Sends this command to the append-only file and the replicas instead of the request.
     pub fn propagate_as(&mut self, argv: &[&[u8]]) {
         self.propagation.instead(self.db.index(), argv);

@@ -398,6 +398,7 @@ impl Server {
         if self.replication.master.is_some() || self.persistence.loading.is_some() {
             // Replayed writes are never refused.
             self.keyspace.features().older_replicas.clear();
+            self.keyspace.features().replicas_without_new_types.clear();
         }
     }
 

@@ -31,6 +31,7 @@ pub mod snapshot_queue;
 mod sweep;
 pub mod sync_replication;
 mod task;
+pub(crate) mod timeseries;
 mod workers;
 
 pub use persistence_context::PersistenceContext;

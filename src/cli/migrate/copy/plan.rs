@@ -209,7 +209,7 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     let mut names = modules.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
     // Redis 5 lacks the `modules` section of INFO, so its modules are unknown and the source must be scanned.
     is_doubtful |= version(&source[0]) < (6, 0)
-        || names.any(|name| !["lua", "vectorset", "ReJSON", "json", "bf", "search"].contains(&name));
+        || names.any(|name| !["lua", "vectorset", "ReJSON", "json", "bf", "search", "timeseries"].contains(&name));
     if !is_doubtful {
         return Ok(());
     }

@@ -184,7 +184,7 @@ fn restore_names_an_unknown_module_type() {
     let mut node = TestNode::new(&[]);
     let payload = |id: u64| [&[7, 0x81][..], &id.to_be_bytes(), &[0, 10, 0], &[0; 8]].concat();
     for (id, named) in [
-        (0x4d20_c1f9_360f_1008, "'TSDB-TYPE' (encoding version 8)"),
+        (0x4d20_c1f9_360f_1063, "'TSDB-TYPE' (encoding version 99)"),
         (0x3016_e5a2_89be_f805, "'MBbloom--' (encoding version 5)"),
     ] {
         assert_eq!(

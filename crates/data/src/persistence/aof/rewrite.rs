@@ -172,7 +172,13 @@ impl CommandSink {
             Type::Array => self.array(key, entry)?,
             Type::Bloom => self.filter::<Bloom>(b"BF.LOADCHUNK", entry)?,
             Type::Cuckoo => self.filter::<Cuckoo>(b"CF.LOADCHUNK", entry)?,
-            Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json => self.restore(entry)?,
+            Type::VectorSet
+            | Type::CountMin
+            | Type::TopK
+            | Type::TDigest
+            | Type::Json
+            | Type::TimeSeries
+            | Type::Suggestions => self.restore(entry)?,
             Type::String => {
                 self.head(3);
                 self.arg(b"SET");

@@ -171,7 +171,9 @@ impl<'l> Building<'l> {
             | Type::CountMin
             | Type::TopK
             | Type::TDigest
-            | Type::Json => list::EMPTY,
+            | Type::Json
+            | Type::TimeSeries
+            | Type::Suggestions => list::EMPTY,
         };
         let mut entry = head.entry(type_, value);
         if type_ == Type::Hash {

@@ -162,9 +162,15 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
         Type::Stream if form == Form::Redis && stream::read(entry).is_some_and(stream::has_extras) => code::STREAM_5,
         Type::Stream => code::STREAM_3,
         Type::Array => code::ARRAY,
-        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest | Type::Json => {
-            code::MODULE_2
-        }
+        Type::VectorSet
+        | Type::Bloom
+        | Type::Cuckoo
+        | Type::CountMin
+        | Type::TopK
+        | Type::TDigest
+        | Type::Json
+        | Type::TimeSeries
+        | Type::Suggestions => code::MODULE_2,
         Type::List => code::LIST_QUICKLIST_2,
         Type::Set => match SetRef::of(entry) {
             Some(SetRef::Intset(_)) => code::SET_INTSET,
@@ -214,9 +220,15 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
         Type::String => writer.string_value(entry),
         Type::Stream => writer.stream(entry, kind),
         Type::Array => writer.array(entry),
-        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest | Type::Json => {
-            module::write(writer.out, entry, compression)
-        }
+        Type::VectorSet
+        | Type::Bloom
+        | Type::Cuckoo
+        | Type::CountMin
+        | Type::TopK
+        | Type::TDigest
+        | Type::Json
+        | Type::TimeSeries
+        | Type::Suggestions => module::write(writer.out, entry, compression),
         Type::List => writer.list(entry),
         Type::Set => writer.set(entry, kind),
         Type::Zset => writer.zset(entry, kind),

@@ -91,11 +91,10 @@ impl std::fmt::Display for LoadError {
             LoadError::Aof(why) | LoadError::Function(why) | LoadError::Unwanted(why) => f.write_str(why),
             LoadError::Module { id, key } => write!(
                 f,
-                "Key '{}' has the module type '{}' (encoding version {}), which this server does not support{}",
+                "Key '{}' has the module type '{}' (encoding version {}), which this server does not support",
                 log::user_data(&key.escape_ascii().to_string()),
                 module::name_of(*id),
-                module::version_of(*id),
-                if module::name_of(*id) == "TSDB-TYPE" { ": it is a time series" } else { "" }
+                module::version_of(*id)
             ),
             LoadError::ValkeyType { kind, key } => write!(
                 f,

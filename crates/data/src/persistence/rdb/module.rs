@@ -46,7 +46,7 @@ pub(super) fn write_snapshot(
 /// The ID of the type, with the oldest encoding version that can hold the value.
 fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
     ModuleType::for_type(type_).expect("a module type").rdb_id
-        + u64::from(russet_core::internal::has_sized_cells(value))
+        + u64::from(russet_core::internal::has_sized_cells(value) || russet_core::internal::is_newer_series(value))
 }
 
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.

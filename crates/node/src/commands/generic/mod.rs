@@ -281,8 +281,11 @@ fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandEr
         }
         cx.db.delete(to);
     }
-    let Some(entry) = cx.db.take(from) else { return Err(CommandError::NoSuchKey) };
+    let Some(mut entry) = cx.db.take(from) else { return Err(CommandError::NoSuchKey) };
     let type_ = entry.read().value_type();
+    if type_ == Type::TimeSeries {
+        super::timeseries::rules::follow_rename(&mut cx.db, &mut entry, to);
+    }
     cx.db.put_back(to, entry);
     cx.db.modified(from);
     cx.db.modified_times(to, 0);

@@ -116,9 +116,15 @@ pub(in crate::commands) fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Type::Hash => types::hash::encoding_name(entry),
         Type::Stream => "stream",
         Type::Array => "sliced-array",
-        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest | Type::Json => {
-            "raw"
-        }
+        Type::VectorSet
+        | Type::Bloom
+        | Type::Cuckoo
+        | Type::CountMin
+        | Type::TopK
+        | Type::TDigest
+        | Type::Json
+        | Type::TimeSeries
+        | Type::Suggestions => "raw",
     }
 }
 

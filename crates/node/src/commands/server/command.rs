@@ -292,6 +292,7 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
             let module: &[u8] = match entry.full_name.split_once('.') {
                 Some(("json", _)) => b"ReJSON",
                 Some(("ft" | "_ft", _)) => b"search",
+                Some(("ts" | "_ts", _)) => b"timeseries",
                 Some(_) => b"bf",
                 None => b"vectorset",
             };

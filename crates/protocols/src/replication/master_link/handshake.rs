@@ -413,6 +413,7 @@ fn handshake_requests(greeting: &Greeting, loads_directly: bool) -> (Vec<u8>, us
         (is_recovering, "recover"),
         (!is_recovering, "access-hints"),
         (true, "redis-8.12"),
+        (true, "timeseries"),
     ];
     for (_, name) in optional.into_iter().filter(|(has, _)| *has) {
         capabilities.extend([b"capa", name.as_bytes()]);

@@ -7,7 +7,7 @@ use russet_core::internal::template_totals;
 
 use crate::base::account::Account;
 use crate::base::host::ProcessFacts;
-use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
+use crate::config::modules::BuiltInModule;
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
@@ -707,7 +707,7 @@ fn write_cpu(process: &ProcessFacts, out: &mut String) {
 }
 
 fn write_modules(_: &Server, out: &mut String) {
-    for BuiltInModule { name, version, .. } in BUILT_IN_MODULES {
+    for BuiltInModule { name, version, .. } in russet_core::internal::ALL_MODULES {
         fields! { out;
             "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
         }

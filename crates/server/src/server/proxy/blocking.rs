@@ -24,6 +24,7 @@ impl Timeout {
     pub fn of(name: &str, argv: &[&[u8]], now: MonoTime) -> Option<Timeout> {
         let (index, unit_ms) = match name {
             "xread" | "xreadgroup" => (stream_options(argv).0?, 1.0),
+            "ts.read" => (series_timeout(argv)?, 1.0),
             "cache.get" => (argv.iter().rposition(|word| word.eq_ignore_ascii_case(b"WAIT"))? + 1, 1.0),
             "blmpop" | "bzmpop" => (1, 1000.0),
             "bzmove" => (4, 1000.0),
@@ -45,9 +46,18 @@ impl Timeout {
     }
 }
 
-/// Does this XREAD or XREADGROUP have the option BLOCK?
-pub(super) fn may_block(argv: &[&[u8]]) -> bool {
-    stream_options(argv).0.is_some()
+/// False for a command that lacks the option BLOCK, and needs it to block.
+pub(super) fn may_block(name: &str, argv: &[&[u8]]) -> bool {
+    match name {
+        "xread" | "xreadgroup" => stream_options(argv).0.is_some(),
+        "ts.read" => series_timeout(argv).is_some(),
+        _ => true,
+    }
+}
+
+/// The index of the timeout in the `argv` of a TS.READ.
+fn series_timeout(argv: &[&[u8]]) -> Option<usize> {
+    (3..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(b"BLOCK")).map(|at| at + 1)
 }
 
 /// Builds a request for the last entry of each stream that this XREAD reads from `$`. None if it has no `$`. The

@@ -241,7 +241,7 @@ impl Planner<'_> {
         let find = |word: &[u8], start: usize| (start..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(word));
         match entry.route {
             Route::Script => self.note_script(&mut part, entry, argv),
-            Route::Blocking if !entry.full_name.starts_with("xread") || blocking::may_block(argv) => {
+            Route::Blocking if blocking::may_block(&entry.full_name, argv) => {
                 if entry.full_name == "xread"
                     && let Some(request) = blocking::last_entries_request(argv)
                 {

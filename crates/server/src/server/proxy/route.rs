@@ -63,7 +63,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Split { step: 1, aggregate: Aggregate::Sum }, "del unlink exists touch"),
     // `blocking::Timeout` must know the position of the timeout argument of each of these commands.
     (Route::Blocking, "blmove blmovem blmpop blpop brpop brpoplpush bzmove bzmpop bzpopmax bzpopmin"),
-    (Route::Blocking, "xread xreadgroup"),
+    (Route::Blocking, "ts.read xread xreadgroup"),
     (Route::CacheGet, "cache.get"),
     (Route::Script, "eval eval_ro evalsha evalsha_ro fcall fcall_ro"),
     (Route::Watch, "watch"),
@@ -87,6 +87,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::AnyMaster, "ft.aliasadd ft.aliasdel ft.aliaslist ft.aliasupdate ft.alter ft.create ft.drop ft.dropindex"),
     (Route::AnyMaster, "ft.info ft.search ft.tagvals ft._list ft._aliasaddifnx ft._aliasdelifx ft._alterifnx"),
     (Route::AnyMaster, "ft._createifnx ft._dropifx ft._dropindexifx ft._restoreifnx"),
+    (Route::AnyMaster, "ts.mget ts.mrange ts.mrevrange ts.queryindex ts.querylabels"),
     (Route::FirstMaster, "ft.aggregate ft.cursor"),
     (Route::Cluster, "cluster clusterscan asking readonly readwrite"),
     (Route::Unsupported, "migrate restore-asking himport swapdb trimslots client|caching client|tracking script|debug"),

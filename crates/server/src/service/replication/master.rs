@@ -113,13 +113,17 @@ pub fn begin_stream(
             .replication
             .replicas
             .get(client)
-            .is_none_or(|replica| super::older_replicas::is_older(server, replica));
+            .is_none_or(|replica| super::older_replicas::is_older(server, replica))
+        || server.keyspace.features().were_new_types_used
+            && server.replication.replicas.get(client).is_some_and(|replica| replica.lacks_new_types());
     let replication = &mut server.replication;
     replication.trim(backlog);
     let wanted = offset.map(|offset| match would_skip {
-        true => {
-            (offset, Err("Partial resynchronization not accepted: the replica lacks features of Redis 8.12".to_owned()))
-        }
+        true => (
+            offset,
+            Err("Partial resynchronization not accepted: the replica lacks features of Redis 8.12, or time series"
+                .to_owned()),
+        ),
         false => (offset, replication.continue_from(replid, offset)),
     });
     let name = name_of(&server.replication, &server.clients, client);

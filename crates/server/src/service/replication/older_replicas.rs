@@ -1,10 +1,13 @@
-//! The replicas that would skip the commands of Redis 8.12's data features. Those commands are refused while a master
-//! has such a replica, because it could still be promoted.
+//! The replicas that would skip the commands of Redis 8.12's data features, or of time series and suggestions.
+//! Those commands are refused while a master has such a replica, because it could still be promoted.
+
+use std::collections::BTreeMap;
 
 use russet_data::internal::VERSION_NEWEST;
 
 use super::master::name_of;
 use crate::base::log;
+use crate::base::time::MonoTime;
 use crate::cluster::node::MYSELF;
 use crate::prelude::*;
 use crate::replication::replicas::Replica;
@@ -21,8 +24,12 @@ pub(crate) fn is_older(server: &Server, replica: &Replica) -> bool {
 /// # Errors
 /// If the keyspace has a feature that the replica of `client` lacks. Redis and Valkey log the error and try again.
 pub fn check_sync(server: &Server, client: ClientId) -> Result<(), CommandError> {
-    let features = server.keyspace.stored_features();
-    if features.is_empty() || server.replication.replicas.get(client.0).is_some_and(|it| !is_older(server, it)) {
+    let (mut features, replica) = (server.keyspace.stored_features(), server.replication.replicas.get(client.0));
+    features.retain(|_| replica.is_none_or(|it| is_older(server, it)));
+    if server.keyspace.has_new_types() && replica.is_some_and(|it| it.lacks_new_types()) {
+        features.push("time series or suggestions");
+    }
+    if features.is_empty() {
         return Ok(());
     }
     let reason = format!(
@@ -34,16 +41,26 @@ pub fn check_sync(server: &Server, client: ClientId) -> Result<(), CommandError>
     Err(CommandError::coded(format!("NOMASTERLINK Can't SYNC: {reason}")))
 }
 
-/// Updates the list that the commands consult. A disconnected replica stays listed while it may return: in a cluster
+/// Updates the lists that the commands consult. A disconnected replica stays listed while it may return: in a cluster
 /// until all replicas of the shard are connected, and otherwise for `repl-timeout`.
 pub(crate) fn update(server: &mut Server) {
-    let mut listed = std::mem::take(&mut server.keyspace.features().older_replicas);
+    let listed = std::mem::take(&mut server.keyspace.features().older_replicas);
+    server.keyspace.features().older_replicas = relist(server, listed, |replica| is_older(server, replica));
+    let listed = std::mem::take(&mut server.keyspace.features().replicas_without_new_types);
+    server.keyspace.features().replicas_without_new_types = relist(server, listed, |replica| replica.lacks_new_types());
+}
+
+fn relist(
+    server: &Server,
+    mut listed: BTreeMap<String, MonoTime>,
+    lacks: impl Fn(&Replica) -> bool,
+) -> BTreeMap<String, MonoTime> {
     let (now, attached) = (server.now.mono, || server.replication.replicas.attached());
     if server.replication.master.is_some()
         || server.persistence.loading.is_some()
-        || listed.is_empty() && !attached().any(|(_, replica)| is_older(server, replica))
+        || listed.is_empty() && !attached().any(|(_, replica)| lacks(replica))
     {
-        return;
+        return BTreeMap::new();
     }
     listed.retain(|_, seen| match &server.cluster {
         Some(cluster) => cluster.nodes().replicas_of(MYSELF).count() > attached().count(),
@@ -51,10 +68,10 @@ pub(crate) fn update(server: &mut Server) {
     });
     for (client, replica) in attached() {
         let name = name_of(&server.replication, &server.clients, client);
-        match is_older(server, replica) {
+        match lacks(replica) {
             true => listed.insert(name, now),
             false => listed.remove(&name),
         };
     }
-    server.keyspace.features().older_replicas = listed;
+    listed
 }

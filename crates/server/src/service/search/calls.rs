@@ -113,7 +113,7 @@ impl Calls {
 }
 
 /// The deadline of a command, and the delays between its attempts.
-pub(super) struct Attempts {
+pub(crate) struct Attempts {
     started: MonoTime,
     pub deadline: MonoTime,
     failures: u32,
@@ -121,7 +121,7 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    pub(super) fn new(config: &Config, now: MonoTime) -> Attempts {
+    pub(crate) fn new(config: &Config, now: MonoTime) -> Attempts {
         let started = now;
         let mut attempts = Attempts { started, deadline: started, failures: 0, next_at: started };
         attempts.set_timeout(config.search_timeout as u64);
@@ -140,12 +140,12 @@ impl Attempts {
     }
 
     /// The time of the next attempt, if it has not come yet.
-    pub(super) fn delayed_until(&self, server: &Server) -> Option<MonoTime> {
+    pub(crate) fn delayed_until(&self, server: &Server) -> Option<MonoTime> {
         (server.now.mono < self.next_at).then_some(self.next_at)
     }
 
     /// Schedules another attempt, or returns the command's error.
-    pub(super) fn retry(&mut self, server: &Server, failure: Failure) -> Result<(), CommandError> {
+    pub(crate) fn retry(&mut self, server: &Server, failure: Failure) -> Result<(), CommandError> {
         let now = server.now.mono;
         // The first few failures are retried even after `RETRY_US_MAX`, so that one slow attempt does not use up the
         // retries.
@@ -160,7 +160,7 @@ impl Attempts {
 }
 
 /// The masters that own slots.
-pub(super) fn owners(cluster: Option<&Cluster>) -> Result<Vec<NodeId>, Failure> {
+pub(crate) fn owners(cluster: Option<&Cluster>) -> Result<Vec<NodeId>, Failure> {
     let owners = cluster_of(cluster)?.nodes().iter().map(|(_, node)| node).filter(|node| node.slot_count > 0);
     let (mut ids, mut slots) = (Vec::new(), 0);
     for owner in owners {
@@ -177,7 +177,7 @@ pub(super) fn owners(cluster: Option<&Cluster>) -> Result<Vec<NodeId>, Failure> 
 }
 
 /// Checks that every slot is in exactly one of the ranges that the shards have reported.
-pub(super) fn check_partition(mut ranges: Vec<RangeInclusive<usize>>) -> Result<(), Failure> {
+pub(crate) fn check_partition(mut ranges: Vec<RangeInclusive<usize>>) -> Result<(), Failure> {
     ranges.sort_unstable_by_key(|range| *range.start());
     match ranges.iter().try_fold(0, |next, range| range.end().checked_add(1).filter(|_| *range.start() == next)) {
         Some(SLOTS) => Ok(()),
@@ -199,7 +199,7 @@ fn node_of(cluster: Option<&Cluster>, id: NodeId) -> Option<&Node> {
     nodes.get(nodes.find(&id)?)
 }
 
-fn is_healthy(cluster: Option<&Cluster>, id: NodeId) -> bool {
+pub(crate) fn is_healthy(cluster: Option<&Cluster>, id: NodeId) -> bool {
     node_of(cluster, id).is_some_and(|node| !node.is_suspect())
 }
 
@@ -208,12 +208,12 @@ fn name_of(cluster: Option<&Cluster>, id: NodeId) -> String {
         .map_or_else(|| id.as_str().to_owned(), |node| format!("{}:{}", node.address.ip, node.address.port))
 }
 
-fn unavailable(cluster: Option<&Cluster>, node: NodeId, why: &str) -> Failure {
+pub(crate) fn unavailable(cluster: Option<&Cluster>, node: NodeId, why: &str) -> Failure {
     Failure::Unavailable(format!("{}: {why}", name_of(cluster, node)))
 }
 
 /// The failure for an error line of another node, or of the link to it.
-fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
+pub(crate) fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
     let name = name_of(server.cluster.as_deref(), node);
     let error = match line.split(' ').next() {
         _ if peer::denies_access(line) => {

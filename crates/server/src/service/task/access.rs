@@ -61,6 +61,13 @@ impl Caller {
         }
     }
 
+    /// Does one selector allow the command, and reading this key?
+    pub(crate) fn may_read(&self, acl: &Acl, commands: &CommandTable, db: DbIndex, key: &[u8]) -> bool {
+        self.has_selector(acl, commands, key, |selector| {
+            selector.allows_db(db.0.into()) && selector.allows_key(key, READ)
+        })
+    }
+
     fn has_selector(
         &self,
         acl: &Acl,

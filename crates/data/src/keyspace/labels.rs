@@ -1,0 +1,67 @@
+//! The index of a database's time series by label. `DbState` updates it with the table, so it follows every way in which
+//! a key comes or goes, and belongs to its database through flushes, swaps and slot imports.
+
+use russet_core::internal::read_series;
+use russet_timeseries::{LabelIndex, Labels, Series};
+
+use super::Db;
+use crate::prelude::*;
+use crate::storage::{EntryMut, EntryRef, Type};
+use crate::types::module;
+
+#[derive(Default)]
+pub(super) struct NewTypes {
+    pub labels: LabelIndex,
+    /// The number of time series and suggestion dictionaries, which older replicas cannot load.
+    pub count: usize,
+}
+
+impl NewTypes {
+    /// Is a value of this type tracked here?
+    #[inline]
+    pub fn has(type_: Type) -> bool {
+        matches!(type_, Type::TimeSeries | Type::Suggestions)
+    }
+
+    /// A series that arrives under another name, as by COPY or RESTORE, loses its rules and its source.
+    #[cold]
+    pub fn insert(&mut self, entry: &mut EntryMut<'_>) {
+        self.count += 1;
+        let key = entry.read().key().to_vec();
+        let Some(series) = module::write::<Series>(entry) else { return };
+        if *series.key != *key {
+            (series.key, series.source, series.rules) = (key.into(), None, Vec::new());
+        }
+        self.labels.insert(&series.key, &series.labels);
+    }
+
+    #[inline]
+    pub fn remove(&mut self, entry: EntryRef<'_>) {
+        if NewTypes::has(entry.value_type()) {
+            self.remove_tracked(entry);
+        }
+    }
+
+    #[cold]
+    fn remove_tracked(&mut self, entry: EntryRef<'_>) {
+        self.count -= 1;
+        read_series(entry).into_iter().for_each(|series| self.labels.remove(entry.key(), &series.labels));
+    }
+}
+
+impl Db<'_> {
+    /// Includes keys that have expired.
+    pub(crate) fn label_index(&self) -> &LabelIndex {
+        &self.keyspace.dbs[usize::from(self.index.0)].new_types().labels
+    }
+
+    /// Replaces the labels of a time series. The caller must report the change with `modified`.
+    pub(crate) fn set_labels(&mut self, key: &[u8], labels: Labels) {
+        let Some(mut found) = self.find_to_change(key) else { return };
+        let (entry, new_types) = found.with_new_types();
+        if let Some(series) = module::write::<Series>(entry) {
+            new_types.labels.remove(key, &std::mem::replace(&mut series.labels, labels));
+            new_types.labels.insert(&series.key, &series.labels);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Range queries over one series, in steps of one chunk.
+
+use std::sync::Arc;
+
+use crate::aggregator::Accumulator;
+use crate::{Aggregator, Error, Rows, Sample, Series};
+
+/// A step ends after about this many rows.
+const STEP_ROWS: usize = 512;
+/// The maximum number of buckets that a command with EMPTY reports. Two samples could otherwise produce 2^63.
+const EMPTY_BUCKETS_MAX: u64 = 10_000_000;
+
+#[derive(Clone, Debug, Default)]
+pub struct Query {
+    /// The range of times, inclusive.
+    pub from: u64,
+    pub to: u64,
+    pub is_reverse: bool,
+    /// Include the open bucket of the rule that feeds the series?
+    pub wants_latest: bool,
+    /// FILTER_BY_TS, sorted.
+    pub times: Option<Arc<[u64]>>,
+    /// FILTER_BY_VALUE.
+    pub values: Option<(f64, f64)>,
+    pub count: Option<usize>,
+    pub aggregation: Option<Aggregation>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Aggregation {
+    pub aggregators: Vec<Aggregator>,
+    pub buckets: Buckets,
+    /// The distance from a bucket's start to its reported time.
+    pub offset_ms: u64,
+    pub reports_empty: bool,
+}
+
+/// A division of time into intervals, one of which starts at `alignment`. The first interval is truncated at zero.
+#[derive(Clone, Copy, Debug)]
+pub struct Buckets {
+    /// Not zero.
+    pub duration_ms: u64,
+    pub alignment: u64,
+}
+
+/// A running query. Every step must get the same series, or a clone of it.
+pub struct Range {
+    query: Query,
+    unread_chunks: std::ops::Range<usize>,
+    latest: Option<Sample>,
+    /// The filtered samples of one chunk, in the query's order, and how many of them are consumed.
+    samples: Vec<Sample>,
+    consumed: usize,
+    rows_left: usize,
+    /// The edges of the bucket that `states` belongs to.
+    open: Option<[u64; 2]>,
+    states: Vec<Accumulator>,
+    /// With EMPTY, a time in the first bucket that is not reported yet.
+    gap: Option<u64>,
+    /// The last consumed sample. For `twa`, it starts as the neighbour of the range, and `beyond` is the other one.
+    previous: Option<Sample>,
+    beyond: Option<Sample>,
+}
+
+impl Buckets {
+    /// The start and the exclusive end of the bucket that contains `time`.
+    #[inline]
+    pub(crate) fn edges(self, time: u64) -> [u64; 2] {
+        let offset = match time.checked_sub(self.alignment) {
+            Some(since) => since % self.duration_ms,
+            None => self.duration_ms - 1 - (self.alignment - time - 1) % self.duration_ms,
+        };
+        [time.saturating_sub(offset), time.saturating_add(self.duration_ms - offset)]
+    }
+}
+
+/// Adds the buckets that EMPTY makes the query report for `series` to a command's `total`, and checks their limit.
+pub fn check_empty_buckets(
+    total: &mut u64,
+    query: &Query,
+    series: &Series,
+    latest: Option<Sample>,
+) -> Result<(), Error> {
+    if let Some(Aggregation { buckets, reports_empty: true, .. }) = query.aggregation
+        && let Some(last) = series.last()
+    {
+        let last = last.time.max(latest.map_or(0, |sample| sample.time));
+        let first = series.chunks.get(0).first.time.min(latest.map_or(last, |sample| sample.time));
+        let span = query.to.min(last).saturating_sub(query.from.max(first).max(series.retained().oldest));
+        *total =
+            total.saturating_add((span / buckets.duration_ms).min(query.count.map_or(u64::MAX, |count| count as u64)));
+    }
+    match *total > EMPTY_BUCKETS_MAX {
+        true => Err(Error::Text("EMPTY would report more than 10000000 buckets; use COUNT or a shorter range")),
+        false => Ok(()),
+    }
+}
+
+impl Range {
+    /// `latest` is the open bucket of the rule that feeds the series, if the query wants it.
+    pub fn new(mut query: Query, series: &Series, latest: Option<Sample>) -> Range {
+        let retained = series.retained();
+        query.from = query.from.max(retained.oldest);
+        let (from, to) = (query.from, query.to);
+        let is_new = |sample: &Sample| series.last().is_none_or(|last| last.time < sample.time);
+        let (mut previous, mut beyond) = (None, None);
+        if from <= to && query.aggregation.as_ref().is_some_and(|it| it.aggregators.contains(&Aggregator::Twa)) {
+            (previous, beyond) = (retained.before(from), series.chunks.after(to));
+        }
+        if query.is_reverse {
+            std::mem::swap(&mut previous, &mut beyond);
+        }
+        Range {
+            unread_chunks: series.chunks.find(from)..series.chunks.find(to) + 1,
+            latest: latest.filter(is_new).filter(|sample| (from..=to).contains(&sample.time)),
+            samples: Vec::new(),
+            consumed: 0,
+            rows_left: query.count.unwrap_or(usize::MAX),
+            open: None,
+            states: Vec::new(),
+            gap: previous.map(|_| if query.is_reverse { to } else { from }),
+            previous,
+            beyond,
+            query,
+        }
+    }
+
+    /// An empty result of the right width.
+    pub fn rows(&self) -> Rows {
+        Rows::new(self.query.aggregation.as_ref().map_or(1, |aggregation| aggregation.aggregators.len()))
+    }
+
+    /// Appends rows until the query is complete, or `budget` is spent. Returns whether it is complete. A unit of the
+    /// budget is the time to decode one sample.
+    pub fn run(&mut self, series: &Series, rows: &mut Rows, budget: &mut usize) -> bool {
+        while *budget > 0 && self.rows_left > 0 {
+            let (before, is_exhausted) = (rows.len(), self.consumed == self.samples.len());
+            let cost = if is_exhausted { self.read_chunk(series) } else { None };
+            let is_end = is_exhausted && cost.is_none();
+            let rows_max = before + self.rows_left.min(STEP_ROWS);
+            if self.query.aggregation.is_some() {
+                self.aggregate(rows, rows_max, is_end);
+            } else {
+                let run = self.samples[self.consumed..].iter().take(rows_max - before);
+                self.consumed += run.len();
+                run.for_each(|sample| rows.push(sample.time, [sample.value]));
+            }
+            self.rows_left = if is_end && rows.len() < rows_max { 0 } else { self.rows_left - (rows.len() - before) };
+            *budget =
+                budget.saturating_sub(cost.unwrap_or(0) + (rows.len() - before) * rows.width() * Rows::VALUE_COST);
+        }
+        self.rows_left == 0
+    }
+
+    /// Refills `samples`. Returns the cost, or None at the end of the range.
+    fn read_chunk(&mut self, series: &Series) -> Option<usize> {
+        let Query { from, to, is_reverse, ref times, values, .. } = self.query;
+        self.samples.clear();
+        self.consumed = 0;
+        let mut cost = Rows::VALUE_COST;
+        if let Some(latest) = self.latest.take_if(|_| is_reverse || self.unread_chunks.is_empty()) {
+            self.samples.push(latest);
+        } else {
+            let index = if is_reverse { self.unread_chunks.next_back() } else { self.unread_chunks.next() }?;
+            series.chunks.get(index).decode(from, to, &mut self.samples);
+            cost += series.chunks.get(index).count();
+        }
+        if let Some(times) = times {
+            self.samples.retain(|sample| times.binary_search(&sample.time).is_ok());
+        }
+        if let Some((min, max)) = values {
+            self.samples.retain(|sample| (min..=max).contains(&sample.value));
+        }
+        if is_reverse {
+            self.samples.reverse();
+        }
+        Some(cost)
+    }
+
+    /// Consumes `samples` until there are `rows_max` rows. At the end of the range, reports the remaining buckets.
+    fn aggregate(&mut self, rows: &mut Rows, rows_max: usize, is_end: bool) {
+        let Query { from, to, is_reverse, aggregation: Some(ref aggregation), .. } = self.query else { return };
+        while rows.len() < rows_max && (is_end || self.consumed < self.samples.len()) {
+            let rest = &self.samples[self.consumed..];
+            let Some([start, end]) = self.open else {
+                let has_gap = aggregation.reports_empty && (!is_end || self.beyond.is_some());
+                let Some(time) = self.gap.filter(|_| has_gap).or(rest.first().map(|sample| sample.time)) else {
+                    return;
+                };
+                let [start, end] = *self.open.insert(aggregation.buckets.edges(time));
+                let edges = if is_reverse { [end.min(to), start.max(from)] } else { [start.max(from), end.min(to)] };
+                self.states.clear();
+                self.states
+                    .extend(aggregation.aggregators.iter().map(|it| Accumulator::new(*it, edges, self.previous)));
+                continue;
+            };
+            let len = rest.iter().take_while(|sample| (start..end).contains(&sample.time)).count();
+            self.states.iter_mut().for_each(|state| state.add(&rest[..len]));
+            self.previous = rest[..len].iter().rfind(|sample| !sample.value.is_nan()).copied().or(self.previous);
+            self.consumed += len;
+            if len == rest.len() && !is_end {
+                return;
+            }
+            if aggregation.reports_empty || self.states.iter().any(|state| state.has_samples) {
+                let next = rest.get(len).copied().or(self.beyond);
+                rows.push(
+                    start.saturating_add(aggregation.offset_ms),
+                    self.states.iter().map(|state| state.result(next)),
+                );
+            }
+            self.open = None;
+            self.gap =
+                if is_reverse { start.checked_sub(1) } else { Some(end) }.filter(|time| (from..=to).contains(time));
+        }
+    }
+}

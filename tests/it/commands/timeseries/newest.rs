@@ -1,0 +1,94 @@
+//! What Redis 8 added. No server at hand has it, so the replies follow redis-py's tests and documentation.
+
+use super::recorded;
+use crate::runner::{TestNode, check, run};
+
+#[test]
+fn nan_is_stored_and_skipped_by_most_aggregators() {
+    check(&recorded(
+        "
+        > TS.ADD a 1 nan LABELS x 1 y 2
+        (int) 1
+        > TS.MADD a 2 4 a 3 8 a 11 NaN
+        [(int) 2 (int) 3 (int) 11]
+        > TS.RANGE a - + AGGREGATION avg 10
+        [[(int) 0 6]]
+        > TS.RANGE a - + AGGREGATION min,countNan,countAll 10
+        [[(int) 0 4 1 3] [(int) 10 NaN 1 1]]
+        > TS.INCRBY a 1
+        (error) ERR TSDB: cannot increment/decrement NaN value
+        > TS.ADD b 3 1 LABELS x 1
+        (int) 3
+        > TS.MRANGE 11 + EXCLUDEEMPTY FILTER x=1
+        [[a [] [[(int) 11 NaN]]]]
+        > TS.QUERYLABELS LABELS
+        [x y]
+        > TS.QUERYLABELS VALUES x FILTER x=1 y=
+        [1]
+        ",
+    ));
+}
+
+#[test]
+fn series_are_joined_by_time() {
+    check(&recorded(
+        "
+        > TS.ADD {t}a 1 1
+        (int) 1
+        > TS.ADD {t}b 2 5
+        (int) 2
+        > TS.ADD {t}a 2 3
+        (int) 2
+        > TS.NRANGE 3 {t}b {t}a {t}b - +
+        [[(int) 1 [NaN 1 NaN]] [(int) 2 [5 3 5]]]
+        > TS.NREVRANGE 2 {t}a {t}b - + COUNT 1
+        [[(int) 2 [3 5]]]
+        > TS.NRANGE 2 {t}a {t}b - + AGGREGATION avg,max count 10
+        [[(int) 0 [2 3 1]]]
+        > TS.NRANGE 2 {t}a {t}none - +
+        (error) ERR TSDB: the key does not exist
+        ",
+    ));
+}
+
+#[test]
+fn a_reader_waits_for_enough_samples_or_takes_what_exists() {
+    check(&recorded(
+        "
+        > TS.READ a 0
+        []
+        b> TS.READ a - BLOCK 0 2
+        > TS.ADD a 1 1
+        (int) 1
+        > TS.ADD a 2 2
+        (int) 2
+        < b [[(int) 1 1] [(int) 2 2]]
+        > TS.READ a - MAX_COUNT 1
+        [[(int) 1 1]]
+        > TS.READ a +
+        [[(int) 2 2]]
+        b> TS.READ a $ BLOCK 100 5
+        > TS.ADD a 3 3
+        (int) 3
+        ~ 200
+        < b [[(int) 3 3]]
+        ",
+    ));
+}
+
+#[test]
+fn directives_set_the_defaults_and_create_rules() {
+    run(
+        &mut TestNode::new(&[("ts-compaction-policy", "max:1s:1h;avg:10m:0m:5m"), ("ts-duplicate-policy", "sum")]),
+        "
+        > TS.ADD a 1 1 LABELS x 1
+        (int) 1
+        > TS.MADD a 1 1 a 1000 1
+        [(int) 1 (int) 1000]
+        > TS.MGET WITHLABELS FILTER x=1 aggregation!=
+        [[a_AVG_10_5 [[x 1] [aggregation AVG] [time_bucket 10]] [(int) 0 2]] [a_MAX_1000 [[x 1] [aggregation MAX] [time_bucket 1000]] [(int) 0 2]]]
+        > CONFIG SET ts-compaction-policy max:1
+        (error) ERR CONFIG SET failed ...
+        ",
+    );
+}
