@@ -62,13 +62,14 @@ impl Chunks {
         }
     }
 
-    /// The first sample at or after `time`, and the number of samples before it.
-    pub fn seek(&self, time: u64) -> (Option<Sample>, usize) {
+    /// The first sample at or after `time`, and the number of samples from it to the end.
+    pub fn tail(&self, time: u64) -> (Option<Sample>, usize) {
+        let count = |indexes: std::ops::Range<usize>| indexes.map(|index| self.get(index).count()).sum::<usize>();
         let index = self.find(time);
-        let (chunk, earlier) = (self.get(index), (0..index).map(|index| self.get(index).count()).sum::<usize>());
-        let samples = chunk.samples();
+        let rest = if index < self.len() / 2 { self.count() - count(0..index) } else { count(index..self.len()) };
+        let samples = self.get(index).samples();
         let offset = samples.partition_point(|sample| sample.time < time);
-        (samples.get(offset).copied(), earlier + offset)
+        (samples.get(offset).copied(), rest - offset)
     }
 
     /// The first sample after `time`.

@@ -8,8 +8,8 @@ use crate::{Buckets, Chunk, DuplicatePolicy, Encoding, Key, Options, Rule, Sampl
 
 pub const VERSION: u64 = 8;
 pub const VERSION_MAX: u64 = 9;
-/// A larger chunk is refused, so that a position in it fits 32 bits even after it is rewritten.
-const LOADED_CHUNK_BYTES_MAX: usize = 16 << 20;
+/// A larger chunk is refused, which bounds the memory for decoding one. Redis splits a chunk at about 1.2 MiB.
+const LOADED_CHUNK_BYTES_MAX: usize = 4 << 20;
 const MALFORMED: &str = "a malformed time series";
 /// The start of the open bucket of a rule that has none.
 const NO_BUCKET: u64 = u64::MAX;

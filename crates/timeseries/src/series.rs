@@ -95,8 +95,7 @@ impl Series {
 
     /// The first retained sample at or after `time`, and the number of samples from it to the end.
     pub fn tail(&self, time: u64) -> (Option<Sample>, usize) {
-        let (first, skipped) = self.chunks.seek(time.max(self.retained().oldest));
-        (first, self.chunks.count() - skipped)
+        self.chunks.tail(time.max(self.retained().oldest))
     }
 
     pub fn chunks(&self) -> impl ExactSizeIterator<Item = &Chunk> {

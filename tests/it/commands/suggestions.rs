@@ -1,4 +1,4 @@
-//! Suggestion dictionaries. The replies were recorded from RediSearch 2.10.
+//! Suggestion dictionaries. The replies were recorded from RediSearch 2.10, but an emptied key is deleted, as in Redis 8.
 
 use super::timeseries::recorded;
 use crate::runner::check;
@@ -46,7 +46,7 @@ fn completions_are_ranked_by_score_and_length() {
         > FT.SUGDEL one é
         (int) 1
         > EXISTS one
-        (int) 1
+        (int) 0
         > SET k v
         OK
         > FT.SUGADD k a 1

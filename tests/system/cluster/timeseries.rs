@@ -7,7 +7,6 @@ use redis::{Connection, FromRedisValue};
 
 use super::SECOND_SLOT;
 use crate::six::{RUSSET, Six};
-use crate::wait::wait_until;
 
 const SERIES: usize = 60;
 const SUM: &str = "TS.MRANGE - + LATEST FILTER kind=sum GROUPBY kind REDUCE sum";
@@ -66,8 +65,8 @@ fn series_and_rules_survive_a_save_a_failover_and_a_rebalance() {
 
     six.move_slots((0, 3000), 0, 1);
     let (is_done, seed) = (AtomicBool::new(false), format!("127.0.0.1:{port}"));
-    wait_until("the nodes agree", || {
-        Command::new(RUSSET).args(["cluster", "check", &seed]).output().is_ok_and(|it| it.status.success())
+    six.until("all nodes know the move", |six| {
+        (0..6).all(|node| six.ask::<String>(node, "CLUSTER NODES").contains(" 0-3000"))
     });
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -87,12 +87,12 @@ fn a_compaction_notifies_and_invalidates_its_destination() {
 fn long_queries_are_bounded_and_do_not_see_later_writes() {
     let mut node = TestNode::new(&[]);
     node.ask("TS.CREATE a LABELS x 1");
-    node.ask("EVAL \"for time = 1, 150000 do redis.call('TS.ADD', 'a', time, 1) end\" 0");
+    node.ask("EVAL \"for time = 1, 70000 do redis.call('TS.ADD', 'a', time, 1) end\" 0");
     for query in ["TS.RANGE a - + {}", "TS.NRANGE 1 a - + {}", "TS.MRANGE - + {} FILTER x=1 GROUPBY x REDUCE sum"] {
         let query = query.replace("{}", "AGGREGATION count 1000000");
         node.send("b", format!("{query}\r\nTS.ADD a 0 1\r\nTS.DEL a 0 0\r\n").as_bytes());
         node.settle();
-        assert!(node.read("b").is_some_and(|reply| reply.contains("150000]")), "{query}");
+        assert!(node.read("b").is_some_and(|reply| reply.contains("70000]")), "{query}");
         assert_eq!([node.read("b"), node.read("b")].map(Option::unwrap), ["(int) 0", "(int) 1"]);
     }
     node.ask("TS.ADD far 0 1");

@@ -58,6 +58,7 @@ fn a_reader_waits_for_enough_samples_or_takes_what_exists() {
         > TS.READ a 0
         []
         b> TS.READ a - BLOCK 0 2
+        (none)
         > TS.ADD a 1 1
         (int) 1
         > TS.ADD a 2 2
@@ -68,6 +69,7 @@ fn a_reader_waits_for_enough_samples_or_takes_what_exists() {
         > TS.READ a +
         [[(int) 2 2]]
         b> TS.READ a $ BLOCK 100 5
+        (none)
         > TS.ADD a 3 3
         (int) 3
         ~ 200

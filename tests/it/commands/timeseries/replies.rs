@@ -180,9 +180,9 @@ fn rules_follow_additions_updates_deletions_and_renames() {
         > TS.REVRANGE {t}d - + LATEST
         [[(int) 30 1] [(int) 20 8] [(int) 0 1]]
         > TS.INFO {t}c
-        [totalSamples (int) 3 memoryUsage ... firstTimestamp (int) 1 lastTimestamp (int) 31 retentionTime (int) 0 chunkCount (int) 1 chunkSize (int) 4096 chunkType compressed duplicatePolicy block labels [] sourceKey (nil) rules [[{t}d (int) 10 SUM (int) 0]] ignoreMaxTimeDiff (int) 0 ignoreMaxValDiff 0]
+        [totalSamples (int) 3 memoryUsage ... firstTimestamp (int) 1 lastTimestamp (int) 31 retentionTime (int) 0 chunkCount (int) 1 chunkSize (int) 4096 chunkType compressed duplicatePolicy block labels [] sourceKey (nil) rules [["{t}d" (int) 10 SUM (int) 0]] ignoreMaxTimeDiff (int) 0 ignoreMaxValDiff 0]
         > TS.INFO {t}d
-        [totalSamples (int) 2 memoryUsage ... firstTimestamp (int) 0 lastTimestamp (int) 20 retentionTime (int) 0 chunkCount (int) 1 chunkSize (int) 4096 chunkType compressed duplicatePolicy block labels [] sourceKey {t}c rules [] ignoreMaxTimeDiff (int) 0 ignoreMaxValDiff 0]
+        [totalSamples (int) 2 memoryUsage ... firstTimestamp (int) 0 lastTimestamp (int) 20 retentionTime (int) 0 chunkCount (int) 1 chunkSize (int) 4096 chunkType compressed duplicatePolicy block labels [] sourceKey "{t}c" rules [] ignoreMaxTimeDiff (int) 0 ignoreMaxValDiff 0]
         > TS.DELETERULE {t}c {t}d
         OK
         > TS.DELETERULE {t}c {t}d

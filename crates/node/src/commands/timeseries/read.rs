@@ -126,7 +126,6 @@ const TS_READ: Command = Command {
         complexity: "O(N), N the number of samples returned",
         summary: "Returns the samples from a time on, and can wait for them.",
         flags: READ.flags.or(Flags::BLOCKING),
-        categories: READ.categories.or(Categories::BLOCKING),
         arguments: &[
             KEY,
             string("timestamp"),

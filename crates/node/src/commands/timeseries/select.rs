@@ -53,7 +53,7 @@ const TS_MGET: Command = Command {
 const TS_MRANGE: Command = Command {
     info: CommandInfo {
         name: "ts.mrange",
-        arity: Arity::AtLeast(4),
+        arity: Arity::AtLeast(5),
         complexity: "That of TS.RANGE for each time series that matches",
         summary: "Returns a range of each time series that matches filters, or of groups of them.",
         arguments: &[

@@ -185,6 +185,9 @@ impl Scan {
 /// In a reverse range, `first` and `last` follow the order of reading. With GROUPBY they follow that of time, as in Redis.
 fn reads_forward(selection: &Selection) -> bool {
     let Output::Range(query) = &selection.output else { return false };
-    let is_ordered = query.aggregation.as_ref().is_some_and(|it| matches!(it.aggregators[..], [Aggregator::First | Aggregator::Last]));
+    let is_ordered = query
+        .aggregation
+        .as_ref()
+        .is_some_and(|it| matches!(it.aggregators[..], [Aggregator::First | Aggregator::Last]));
     query.is_reverse && is_ordered && selection.group.is_some()
 }
