@@ -29,7 +29,7 @@ class Session:
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.start = self.now = self.random.choice([0, 1000, 1_700_000_000_000])
+        self.start = self.now = self.random.choice([1, 1000, 1_700_000_000_000])
         # Expired samples stay until their chunk is removed, and a deletion can uncover them.
         self.has_retention = self.random.random() < 0.25
 
@@ -40,7 +40,7 @@ class Session:
         return f" {text}" if self.random.random() < probability else ""
 
     def past(self) -> int:
-        return max(0, self.now - self.random.randrange(self.random.choice([10, 100, 1500])))
+        return max(1, self.now - self.random.randrange(self.random.choice([10, 100, 1500])))
 
     def next_time(self) -> int:
         self.now += self.random.choice([0, 0, 0, 0, 1, 1, 1, 1, 2, 9])
@@ -48,8 +48,8 @@ class Session:
 
     def sample(self) -> str:
         # RedisTimeSeries 1.12 misses that a destination has a new last sample if a late sample fills a recent, empty
-        # bucket. Late samples are therefore duplicates, or old.
-        time = self.next_time() if self.random.random() < 0.85 else max(0, self.past() - 500)
+        # bucket. Late samples are therefore duplicates, or old. It can also lose a chunk that starts at time 0.
+        time = self.next_time() if self.random.random() < 0.85 else max(1, self.past() - 500)
         value = self.pick(7, self.random.randint(-9, 99), self.random.randint(0, 999) / 8, self.random.random())
         return f"{self.pick(*SOURCES)} {time} {value}"
 
@@ -75,7 +75,8 @@ class Session:
             text += self.maybe("FILTER_BY_VALUE 1 60", 0.15)
         text += self.maybe(f"COUNT {self.pick(1, 3, 20)}")
         aggregation = self.maybe(f"ALIGN {self.pick('-', '+', 3, 1234)}") + f" AGGREGATION {aggregator} {bucket}"
-        aggregation += self.maybe(f"BUCKETTIMESTAMP {self.pick('-', '+', '~')}")
+        # It omits an empty `twa` bucket if the reported times are shifted.
+        aggregation += self.maybe(f"BUCKETTIMESTAMP {self.pick('-', '+', '~')}", 0.3 * (aggregator != "twa"))
         # RedisTimeSeries 1.12 can hang or crash on EMPTY in reverse, and on an empty `twa` bucket that starts before zero.
         aggregation += self.maybe("EMPTY", 0.4 * (not is_reverse and (aggregator != "twa" or "ALIGN" not in aggregation)))
         aggregation = self.maybe(aggregation, 0.7)
@@ -175,7 +176,8 @@ def is_equal(ours: Reply, real: Reply) -> bool:
         return str(ours) == str(real)
     if isinstance(ours, bytes) and isinstance(real, bytes) and ours != real:
         try:
-            return float(ours) != float(real) and math.isclose(float(ours), float(real), rel_tol=1e-9, abs_tol=1e-6)
+            # Short forms must be identical. The last of 17 digits can differ for the same number.
+            return (len(real) > 16 or float(ours) != float(real)) and math.isclose(float(ours), float(real), rel_tol=1e-9, abs_tol=1e-6)
         except ValueError:
             return False
     return ours == real

@@ -59,6 +59,8 @@ def measure_additions(program: Program, args: Namespace) -> Sample:
 
 def measure_ranges(program: Program, args: Namespace) -> Sample:
     with start(program, args) as server:
+        server.client.fill(additions(1, 1000), batch_size=100)
+        server.client.call("FLUSHALL", "SYNC")
         used = probes.used_memory(server)
         server.client.fill(additions(1, LONG_SERIES), batch_size=100)
         sample = {Metric("used memory, bytes per sample", unit="bytes"): (probes.used_memory(server) - used) / LONG_SERIES}

@@ -96,12 +96,18 @@ impl Accumulator {
         let numbers = samples.iter().filter(|sample| !sample.value.is_nan());
         let values = numbers.clone().map(|sample| sample.value);
         match self.aggregator {
-            Min | Max | Range => values.for_each(|value| {
+            // A comparison with NaN is false.
+            Min | Max | Range => samples.iter().for_each(|&Sample { value, .. }| {
                 state.value = if value > state.value { value } else { state.value };
                 state.second = if value < state.second { value } else { state.second };
             }),
             Sum => values.for_each(|value| state.value += value),
-            Avg => values.for_each(|value| state.add_to_mean(value)),
+            Avg => match samples.iter().fold(state.value, |sum, sample| sum + sample.value) {
+                sum if sum.is_finite() && !state.is_mean => {
+                    (state.value, state.count) = (sum, state.count.wrapping_add(samples.len() as u64))
+                }
+                _ => values.for_each(|value| state.add_to_mean(value)),
+            },
             Count => state.value += values.count() as f64,
             CountNan => state.value += (samples.len() - values.count()) as f64,
             CountAll => state.value += samples.len() as f64,

@@ -145,16 +145,39 @@ impl Chunk {
 
     /// Appends the samples from `from` to `to`, inclusive, to `out`.
     pub(crate) fn decode(&self, from: u64, to: u64, out: &mut Vec<Sample>) {
-        let mut position = Position::at(self.first);
+        let (data, mut position) = (&*self.data, Position::at(self.first));
+        let (is_early, is_due) = (|sample: &Sample| sample.time < from, |sample: &Sample| sample.time <= to);
         out.reserve(self.count());
-        for index in 0..self.count {
-            position.advance(self.encoding, &self.data, index);
-            if position.sample.time > to {
-                break;
-            }
-            if position.sample.time >= from {
-                out.push(position.sample);
-            }
+        if self.encoding == Encoding::Uncompressed || self.count == 0 {
+            let samples = (0..self.count).map(|index| position.advance(self.encoding, data, index));
+            return out.extend(samples.skip_while(is_early).take_while(is_due));
+        }
+        let (mut mask, mut len) = (0, 1);
+        // Most samples keep both the delta and the window. Whether the value repeats is unpredictable, so that needs no
+        // branch here.
+        let rest = (1..self.count).map(
+            #[inline(always)]
+            move |_| {
+                let (bytes, offset) = (bytes_at(data, position.bits), position.bits % 8);
+                let tags = bytes as u64 >> offset;
+                if tags & 1 == 0 && tags & 0b110 != 0b110 {
+                    let changes = (tags >> 1 & 1).wrapping_neg();
+                    let xor = ((bytes >> (offset + 3)) as u64) << (position.trailing & 63) & mask & changes;
+                    position.sample.time = position.sample.time.wrapping_add(position.delta);
+                    position.sample.value = f64::from_bits(position.sample.value.to_bits() ^ xor);
+                    position.bits += 2 + (len & changes as u32);
+                } else {
+                    position.decompress(data);
+                    (mask, len) = (low_bits(position.window()) << position.trailing, 1 + position.window());
+                }
+                position.sample
+            },
+        );
+        out.extend(Some(self.first).filter(|first| !is_early(first) && is_due(first)));
+        if !is_early(&self.first) && is_due(&self.end.sample) {
+            out.extend(rest);
+        } else {
+            rest.take_while(is_due).filter(|sample| !is_early(sample)).for_each(|sample| out.push(sample));
         }
     }
 
@@ -184,7 +207,7 @@ impl Position {
         let change = delta.wrapping_sub(std::mem::replace(&mut self.delta, delta)) as i64;
         let needed = if change == 0 { 0 } else { 65 - (change ^ change >> 63).leading_zeros() };
         let ones = CHANGE_BITS.iter().filter(|bits| **bits < needed).count();
-        let (tag, change) = (((1 << ones) - 1, (ones as u32 + 1).min(6)), change as u64 & mask(CHANGE_BITS[ones]));
+        let (tag, change) = (((1 << ones) - 1, (ones as u32 + 1).min(6)), change as u64 & low_bits(CHANGE_BITS[ones]));
         let xor = self.sample.value.to_bits() ^ previous.value.to_bits();
         if xor == 0 {
             return [tag, (change, CHANGE_BITS[ones]), (0, 1), (0, 0)];
@@ -201,38 +224,41 @@ impl Position {
     }
 
     /// Moves to the sample with this index, which is the next one. Any data is safe to decode.
-    #[inline(always)]
-    fn advance(&mut self, encoding: Encoding, data: &[u8], index: u32) {
+    #[inline]
+    fn advance(&mut self, encoding: Encoding, data: &[u8], index: u32) -> Sample {
         if encoding == Encoding::Uncompressed {
-            self.sample = Sample { time: self.read(data, 64), value: f64::from_bits(self.read(data, 64)) };
-            return;
+            self.sample = Sample { time: read(data, self.bits), value: f64::from_bits(read(data, self.bits + 64)) };
+            self.bits += 128;
+        } else if index > 0 {
+            self.decompress(data);
         }
-        if index == 0 {
-            return;
-        }
-        let mut word = self.peek(data);
+        self.sample
+    }
+
+    #[inline(always)]
+    fn decompress(&mut self, data: &[u8]) {
+        let mut word = peek(data, self.bits);
         if word & 1 == 0 {
             (word, self.bits) = (word >> 1, self.bits + 1);
         } else {
             let ones = word.trailing_ones().min(6);
-            self.bits += (ones + 1).min(6);
-            let unused = 64 - CHANGE_BITS[ones as usize];
-            let change = (self.read(data, 64 - unused) << unused) as i64 >> unused;
-            (word, self.delta) = (self.peek(data), self.delta.wrapping_add(change as u64));
+            let (tag_bits, unused) = ((ones + 1).min(6), 64 - CHANGE_BITS[ones as usize]);
+            let change = (read(data, self.bits + tag_bits) << unused) as i64 >> unused;
+            (self.delta, self.bits) = (self.delta.wrapping_add(change as u64), self.bits + tag_bits + 64 - unused);
+            word = peek(data, self.bits);
         }
         self.sample.time = self.sample.time.wrapping_add(self.delta);
         if word & 1 == 0 {
             self.bits += 1;
             return;
         }
-        if word & 2 == 0 {
-            self.bits += 2;
-        } else {
+        if word & 2 != 0 {
             self.leading = (word >> 2 & 31) as u8;
             self.trailing = (64 - self.leading).saturating_sub((word >> 7 & 63) as u8 + 1);
-            self.bits += 13;
+            self.bits += 11;
         }
-        let xor = self.read(data, self.window()) << self.trailing;
+        let xor = (read(data, self.bits + 2) & low_bits(self.window())) << self.trailing;
+        self.bits += 2 + self.window();
         self.sample.value = f64::from_bits(self.sample.value.to_bits() ^ xor);
     }
 
@@ -240,30 +266,35 @@ impl Position {
     fn window(&self) -> u32 {
         u32::from(64 - self.leading - self.trailing)
     }
+}
 
-    /// At least the next 57 bits. The data is followed by zeros.
-    #[inline(always)]
-    fn peek(&self, data: &[u8]) -> u64 {
-        let rest = data.get(self.bits as usize / 8..).unwrap_or_default();
-        let word = match rest.first_chunk() {
-            Some(bytes) => u64::from_le_bytes(*bytes),
-            None => rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
-        };
-        word >> (self.bits % 8)
-    }
+/// At least 57 bits, from this position on. The data is followed by zeros.
+#[inline(always)]
+fn peek(data: &[u8], bit: u32) -> u64 {
+    bytes_at(data, bit) as u64 >> (bit % 8)
+}
 
-    #[inline(always)]
-    fn read(&mut self, data: &[u8], len: u32) -> u64 {
-        let mut field = self.peek(data);
-        if len > 57 {
-            field |= Position { bits: self.bits + 56, ..*self }.peek(data) << 56;
-        }
-        self.bits += len;
-        field & mask(len)
+/// Like `peek`, for 64 bits.
+#[inline(always)]
+fn read(data: &[u8], bit: u32) -> u64 {
+    (bytes_at(data, bit) >> (bit % 8)) as u64
+}
+
+#[inline(always)]
+fn bytes_at(data: &[u8], bit: u32) -> u128 {
+    let start = bit as usize / 8;
+    match data.get(start..start + 16).and_then(|bytes| bytes.try_into().ok()) {
+        Some(bytes) => u128::from_le_bytes(bytes),
+        None => padded(data, start),
     }
 }
 
+#[cold]
+fn padded(data: &[u8], start: usize) -> u128 {
+    data.iter().skip(start).rev().fold(0, |word, byte| word << 8 | u128::from(*byte))
+}
+
 #[inline]
-fn mask(bits: u32) -> u64 {
+fn low_bits(bits: u32) -> u64 {
     u64::MAX.unbounded_shr(64 - bits)
 }

@@ -194,7 +194,7 @@ impl Range {
                     .extend(aggregation.aggregators.iter().map(|it| Accumulator::new(*it, edges, self.previous)));
                 continue;
             };
-            let len = rest.iter().take_while(|sample| (start..end).contains(&sample.time)).count();
+            let len = rest.partition_point(|sample| (start..end).contains(&sample.time));
             self.states.iter_mut().for_each(|state| state.add(&rest[..len]));
             self.previous = rest[..len].iter().rfind(|sample| !sample.value.is_nan()).copied().or(self.previous);
             self.consumed += len;

@@ -161,10 +161,11 @@ impl Series {
                 "When a series has compactions, deleting samples or compaction buckets beyond the series retention period is not possible",
             ));
         }
-        let count = if from <= to { self.chunks.delete(from, to, self.options.chunk_bytes) } else { 0 };
-        if count > 0 {
-            self.revise_rules(from, to, out);
+        if from > to {
+            return Ok(0);
         }
+        let count = self.chunks.delete(from, to, self.options.chunk_bytes);
+        self.revise_rules(from, to, out);
         Ok(count)
     }
 

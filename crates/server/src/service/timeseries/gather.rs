@@ -47,7 +47,10 @@ pub struct LabelQuery {
 }
 
 /// A query from another node.
-pub struct ShardRequest(Scan);
+pub struct ShardRequest {
+    scan: Scan,
+    has_left_command: bool,
+}
 
 #[derive(Default)]
 struct Gather {
@@ -194,7 +197,7 @@ impl ShardRequest {
             return Err(CommandError::err("Unsupported version of the time series protocol"));
         }
         let request: Request = protocol::decode(payload)?;
-        Ok(ShardRequest(request.scan(server, request.parse()?)?))
+        Ok(ShardRequest { scan: request.scan(server, request.parse()?)?, has_left_command: false })
     }
 }
 
@@ -204,7 +207,10 @@ impl Task for ShardRequest {
     }
 
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
-        let Some(result) = self.0.step(server).transpose() else { return Ok(Step::More) };
+        if self.scan.holds_slots && !std::mem::replace(&mut self.has_left_command, true) {
+            return Ok(Step::Wait(server.now.mono));
+        }
+        let Some(result) = self.scan.step(server).transpose() else { return Ok(Step::More) };
         reply.bulk(&protocol::encode(&result));
         Ok(Step::Done(()))
     }

@@ -51,7 +51,8 @@ pub(super) struct Scan {
     empty_buckets: u64,
     /// In a cluster, the slots of this node when the scan began.
     slots: Option<SlotSet>,
-    _hold: Option<MigrationHold>,
+    pub holds_slots: bool,
+    hold: Option<MigrationHold>,
 }
 
 /// The reply to a mistake in the arguments of `command`.
@@ -69,7 +70,8 @@ pub fn latest_of(db: &Db<'_>, series: &Series) -> Option<Sample> {
 }
 
 impl Scan {
-    /// With `holds_slots`, migrations wait until the scan is dropped.
+    /// With `holds_slots`, migrations wait from the first step until the scan is dropped. Only the scheduler puts a
+    /// hold into effect and releases it, so such a scan must not run inside a command.
     pub fn new(server: &mut Server, selection: Selection, caller: Caller, db: DbIndex, holds_slots: bool) -> Scan {
         Scan {
             candidates: server.keyspace.db(db).label_index().scan(&selection.filter),
@@ -80,12 +82,16 @@ impl Scan {
             found: BTreeMap::new(),
             empty_buckets: 0,
             slots: server.cluster.as_ref().map(|cluster| cluster.nodes().myself().slots.clone()),
-            _hold: holds_slots.then(|| server.search.holds.acquire()),
+            holds_slots,
+            hold: None,
         }
     }
 
     /// Returns the result once it is complete.
     pub fn step(&mut self, server: &mut Server) -> Result<Option<Partial>, Failure> {
+        if self.holds_slots {
+            self.hold.get_or_insert_with(|| server.search.holds.acquire());
+        }
         let (cluster, mut budget) = (server.cluster.as_deref(), STEP_BUDGET);
         if cluster.is_some_and(|cluster| !cluster.is_ok() && !cluster.settings().allow_reads_when_down) {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
