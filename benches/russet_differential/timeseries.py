@@ -16,9 +16,9 @@ from russet_bench.launcher import Program, launch
 ROUNDS, REQUESTS = 4, 150
 OPTIONS = ["--enable-debug-command", "yes", "--enable-protected-configs", "yes"]
 SOURCES, DESTINATIONS = ["a", "b", "c"], ["d", "e", "f"]
-REDUCERS = "avg sum min max range count std.p std.s var.p var.s".split()
+REDUCERS = ["avg", "sum", "min", "max", "range", "count", "std.p", "std.s", "var.p", "var.s"]
 AGGREGATORS = [*REDUCERS, "first", "last", "twa"]
-POLICIES = "block first last min max sum".split()
+POLICIES = ["block", "first", "last", "min", "max", "sum"]
 FILTERS = ["x=1", "x=(1,2)", "x=(1,2,3) y=", "y=2 x!=1", "x=(1,2,3) y!=", "y=(1,2) x!=(2,3)", "x!=1"]
 # Chunks are split differently, and RedisTimeSeries 1.12 reports no default policy.
 UNCOMPARED = (b"memoryUsage", b"chunkCount", b"duplicatePolicy")
@@ -77,8 +77,10 @@ class Session:
         aggregation = self.maybe(f"ALIGN {self.pick('-', '+', 3, 1234)}") + f" AGGREGATION {aggregator} {bucket}"
         # It omits an empty `twa` bucket if the reported times are shifted.
         aggregation += self.maybe(f"BUCKETTIMESTAMP {self.pick('-', '+', '~')}", 0.3 * (aggregator != "twa"))
-        # RedisTimeSeries 1.12 can hang or crash on EMPTY in reverse, and on an empty `twa` bucket that starts before zero.
-        aggregation += self.maybe("EMPTY", 0.4 * (not is_reverse and (aggregator != "twa" or "ALIGN" not in aggregation)))
+        # RedisTimeSeries 1.12 can hang or crash on EMPTY in reverse, and with `twa` and ALIGN.
+        aggregation += self.maybe(
+            "EMPTY", 0.4 * (not is_reverse and (aggregator != "twa" or "ALIGN" not in aggregation))
+        )
         aggregation = self.maybe(aggregation, 0.7)
         # It loses all rows of LATEST with an aggregation in reverse, and does not interpolate towards the open bucket.
         has_latest = not aggregation or not (is_reverse or aggregator == "twa")
@@ -177,7 +179,9 @@ def is_equal(ours: Reply, real: Reply) -> bool:
     if isinstance(ours, bytes) and isinstance(real, bytes) and ours != real:
         try:
             # Short forms must be identical. The last of 17 digits can differ for the same number.
-            return (len(real) > 16 or float(ours) != float(real)) and math.isclose(float(ours), float(real), rel_tol=1e-9, abs_tol=1e-6)
+            return (len(real) > 16 or float(ours) != float(real)) and math.isclose(
+                float(ours), float(real), rel_tol=1e-9, abs_tol=1e-6
+            )
         except ValueError:
             return False
     return ours == real

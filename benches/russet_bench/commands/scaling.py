@@ -177,7 +177,12 @@ VALUES = (
         "| TS.RANGE k {n} + COUNT 1 | TS.REVRANGE k - {n} COUNT 1 | TS.READ k {n} MAX_COUNT 1 "
         "| TS.NRANGE 1 k {n} + COUNT 1 | TS.NREVRANGE 1 k - {n} COUNT 1 | TS.DEL k {n} {n}",
     ),
-    Value("suggestions", "", "FT.SUGADD k e{n}. 1", "FT.SUGADD k e{n}. 2 | FT.SUGGET k e{n}. | FT.SUGLEN k | FT.SUGDEL k e{n}."),
+    Value(
+        "suggestions",
+        "",
+        "FT.SUGADD k e{n}. 1",
+        "FT.SUGADD k e{n}. 2 | FT.SUGGET k e{n}. | FT.SUGLEN k | FT.SUGDEL k e{n}.",
+    ),
 )
 
 # These create, send, copy or free a whole value, take only numbers, or need another configuration.

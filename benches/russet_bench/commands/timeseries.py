@@ -53,7 +53,9 @@ def measure_additions(program: Program, args: Namespace) -> Sample:
         server.client.fill(additions(SERIES, samples))
         return {
             Metric("TS.ADD, pipelined", unit="µs"): (probes.cpu_seconds(server) - before) / (SERIES * samples) * 1e6,
-            Metric("used memory, bytes per sample", unit="bytes"): (probes.used_memory(server) - used) / SERIES / samples,
+            Metric("used memory, bytes per sample", unit="bytes"): (probes.used_memory(server) - used)
+            / SERIES
+            / samples,
         }
 
 
@@ -63,7 +65,9 @@ def measure_ranges(program: Program, args: Namespace) -> Sample:
         server.client.call("FLUSHALL", "SYNC")
         used = probes.used_memory(server)
         server.client.fill(additions(1, LONG_SERIES), batch_size=100)
-        sample = {Metric("used memory, bytes per sample", unit="bytes"): (probes.used_memory(server) - used) / LONG_SERIES}
+        sample = {
+            Metric("used memory, bytes per sample", unit="bytes"): (probes.used_memory(server) - used) / LONG_SERIES
+        }
         for name, requests, query in (
             ("avg of 3,600 samples by minute", 20_000, f"{START_MS} {START_MS + 3_599_999} AGGREGATION avg 60000"),
             ("max of 100,000 samples by hour", 1000, "- + AGGREGATION max 3600000"),
