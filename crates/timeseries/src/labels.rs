@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use crate::{Error, Key};
 
+/// Up to this many pairs of a condition and a label are compared directly. Beyond it, the labels are sorted first.
+const PAIRS_COMPARED_MAX: usize = 1024;
+
 /// Pairs of a name and a value. A name may repeat.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Labels(Arc<[[Box<[u8]>; 2]]>);
@@ -72,6 +75,16 @@ impl Filter {
     }
 
     pub fn matches(&self, labels: &Labels) -> bool {
+        if self.0.len() * labels.0.len() > PAIRS_COMPARED_MAX {
+            let sorted: BTreeSet<(&[u8], &[u8])> = labels.iter().collect();
+            return self.0.iter().all(|Matcher { name, values, is_required }| {
+                let is_present = match values {
+                    Some(values) => values.iter().any(|value| sorted.contains(&(name, value))),
+                    None => sorted.range((&name[..], &[][..])..).next().is_some_and(|label| label.0 == name),
+                };
+                is_present == *is_required
+            });
+        }
         self.0.iter().all(|Matcher { name, values, is_required }| {
             let is_listed =
                 |value| values.as_ref().is_none_or(|all| all.binary_search_by(|it| it[..].cmp(value)).is_ok());

@@ -19,7 +19,7 @@ pub struct Rows {
 /// Visits several results in the order of their times.
 pub struct Merge {
     tables: Vec<Rows>,
-    /// For each table with unvisited rows: the time of the next one, XORed with `flip`, the table's index and the row's.
+    /// For each table with unvisited rows: the next time XORed with `flip`, the table's index and the row's.
     heads: BinaryHeap<Reverse<(u64, usize, usize)>>,
     flip: u64,
 }

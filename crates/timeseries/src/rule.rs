@@ -1,7 +1,7 @@
 //! Compaction rules, which aggregate the samples of a series into another series.
 //!
-//! A rule keeps the state of the bucket of the latest sample, which is *open*. The destination gets a bucket's value when
-//! a later sample closes it, and again when the samples of a closed bucket change.
+//! A rule keeps the state of the bucket of the latest sample, which is *open*. The destination gets a bucket's value
+//! when a later sample closes it, and again when the samples of a closed bucket change.
 
 use crate::aggregator::Accumulator;
 use crate::series::Retained;

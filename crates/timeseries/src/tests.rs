@@ -101,3 +101,19 @@ fn empty_buckets_are_reported_across_steps() {
     assert_eq!(query(&series, "100 4000 AGGREGATION twa 2 EMPTY", false)[..1950], expected);
     assert_eq!(query(&series, "- + AGGREGATION count 1 EMPTY", true).len(), 5001);
 }
+
+#[test]
+fn a_filter_has_the_same_result_for_few_and_for_many_labels() {
+    for count in [2, 2000] {
+        let labels: Labels = (0..count).map(|n| (format!("n{n}").into_bytes(), n.to_string().into_bytes())).collect();
+        for (condition, expected) in
+            [("n1=(1,2)", true), ("n1!=1", false), ("n1!=", true), ("n1=", false), ("n=", true)]
+        {
+            assert_eq!(
+                Filter::parse(&[b"n0=0", condition.as_bytes()]).unwrap().matches(&labels),
+                expected,
+                "{condition}"
+            );
+        }
+    }
+}

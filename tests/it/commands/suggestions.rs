@@ -1,4 +1,5 @@
-//! Suggestion dictionaries. The replies were recorded from RediSearch 2.10, but an emptied key is deleted, as in Redis 8.
+//! Suggestion dictionaries. The replies were recorded from RediSearch 2.10, but an emptied key is deleted, as in
+//! Redis 8.
 
 use super::timeseries::recorded;
 use crate::runner::check;

@@ -188,7 +188,8 @@ impl Scan {
     }
 }
 
-/// In a reverse range, `first` and `last` follow the order of reading. With GROUPBY they follow that of time, as in Redis.
+/// In a reverse range, `first` and `last` follow the order of reading. With GROUPBY they follow that of time,
+/// as in Redis.
 fn reads_forward(selection: &Selection) -> bool {
     let Output::Range(query) = &selection.output else { return false };
     let is_ordered = query
