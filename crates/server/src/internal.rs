@@ -69,6 +69,11 @@ pub mod search {
     pub const PROTOCOL_VERSIONS: [&[u8]; 2] = [VERSION, VERSION_BY_CALLER];
 }
 
+/// The commands of time series.
+pub mod timeseries {
+    pub use crate::service::timeseries::*;
+}
+
 /// The proxy port.
 pub mod proxy {
     pub use crate::server::proxy::handlers::*;

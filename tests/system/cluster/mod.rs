@@ -15,6 +15,7 @@ mod rolling;
 mod search;
 mod shutdown;
 mod sync_replication;
+mod timeseries;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};

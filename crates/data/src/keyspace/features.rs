@@ -1,7 +1,7 @@
 //! The data features of Redis 8.12. An older replica would skip their commands, and an older server rejects a file with
 //! them, so the keyspace tracks their use.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::{Db, DbState, Keyspace, OnDue};
 use crate::base::time::MonoTime;
@@ -11,14 +11,15 @@ use crate::base::time::MonoTime;
 pub struct Features {
     /// The addresses of this master's replicas that lack the features, and when each was last connected.
     pub older_replicas: BTreeMap<String, MonoTime>,
-    /// Those of them that run Russet. Unlike Redis, they also lack synonyms and dictionaries.
-    pub older_russet_replicas: BTreeSet<String>,
     /// Whether the running command is from `CLIENT IMPORT-SOURCE`. It ignores expiry, but has a client's limits.
     pub is_import: bool,
     /// Whether a command has used one of them, so that the replication log may contain it.
     pub were_used: bool,
     /// Whether the keyspace has held a count-min sketch of encoding version 1 since it was last flushed.
     pub has_sized_cells: bool,
+    /// Like `older_replicas` and `were_used`, for time series, suggestions, synonyms and dictionaries.
+    pub replicas_without_new_types: BTreeMap<String, MonoTime>,
+    pub were_new_types_used: bool,
 }
 
 impl Keyspace {
@@ -42,6 +43,11 @@ impl Keyspace {
             ("count-min-cell-size", self.features.has_sized_cells),
         ];
         features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name).collect()
+    }
+
+    /// Would a snapshot contain a time series or suggestions?
+    pub(crate) fn has_new_types(&self) -> bool {
+        self.dbs.iter().chain(self.arrivals.dbs()).any(|db| db.new_types().count > 0)
     }
 
     /// The number of blessed keys in all databases.

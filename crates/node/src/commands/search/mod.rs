@@ -13,6 +13,7 @@ const READ: CommandInfo = CommandInfo {
     group: Group::Module,
     flags: Flags::MODULE.or(Flags::READONLY),
     categories: Categories::SEARCH.or(Categories::READ),
+    tips: &["dont_cache"],
     ..INFO
 };
 const WRITE: CommandInfo =

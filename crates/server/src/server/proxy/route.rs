@@ -63,7 +63,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Split { step: 1, aggregate: Aggregate::Sum }, "del unlink exists touch"),
     // `blocking::Timeout` must know the position of the timeout argument of each of these commands.
     (Route::Blocking, "blmove blmovem blmpop blpop brpop brpoplpush bzmove bzmpop bzpopmax bzpopmin"),
-    (Route::Blocking, "xread xreadgroup"),
+    (Route::Blocking, "ts.read xread xreadgroup"),
     (Route::CacheGet, "cache.get"),
     (Route::Script, "eval eval_ro evalsha evalsha_ro fcall fcall_ro"),
     (Route::Watch, "watch"),
@@ -90,6 +90,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::AnyMaster, "ft.dictadd ft.dictdel ft.dictdump ft.explain ft.explaincli ft.hybrid ft.profile"),
     (Route::AnyMaster, "ft.spellcheck ft.syndump ft.synupdate"),
     (Route::Unsupported, "ft.config"),
+    (Route::AnyMaster, "ts.mget ts.mrange ts.mrevrange ts.queryindex ts.querylabels"),
     (Route::FirstMaster, "ft.aggregate ft.cursor"),
     (Route::Cluster, "cluster clusterscan asking readonly readwrite"),
     (Route::Unsupported, "migrate restore-asking himport swapdb trimslots client|caching client|tracking script|debug"),

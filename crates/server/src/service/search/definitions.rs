@@ -80,7 +80,12 @@ pub(super) fn check_replicas(cx: &mut SearchContext<'_>, catalog: &Catalog) -> R
     let Some(feature) = catalog.newer_feature(cx.keyspace.indexes.catalog()) else { return Ok(()) };
     let has_vectors = catalog.vector_option_records() != cx.keyspace.indexes.catalog().vector_option_records();
     let features = cx.keyspace.features();
-    match features.older_replicas.keys().find(|name| has_vectors || features.older_russet_replicas.contains(*name)) {
+    match features
+        .replicas_without_new_types
+        .keys()
+        .chain(features.older_replicas.keys().filter(|_| has_vectors))
+        .next()
+    {
         Some(replica) => Err(CommandError::err(format!(
             "{feature} cannot be used while this server has a replica whose version lacks it. Upgrade {replica}; if it \
              runs Redis 8.12 or later, set replica-assumed-rdb-version 17"
