@@ -9,11 +9,14 @@ use super::reply::{write_labels, write_row};
 use super::scan::{Found, SERIES_COST, STEP_BUDGET};
 use crate::resp::Reply;
 
+/// The keys of a group, and their rows.
+type Group = (Vec<Vec<u8>>, Vec<Rows>);
+
 #[derive(Default)]
 pub(super) struct Report {
     found: BTreeMap<Vec<u8>, Found>,
-    /// By the value of the GROUPBY label: the keys, and their rows.
-    groups: BTreeMap<Vec<u8>, (Vec<Vec<u8>>, Vec<Rows>)>,
+    /// By the value of the GROUPBY label.
+    groups: BTreeMap<Vec<u8>, Group>,
     has_header: bool,
     /// The group that is being reduced into `rows`.
     merge: Option<Merge>,
