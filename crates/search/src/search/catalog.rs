@@ -268,22 +268,24 @@ impl Catalog {
         !self.dictionaries.is_empty()
     }
 
-    /// Like `apply`, for synonyms and dictionaries. Returns the number of changed words.
+    /// Like `apply`, for synonyms and dictionaries. Returns the number of changed words. After a failed change of
+    /// synonyms, the catalog must be discarded.
     pub(crate) fn change_words(&mut self, change: WordChange, mut args: &[&[u8]]) -> Result<usize, CommandError> {
         let (name, mut count) = (take_value(&mut args, change.command())?, 0);
         if change == WordChange::Synonyms {
             let (schema, group) = (self.find(name)?.schema.clone(), take_value(&mut args, change.command())?);
             // Queries expand synonyms, so there is no scan to skip.
             take_keyword(&mut args, "SKIPINITIALSCAN");
-            let mut extension = Extension::clone(self.extension(&schema.name));
-            let others = self.word_bytes() - extension.synonyms.memory_bytes();
-            for term in args {
-                count += usize::from(extension.synonyms.insert(group, term)?);
-            }
-            vocabulary::check_bytes(others + extension.synonyms.memory_bytes())?;
+            vocabulary::check_name(&schema.name)?;
+            // Take the extension out, so that it is changed in place unless another catalog shares it.
+            let mut extension = self.extensions.remove(&schema.name).map(Arc::unwrap_or_clone).unwrap_or_default();
+            let result = args
+                .iter()
+                .try_for_each(|term| extension.synonyms.insert(group, term).map(|is_new| count += usize::from(is_new)));
             self.set_extension(&schema.name, extension);
-            return Ok(count);
+            return result.and_then(|()| vocabulary::check_bytes(self.word_bytes())).map(|()| count);
         }
+        vocabulary::check_name(name)?;
         let before = self.dictionaries.get(name).cloned();
         let result = vocabulary::change_dictionary(&mut self.dictionaries, change, name, args);
         result.and_then(|count| vocabulary::check_bytes(self.word_bytes()).map(|()| count)).inspect_err(|_| {

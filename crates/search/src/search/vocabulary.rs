@@ -194,6 +194,11 @@ pub(crate) fn dictionary_commands(change: WordChange, dictionaries: &Dictionarie
     dictionaries.iter().flat_map(commands).collect()
 }
 
+/// Every generated command repeats the name of its index or dictionary.
+pub(crate) fn check_name(name: &[u8]) -> Result<(), CommandError> {
+    check_limit(name.len(), 256, "bytes in the name of a dictionary, or of an index with synonyms")
+}
+
 pub(crate) fn check_bytes(bytes: usize) -> Result<(), CommandError> {
     check_limit(bytes, BYTES_MAX, "bytes in dictionaries and synonyms")
 }

@@ -273,6 +273,9 @@ impl<'a> Planner<'a> {
         {
             self.mark_read(ID_SLOT);
         }
+        if reduction.fields.is_none() && self.plan.all_fields.is_some() {
+            return Err(CommandError::err("COLLECT FIELDS * cannot follow LOAD *; name the fields in either"));
+        }
         let all: Vec<_> =
             self.plan.columns.iter().filter(|_| reduction.fields.is_none()).map(|it| it.name.clone()).collect();
         let names = reduction.fields.clone().unwrap_or_else(|| all.iter().map(Vec::as_slice).collect());

@@ -120,7 +120,11 @@ impl Collector {
     pub fn step(&mut self, index: &Index, budget: &mut Budget) -> Result<Option<Partial>, CommandError> {
         let (dictionary, text_fields) = (index.text.words(), index.text.fields());
         while let Some(term) = self.request.terms.get(self.next.0) {
-            let is_known = dictionary.terms().find(&term.word).is_some();
+            let is_live = |doc| index.documents.live.contains(doc);
+            let is_known = dictionary
+                .terms()
+                .find(&term.word)
+                .is_some_and(|id| dictionary.postings(id).runs_from(0).flatten().any(|posting| is_live(posting.doc)));
             self.partial.known.extend(is_known.then_some(self.next.0));
             let bits = term.fields.iter().fold(0, |bits, &id| bits | text_fields[usize::from(id)].bit);
             while !is_known && self.next.1 < dictionary.terms().end() {
@@ -131,7 +135,9 @@ impl Collector {
                 budget.spend(term.pattern.cost_ns(word));
                 if term.pattern.matches(word) {
                     for run in dictionary.postings(self.next.1).runs_from(self.counting.0) {
-                        let count = run.iter().filter(|posting| posting.fields & bits != 0).count() as u64;
+                        let count =
+                            run.iter().filter(|posting| posting.fields & bits != 0 && is_live(posting.doc)).count()
+                                as u64;
                         self.counting = (run.last().map_or(0, |posting| posting.doc + 1), self.counting.1 + count);
                         budget.spend(run.len());
                         if budget.is_spent() {

@@ -49,6 +49,15 @@ pub(crate) fn update(server: &mut Server) {
     server.keyspace.features().older_replicas = relist(server, listed, |replica| is_older(server, replica));
     let listed = std::mem::take(&mut server.keyspace.features().replicas_without_new_types);
     server.keyspace.features().replicas_without_new_types = relist(server, listed, |replica| replica.lacks_new_types());
+    // A master cannot refuse the cluster's catalog. Replicas that have skipped a part of it must not stay online.
+    if !server.keyspace.features().replicas_without_new_types.is_empty()
+        && server.keyspace.indexes.catalog().newer_feature(&Default::default()).is_some()
+    {
+        let older = server.replication.replicas.attached().filter(|(_, replica)| replica.lacks_new_types());
+        for client in Vec::from_iter(older.map(|(client, _)| client)) {
+            server.clients.close(&mut server.actions, ClientId(client), false);
+        }
+    }
 }
 
 fn relist(

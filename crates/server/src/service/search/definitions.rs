@@ -74,7 +74,8 @@ pub enum Framing {
 
 /// Fails if a replica could not apply the change to `catalog`. It would skip the commands, and could still be promoted.
 pub(super) fn check_replicas(cx: &mut SearchContext<'_>, catalog: &Catalog) -> Result<(), CommandError> {
-    if cx.keyspace.features().older_replicas.is_empty() {
+    let features = cx.keyspace.features();
+    if features.older_replicas.is_empty() && features.replicas_without_new_types.is_empty() {
         return Ok(());
     }
     let Some(feature) = catalog.newer_feature(cx.keyspace.indexes.catalog()) else { return Ok(()) };
@@ -113,6 +114,10 @@ fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Or
         commands.iter_mut().for_each(rename_for_shard);
     }
     commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
+    let is_newer = catalog.newer_feature(old).is_some();
+    let has_vectors = is_newer && catalog.vector_option_records() != old.vector_option_records();
+    cx.keyspace.features().were_new_types_used |= is_newer;
+    cx.keyspace.features().were_used |= has_vectors;
     cx.keyspace.dirty += commands.len() as u64;
     cx.keyspace.set_catalog(catalog, origin);
     // Run one backfill step now, so that a small database is fully indexed before the reply.
