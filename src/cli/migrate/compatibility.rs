@@ -71,6 +71,13 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
             }
         }
     }
+    // Before Redis 8, the settings of time series are arguments of the module, which CONFIG GET does not show.
+    if version(master) < (8, 0) && features.iter().any(|feature| feature.command == "ts.add") {
+        findings.warnings.push(format!(
+            "the arguments of the time series module of {} are not copied; set the ts-* directives first",
+            master.address
+        ));
+    }
     if master.info.number("number_of_cached_scripts") > 0 {
         findings
             .warnings

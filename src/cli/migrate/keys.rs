@@ -11,6 +11,7 @@ use crate::admin::survey::Node;
 use crate::admin::{Error, ErrorKind, Result};
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
+use crate::base::slot::Slot;
 use crate::cli::session::Session;
 use crate::server::table::CommandTable;
 use crate::spec::Flags;
@@ -75,8 +76,12 @@ impl<'a> Database<'a> {
         if self.nodes.len() == 1 {
             return 0;
         }
-        let slot = self.pinned.slot_in(self.db, key);
+        let slot = self.slot(key);
         self.nodes.iter().position(|node| node.member.slots.has(slot)).unwrap_or(0)
+    }
+
+    pub(super) fn slot(&self, key: &[u8]) -> Slot {
+        self.pinned.slot_in(self.db, key)
     }
 
     pub(super) fn node_of(&self, key: &[u8]) -> &'a Node {

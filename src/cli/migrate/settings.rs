@@ -25,6 +25,8 @@ const COPIED: &str = "acl-pubsub-default appendfsync appendonly auto-aof-rewrite
     repl-backlog-size repl-ping-replica-period repl-timeout replica-serve-stale-data save set-max-intset-entries \
     set-max-listpack-entries set-max-listpack-value slowlog-log-slower-than slowlog-max-len stop-writes-on-bgsave-error \
     stream-node-max-bytes stream-node-max-entries tcp-keepalive timeout tracking-table-max-keys \
+    ts-chunk-size-bytes ts-compaction-policy ts-duplicate-policy ts-encoding ts-ignore-max-time-diff \
+    ts-ignore-max-val-diff ts-retention-policy \
     json-auto-create-deep-paths value-compression zset-max-listpack-entries zset-max-listpack-value";
 
 type Words = Vec<Vec<u8>>;

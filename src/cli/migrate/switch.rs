@@ -29,8 +29,13 @@ pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> R
     if !is_same(&current, successor) {
         bail!("{address} has restarted meanwhile");
     }
-    if info.number("unexpected_error_replies") > successor.info.number("unexpected_error_replies") {
-        bail!("{address} could not apply some of its master's writes; see its log");
+    // A successor that was a replica before this run may have failed since an earlier one.
+    let earlier_errors = if is_master(successor) { successor.info.number("unexpected_error_replies") } else { 0 };
+    if info.number("unexpected_error_replies") > earlier_errors {
+        bail!(
+            "{address} could not apply some of its master's writes; correct the cause that its log names, and restart \
+             it without its data files"
+        );
     }
     if let Some(field) =
         ["aof_last_write_status", "rdb_last_bgsave_status"].iter().find(|field| info.text(field) == "err")

@@ -102,6 +102,19 @@ fn member_expiry_and_blessings_are_copied() {
 }
 
 #[test]
+fn a_copy_that_would_lose_a_compaction_rule_is_refused() {
+    let mut lab = Lab::cluster(3, 0, "");
+    start(&mut lab, 3..4, RUSSET, DEBUG);
+    for (source, destination) in [("{t}raw", "{t}hourly"), ("raw", "hourly")] {
+        let rule = format!("TS.CREATERULE {source} {destination} AGGREGATION avg 10");
+        run(&lab, 3, &[&format!("TS.CREATE {source}"), &format!("TS.CREATE {destination}"), &rule]);
+    }
+    lab.fails("migrate --copy @3 @0 --dry-run", "such as that into \"hourly\"");
+    lab.ok("migrate --copy @3 @0 --dry-run --skip rules");
+    lab.ok("migrate --copy @3 @0 --dry-run --prefix {t}");
+}
+
+#[test]
 fn a_killed_copy_resumes_and_spares_foreign_keys() {
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, SMALL);

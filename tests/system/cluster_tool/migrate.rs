@@ -141,6 +141,20 @@ fn what_cannot_move_is_named_before_any_change() {
 }
 
 #[test]
+fn a_write_that_failed_on_the_target_between_two_runs_prevents_the_switch() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "");
+    start(&mut lab, 1..2, RUSSET, "propagation-error-behavior ignore");
+    admin(&lab, 0, "SET k 1");
+    lab.ok("migrate @0 @1 --no-switch --yes");
+    for line in ["CONFIG SET replica-read-only no", "SET k text", "CONFIG SET replica-read-only yes"] {
+        admin(&lab, 1, line);
+    }
+    admin(&lab, 0, "INCR k");
+    lab.fails("migrate @0 @1 --no-compare --yes", "could not apply");
+}
+
+#[test]
 fn differing_data_or_a_lack_of_memory_prevent_the_switch() {
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, "maxmemory-policy allkeys-lru");

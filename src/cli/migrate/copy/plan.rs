@@ -12,7 +12,7 @@ use super::scope::used_databases;
 use super::side::{Masters, key_count};
 use super::{Job, functions};
 use crate::admin::Result;
-use crate::admin::connection::FrameExt;
+use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::base::slot::SLOTS;
 use crate::cli::migrate::compatibility::{TYPES, has_field_ttls};
@@ -272,10 +272,17 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     // Redis 5 lacks the `modules` section of INFO, so its modules are unknown and the source must be scanned.
     is_doubtful |= version(&source[0]) < (6, 0)
         || names.any(|name| !["lua", "vectorset", "ReJSON", "json", "bf", "search", "timeseries"].contains(&name));
-    if !is_doubtful {
+    let checks_rules = !job.arguments.skips("rules") && !keeps_rules(masters) && may_have_series(job, source).await?;
+    if !is_doubtful && !checks_rules {
         return Ok(());
     }
-    let (types, needed) = measure_source(job, masters).await?;
+    let Census { types, needed, lost_rule } = measure_source(job, masters, checks_rules).await?;
+    findings.obstacles.extend(lost_rule.map(|example| {
+        format!(
+            "the copy would lose compaction rules, such as that into {example}; pass --skip rules, and repeat \
+             TS.CREATERULE on the target afterwards"
+        )
+    }));
     for (name, example) in types.iter().filter(|(name, _)| !supported.iter().any(|known| known == *name)) {
         findings.obstacles.push(format!(
             "the target does not support the type {}, as of {example}; omit such keys with --exclude-prefix",
@@ -295,9 +302,32 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     Ok(())
 }
 
-/// Scans the source. Returns an example key of each type, and the bytes destined for each master of the target.
-async fn measure_source(job: &Job<'_>, masters: &Masters) -> Result<(BTreeMap<Bytes, String>, Vec<u64>)> {
-    let (mut types, mut needed) = (BTreeMap::new(), vec![0u64; masters.target.len()]);
+/// Only Russet's DUMP payloads contain compaction rules.
+fn are_all_russet(Masters { source, target, .. }: &Masters) -> bool {
+    source.iter().chain(target).all(|node| node.product().0 == "Russet")
+}
+
+/// Whether every compaction rule survives the copy. In a cluster, the two keys of a rule must be in one slot.
+fn keeps_rules(masters: &Masters) -> bool {
+    are_all_russet(masters) && (masters.target[0].is_standalone() || !masters.source[0].is_standalone())
+}
+
+async fn may_have_series(job: &Job<'_>, source: &[Node]) -> Result<bool> {
+    Ok(optional(job.source.has_command(&source[0], "ts.info").await)? == Some(true))
+}
+
+/// What a scan of the source has found.
+struct Census {
+    /// An example key of each type.
+    types: BTreeMap<Bytes, String>,
+    /// The bytes destined for each master of the target.
+    needed: Vec<u64>,
+    /// The destination of a compaction rule that would not arrive.
+    lost_rule: Option<String>,
+}
+
+async fn measure_source(job: &Job<'_>, masters: &Masters, checks_rules: bool) -> Result<Census> {
+    let (mut types, mut needed, mut lost_rule) = (BTreeMap::new(), vec![0u64; masters.target.len()], None);
     let bar = bar("inspecting the source", key_count(&masters.source), "{pos} of {len} keys");
     for (from, to) in job.scope.pairs(&masters.source) {
         let (mut source, mut scan) = (Database::new(&job.source.session, &masters.source, from), Scan::default());
@@ -306,12 +336,25 @@ async fn measure_source(job: &Job<'_>, masters: &Masters) -> Result<(BTreeMap<By
             bar.inc(keys.len() as u64);
             job.throttle.spend(keys.iter().map(|key| key.len() as u64).sum()).await;
             keys.retain(|key| job.scope.has_key(key));
+            let mut series = Vec::new();
             for value in value::measure(&mut source, &keys).await? {
+                if checks_rules && lost_rule.is_none() && value.kind == "TSDB-TYPE" {
+                    series.push(value.key.clone());
+                }
                 let bytes = &mut needed[target.owner(&value.key)];
                 *bytes = bytes.saturating_add(value.memory());
                 types.entry(value.kind).or_insert_with(|| describe(from, &value.key));
             }
+            series.iter().for_each(|key| source.push("TS.INFO", key, &[]));
+            for (key, info) in series.iter().zip(source.run_tolerating(&["ERR TSDB", "WRONGTYPE"]).await?) {
+                let origin = info.elements().as_chunks().0.iter().find(|[name, _]| name.bytes() == b"sourceKey");
+                if let Some([_, Frame::BulkString(origin)]) = origin
+                    && !(are_all_russet(masters) && target.slot(origin) == target.slot(key))
+                {
+                    lost_rule = Some(describe(from, key));
+                }
+            }
         }
     }
-    Ok((types, needed))
+    Ok(Census { types, needed, lost_rule })
 }
