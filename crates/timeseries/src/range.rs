@@ -7,8 +7,8 @@ use crate::{Aggregator, Error, Rows, Sample, Series};
 
 /// A step ends after about this many rows.
 const STEP_ROWS: usize = 512;
-/// The maximum number of buckets that a command with EMPTY reports. Two samples could otherwise produce 2^63.
-const EMPTY_BUCKETS_MAX: u64 = 10_000_000;
+/// The maximum number of values that a command with EMPTY reports. Two samples could otherwise produce 2^63.
+const EMPTY_VALUES_MAX: u64 = 1_000_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Query {
@@ -74,24 +74,24 @@ impl Buckets {
     }
 }
 
-/// Adds the buckets that EMPTY makes the query report for `series` to a command's `total`, and checks their limit.
+/// Adds the values that EMPTY makes the query report for `series` to a command's `total`, and checks their limit.
 pub fn check_empty_buckets(
     total: &mut u64,
     query: &Query,
     series: &Series,
     latest: Option<Sample>,
 ) -> Result<(), Error> {
-    if let Some(Aggregation { buckets, reports_empty: true, .. }) = query.aggregation
+    if let Some(Aggregation { aggregators, buckets, reports_empty: true, .. }) = &query.aggregation
         && let Some(last) = series.last()
     {
         let last = last.time.max(latest.map_or(0, |sample| sample.time));
         let first = series.chunks.get(0).first.time.min(latest.map_or(last, |sample| sample.time));
         let span = query.to.min(last).saturating_sub(query.from.max(first).max(series.retained().oldest));
-        *total =
-            total.saturating_add((span / buckets.duration_ms).min(query.count.map_or(u64::MAX, |count| count as u64)));
+        let rows = (span / buckets.duration_ms).min(query.count.map_or(u64::MAX, |count| count as u64));
+        *total = total.saturating_add(rows.saturating_mul(aggregators.len() as u64));
     }
-    match *total > EMPTY_BUCKETS_MAX {
-        true => Err(Error::Text("EMPTY would report more than 10000000 buckets; use COUNT or a shorter range")),
+    match *total > EMPTY_VALUES_MAX {
+        true => Err(Error::Text("EMPTY would report more than 1000000 values; use COUNT or a shorter range")),
         false => Ok(()),
     }
 }

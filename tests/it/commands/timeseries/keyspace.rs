@@ -97,6 +97,7 @@ fn long_queries_are_bounded_and_do_not_see_later_writes() {
     }
     node.ask("TS.ADD far 0 1");
     node.ask("TS.ADD far 9223372036854775807 1");
-    assert!(node.ask("TS.RANGE far - + AGGREGATION sum 1 EMPTY").contains("more than 10000000 buckets"));
+    assert!(node.ask("TS.RANGE far - + AGGREGATION sum 1 EMPTY").contains("more than 1000000 values"));
+    assert!(node.ask(&format!("TS.NRANGE 17 {}- +", "far ".repeat(17))).contains("more than 16 times"));
     assert_eq!(node.ask("TS.RANGE far - + COUNT 2 AGGREGATION sum 1 EMPTY"), "[[(int) 0 1] [(int) 1 0]]");
 }

@@ -59,7 +59,11 @@ fn every_stored_form_keeps_the_data_whatever_the_settings_of_its_reader() {
             &[
                 "CONFIG SET ts-compaction-policy sum:1s:0m ts-chunk-size-bytes 128",
                 "TS.ADD auto 1 1",
-                "CONFIG SET ts-compaction-policy ''",
+                "CONFIG SET ts-compaction-policy '' ts-duplicate-policy sum",
+                "TS.ADD sums 1 1",
+                "TS.ADD sums 1 2",
+                "TS.MADD sums 2 1 sums 2 3 sums 3 1",
+                "CONFIG SET ts-duplicate-policy block",
             ],
         );
         requests.iter().for_each(|request| drop(node.ask(request)));

@@ -103,7 +103,12 @@ fn joined_range<const IS_REVERSE: bool>(cx: &mut DataContext<'_>) -> Result<Outc
     let (rows_max, mut clones, mut inputs, mut empty_buckets) = (queries[0].count, BTreeMap::new(), Vec::new(), 0);
     for (key, query) in keys.iter().zip(queries) {
         let series = lookup(&mut cx.db, key)?;
-        let series = clones.entry(key).or_insert_with(|| Rc::new(series.clone())).clone();
+        let series = clones.entry(key).or_insert_with(|| Rc::new(series.clone()));
+        // Each mention buffers the rows again, so a short request could otherwise need unbounded memory.
+        if Rc::strong_count(series) > 16 {
+            return Err(Error::Text("a key is named more than 16 times"));
+        }
+        let series = series.clone();
         let latest = query.wants_latest.then(|| latest(&mut cx.db, key)).flatten();
         check_empty_buckets(&mut empty_buckets, &query, &series, latest)?;
         inputs.push((series, query, latest));

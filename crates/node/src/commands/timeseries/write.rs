@@ -17,7 +17,8 @@ const NO_SERIES: Error = Error::Text("the key is not a TSDB key");
 /// What became of a sample.
 #[derive(Clone, Copy)]
 enum Added {
-    Stored,
+    /// With the policy of `ts-duplicate-policy` if that mattered, because a replica's may differ.
+    Stored(Option<DuplicatePolicy>),
     /// The IGNORE options dropped it. The latest sample has this time.
     Ignored(u64),
 }
@@ -53,8 +54,13 @@ fn ts_add(cx: &mut DataContext<'_>) -> CommandResult {
         result => (result, false),
     };
     let added = result.map_err(|error| failure(cx, if error == WRONG_TYPE { NO_SERIES } else { error }))?;
-    if cx.propagates() && matches!(added, Added::Stored) && (is_new || cx.argv[2] == b"*") {
-        cx.propagate_as(&[&[b"TS.ADD", key, Decimal::new().u64(sample.time)], &cx.argv[3..]].concat());
+    match added {
+        _ if !cx.propagates() => {}
+        Added::Stored(Some(policy)) => propagate_with_policy(cx, key, sample, cx.argv[3], policy),
+        Added::Stored(None) if is_new || cx.argv[2] == b"*" => {
+            cx.propagate_as(&[&[b"TS.ADD", key, Decimal::new().u64(sample.time)], &cx.argv[3..]].concat())
+        }
+        _ => {}
     }
     reply_time(cx, sample, added);
     Ok(Outcome::Done)
@@ -79,8 +85,14 @@ fn ts_madd(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
     for &[key, time, value] in triples {
         match parse_sample(cx, time, value).and_then(|sample| Ok((sample, add(cx, key, sample, None, "ts.add")?))) {
             Ok((sample, added)) => {
-                if cx.propagates() && matches!(added, Added::Stored) {
-                    stored.extend([key, if time == b"*" { now } else { time }, value]);
+                match added {
+                    _ if !cx.propagates() => {}
+                    Added::Stored(None) => stored.extend([key, if time == b"*" { now } else { time }, value]),
+                    Added::Stored(Some(policy)) => {
+                        propagate_samples(cx, &mut stored);
+                        propagate_with_policy(cx, key, sample, value, policy);
+                    }
+                    Added::Ignored(_) => {}
                 }
                 reply_time(cx, sample, added);
             }
@@ -90,10 +102,21 @@ fn ts_madd(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
             }
         }
     }
-    if stored.len() > 1 {
-        cx.propagate_as(&stored);
-    }
+    propagate_samples(cx, &mut stored);
     Ok(Outcome::Done)
+}
+
+/// Propagates a TS.MADD if it has samples, and removes them.
+fn propagate_samples(cx: &mut DataContext<'_>, madd: &mut Vec<&[u8]>) {
+    if madd.len() > 1 {
+        cx.propagate_as(madd);
+        madd.truncate(1);
+    }
+}
+
+fn propagate_with_policy(cx: &mut DataContext<'_>, key: &[u8], sample: Sample, value: &[u8], policy: DuplicatePolicy) {
+    let policy = policy.name().as_bytes();
+    cx.propagate_as(&[b"TS.ADD", key, Decimal::new().u64(sample.time), value, b"ON_DUPLICATE", policy]);
 }
 
 const TS_INCRBY: Command = Command {
@@ -133,7 +156,7 @@ fn increment(cx: &mut DataContext<'_>, sign: f64, name: &'static str) -> Command
         create_for_sample(cx, options)?;
     }
     let added = add(cx, key, sample, Some(DuplicatePolicy::Last), name).map_err(|error| failure(cx, error))?;
-    if cx.propagates() && matches!(added, Added::Stored) {
+    if cx.propagates() && matches!(added, Added::Stored(_)) {
         cx.propagate_as(&[name.as_bytes(), key, cx.argv[2], b"TIMESTAMP", Decimal::new().u64(sample.time)]);
     }
     reply_time(cx, sample, added);
@@ -204,16 +227,21 @@ fn add(
 ) -> Result<Added, Error> {
     let (default, mut changes) = (default_policy(cx), Vec::new());
     let added = update(&mut cx.db, key, |series| {
-        let policy = policy.or(series.options.duplicate_policy).unwrap_or(default);
-        match series.last() {
+        let (own, last) = (policy.or(series.options.duplicate_policy), series.last());
+        let policy = own.unwrap_or(default);
+        let is_default_relevant = own.is_none()
+            && last.is_some_and(|last| sample.time <= last.time || series.ignores(sample, DuplicatePolicy::Last));
+        match last {
             Some(last) if series.ignores(sample, policy) => Ok(Added::Ignored(last.time)),
-            _ => series.add(sample, policy, &mut changes).map(|()| Added::Stored),
+            _ => {
+                series.add(sample, policy, &mut changes).map(|()| Added::Stored(is_default_relevant.then_some(policy)))
+            }
         }
     })??;
     if !changes.is_empty() {
         compact(&mut cx.db, key, changes);
     }
-    if matches!(added, Added::Stored) {
+    if matches!(added, Added::Stored(_)) {
         changed(&mut cx.db, key, event);
         cx.db.ready(key);
     }
