@@ -399,6 +399,24 @@ fn live(seed: u64) -> u64 {
 
 /// Each replica holds what its master holds.
 fn check_copies(world: &mut World, seed: u64) {
+    let histories = |world: &mut World| -> Vec<_> {
+        (0..world.nodes()).map(|index| world.node(index).map(|node| node.server.replication.replid.clone())).collect()
+    };
+    // Time passes during the requests, and a failback gives a shard a new history.
+    let (before, mut copies) = (histories(world), digests(world));
+    if copies.0 != copies.1.len() || histories(world) != before {
+        world.run_for(500);
+        copies = digests(world);
+    }
+    let (masters, digests) = copies;
+    assert_eq!(digests.len(), masters, "seed {seed}: each master has a history of its own");
+    for copies in digests.values() {
+        assert!(copies.iter().all(|copy| *copy == copies[0]), "seed {seed}: master and replica differ: {digests:?}");
+    }
+}
+
+/// The number of masters, and the nodes' digests by replication ID.
+fn digests(world: &mut World) -> (usize, BTreeMap<String, Vec<String>>) {
     let mut digests: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let count = world.nodes();
     let is_master = |index: &usize| world.node(*index).is_some_and(|node| !node.server.is_replica());
@@ -407,10 +425,7 @@ fn check_copies(world: &mut World, seed: u64) {
         let replid = world.node(index).map(|node| node.server.replication.replid.clone()).unwrap_or_default();
         digests.entry(replid).or_default().extend(ask(world, index, &["DEBUG", "DIGEST"]));
     }
-    assert_eq!(digests.len(), masters, "seed {seed}: each master has a history of its own");
-    for copies in digests.values() {
-        assert!(copies.iter().all(|copy| *copy == copies[0]), "seed {seed}: master and replica differ: {digests:?}");
-    }
+    (masters, digests)
 }
 
 /// Runs the histories that the environment asks for, also those after one that fails, and returns their results.
