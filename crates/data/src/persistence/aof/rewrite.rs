@@ -289,7 +289,9 @@ impl CommandSink {
         let payload = encode::dump_snapshot(entry.value_type(), value);
         if payload.len() as u64 > ARGUMENT_MAX {
             let name = entry.value_type().name();
-            let why = format!("a value of type {name} is too large for a command: set aof-use-rdb-preamble yes");
+            let why = format!(
+                "a value of type {name} is too large for a command: split it, or for an AOF, set aof-use-rdb-preamble yes"
+            );
             return Err(io::Error::other(why));
         }
         self.command(&[b"RESTORE", entry.key(), b"0", &payload]);
