@@ -75,6 +75,23 @@ pub const MODULES: &str = r#"
     ? FT.DICTDUMP dictionary
     ? FT.SEARCH documents * NOCONTENT"#;
 
+/// The data of Redis 8.12, time series and suggestions, which 0.3.0 lacks.
+pub const REDIS_8_12: &str = "
+    SADD tags lasting; SADDEX tags PXAT 4102444800000 MEMBERS 1 expiring
+    SET session 1; BLESS SET session NO-EVICT
+    CMS.INITBYDIM narrow 8 2 CELL_SIZE 1; CMS.INCRBY narrow a 5
+    TS.CREATE raw RETENTION 100000 DUPLICATE_POLICY sum LABELS room 1; TS.CREATE sums ENCODING UNCOMPRESSED
+    TS.CREATERULE raw sums AGGREGATION sum 10; TS.MADD raw 1 1.5 raw 2 2 raw 11 4
+    TS.CREATE gaps; TS.CREATE counts; TS.CREATERULE gaps counts AGGREGATION countnan 10; TS.ADD gaps 1 nan
+    FT.SUGADD words hello 2 PAYLOAD greeting; FT.SUGADD words help 1
+    ? SPEXPIRETIME tags MEMBERS 2 lasting expiring
+    ? BLESS GET session
+    ? CMS.QUERY narrow a
+    ? TS.QUERYINDEX room=1
+    ? TS.RANGE sums - + LATEST
+    ? TS.GET counts LATEST
+    ? FT.SUGGET words he WITHSCORES WITHPAYLOADS";
+
 pub const ALL: &[&str] = &[CLASSIC, FIELD_TTLS, REDIS_8_10, MODULES];
 
 pub const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', function() return 1 end)";

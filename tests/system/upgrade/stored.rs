@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use super::datasets::{ALL, CLASSIC, FIELD_TTLS, LIBRARY, MODULES};
+use super::datasets::{ALL, CLASSIC, FIELD_TTLS, LIBRARY, MODULES, REDIS_8_12};
 use super::fixture::{self, Recorder};
 use super::sentinel::{self, SENTINELS};
 use super::{create, query, start, wait_for_reply};
@@ -65,6 +65,26 @@ fn record_aof(recorder: &mut Recorder) {
     recorder.run(0, "BACKUP SEAL");
     (0..3).for_each(|node| recorder.lab.stop(node, Signal::KILL));
     fs::rename(recorder.lab.dir.join("0/backupdir"), recorder.lab.dir.join("sealed")).expect("a sealed backup");
+}
+
+#[test]
+fn member_expiry_blessings_time_series_and_roles_load() {
+    fixture::copies("redis-8.12", record_redis_8_12).for_each(|mut lab| fixture::start_and_verify(&mut lab));
+}
+
+/// The data are in an RDB file, an incremental AOF and a base of commands, and the role is in a configuration file.
+fn record_redis_8_12(recorder: &mut Recorder) {
+    let aof = "appendonly yes; aof-use-rdb-preamble no";
+    for (node, directives) in (0..).zip(["appendonly no", aof, aof]) {
+        create(&mut recorder.lab, node, &recorder.program, directives);
+        recorder.run(node, &format!("{REDIS_8_12}\n{DIGEST}"));
+    }
+    let script = "
+        ACL SETROLE reader ~shared:* +get; ACL SETUSER shop on >example role=reader; CONFIG REWRITE
+        ? ACL DRYRUN shop GET shared:1";
+    recorder.run(0, script);
+    rewrite_aof(recorder, 2);
+    (0..3).for_each(|node| recorder.lab.stop(node, Signal::TERM));
 }
 
 #[test]
