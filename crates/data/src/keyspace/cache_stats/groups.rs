@@ -40,14 +40,22 @@ impl Shape {
             let (token, tail) = rest.split_at(rest.iter().position(is_separator).unwrap_or(rest.len()));
             let digits = token.iter().filter(|byte| byte.is_ascii_digit()).count();
             let counter = token.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-            let is_random =
-                token.len() >= 24 || token.len() >= 8 && (digits > counter || token.iter().all(u8::is_ascii_hexdigit));
+            // A first part with one number, such as `oauth2token`, is a name.
+            let numbers = token.split(|byte| !byte.is_ascii_digit()).filter(|number| !number.is_empty()).count();
+            let is_mixed = digits > counter && (numbers > 1 || shape.len > literal);
+            let is_random = token.len() >= if digits > 0 { 24 } else { 48 }
+                || token.len() >= 8 && (is_mixed || token.iter().all(u8::is_ascii_hexdigit));
             let is_id = !token.is_empty() && (digits == token.len() || is_random || is_tag && tail.starts_with(b"}"));
             rest = tail;
             if is_id {
                 // The parts of a UUID or a date form one ID.
                 while let [b'-', tail @ ..] = rest {
-                    rest = &tail[tail.iter().position(is_separator).unwrap_or(tail.len())..];
+                    let (part, tail) = tail.split_at(tail.iter().position(is_separator).unwrap_or(tail.len()));
+                    let is_word = part.iter().all(u8::is_ascii_alphabetic) && !part.iter().all(u8::is_ascii_hexdigit);
+                    if is_word && digits == token.len() {
+                        break;
+                    }
+                    rest = tail;
                 }
                 shape.push(&[ID]);
             } else if counter > 1 {
@@ -165,6 +173,11 @@ mod tests {
             ("s:9f1c2d3e-abcd-4a5b-8c7d-0123456789ab:lock", "s:*:lock"),
             ("{e1234567-e123-4f12-a62c-0123456789ab}:x", "{*}:x"),
             ("stat:2026-12-30", "stat:*"),
+            ("productRecommendationsCache::7", "productRecommendationsCache::*"),
+            ("oauth2token:7", "oauth2token:*"),
+            ("k3j9x0qa:cart", "*:cart"),
+            ("商品详情页面缓存数据:7", "商品详情页面缓存数据:*"),
+            ("prod-01-session:7", "prod-*-session:*"),
         ] {
             assert_eq!(Shape::of(key.as_bytes()).as_bytes(), shape.as_bytes(), "{key}");
         }
