@@ -48,6 +48,14 @@ fn completions_are_ranked_by_score_and_length() {
         (int) 1
         > EXISTS one
         (int) 0
+        > FT.SUGADD folded İstanbul 1
+        (int) 1
+        > FT.SUGADD folded Κόσμος 1
+        (int) 2
+        > FT.SUGGET folded ist
+        [İstanbul]
+        > FT.SUGGET folded ΚΌΣΜΟΣ
+        [Κόσμος]
         > SET k v
         OK
         > FT.SUGADD k a 1

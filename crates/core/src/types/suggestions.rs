@@ -103,7 +103,7 @@ impl Suggestions {
     /// The best `count` completions of a prefix with their scores, best first. With `is_fuzzy`, the prefix may have one
     /// wrong, missing or extra character.
     pub fn complete(&self, prefix: &[u8], is_fuzzy: bool, count: usize) -> Vec<(&Suggestion, f32)> {
-        let folded = fold(prefix);
+        let (folded, lower) = (fold(prefix), String::from_utf8_lossy(prefix).to_lowercase());
         let wanted: Vec<char> = folded.chars().collect();
         // The top of the heap is the worst result.
         let mut best = BinaryHeap::new();
@@ -116,7 +116,7 @@ impl Suggestions {
             match if is_fuzzy { distance(&wanted, entry.folded()) } else { Ok(0) } {
                 Ok(_) if !is_fuzzy && !entry.folded().starts_with(folded.as_bytes()) => break,
                 Ok(edits) => {
-                    let weight = if entry.text() == folded.as_bytes() { EXACT_WEIGHT } else { entry.weight };
+                    let weight = if entry.text() == lower.as_bytes() { EXACT_WEIGHT } else { entry.weight };
                     let weight = if edits == 0 { weight } else { (f64::from(weight) * (-2f64).exp()) as f32 };
                     let score =
                         (f64::from(weight) / (1.0 + chars(entry.text()).abs_diff(prefix.len()) as f64).sqrt()) as f32;
@@ -234,7 +234,13 @@ fn load(fields: &mut dyn FieldReader, version: u64, _: u64) -> Result<Box<dyn Mo
 }
 
 fn fold(text: &[u8]) -> String {
-    String::from_utf8_lossy(text).chars().flat_map(char::to_lowercase).collect()
+    // `to_lowercase` keeps the final sigma, and adds a combining dot to the Turkish letter.
+    let simplify = |character: char| match character {
+        'ς' => 'σ',
+        'İ' => 'i',
+        other => other,
+    };
+    String::from_utf8_lossy(text).chars().map(simplify).flat_map(char::to_lowercase).collect()
 }
 
 fn chars(text: &[u8]) -> usize {

@@ -31,6 +31,10 @@ OK
 [(int) 3]
 > FT.SEARCH idx @t:boy LIMIT 0 0
 [(int) 2]
+> FT.SEARCH idx -@t:boy LIMIT 0 0
+[(int) 2]
+> FT.SEARCH idx @t:kid NOCONTENT SCORER TFIDF
+[(int) 2 {c}3 {b}2]
 > FT.SEARCH idx @t:boy LIMIT 0 0 VERBATIM
 [(int) 1]
 > FT.SEARCH idx @t:boy LIMIT 0 0 EXPANDER SBSTEM
@@ -68,6 +72,8 @@ fn unknown_words_get_suggestions_from_the_index_and_dictionaries() {
 [[TERM boz [[0.5 boy] [0.25 box] [0 Bog]]] [TERM zzz [[0 zzz]]]]
 > FT.SPELLCHECK idx '@t:boz zzz' TERMS EXCLUDE d DIALECT 2
 [[TERM boz [[0.25 boy]]]]
+> FT.SPELLCHECK idx 'Bog qqq' TERMS EXCLUDE d
+[[TERM qqq []]]
 > FT.SPELLCHECK idx chi DISTANCE 2
 [[TERM chi [[0.25 child]]]]
 > FT.SPELLCHECK idx chi DISTANCE 5

@@ -67,6 +67,8 @@ pub struct Merger {
     misspelled: BTreeMap<usize, usize>,
     /// The pairs of a term and a dictionary that remain to be compared, and a lower bound of the last pair's next word.
     comparisons: (usize, Vec<u8>),
+    /// The number of excluded dictionaries that remain to be scanned, and a lower bound of the last one's next word.
+    exclusions: (usize, Vec<u8>),
     counts: BTreeMap<(usize, Vec<u8>), u64>,
     ranked: BTreeSet<(usize, Reverse<u64>, Vec<u8>)>,
     /// The number of suggestions that the current term still lacks in the reply. None before the header.
@@ -167,6 +169,7 @@ impl Merger {
             incoming: partials.into_iter().flat_map(|partial| partial.suggestions).collect(),
             misspelled,
             comparisons: (request.terms.len() * request.included.len(), Vec::new()),
+            exclusions: (request.excluded.len(), Vec::new()),
             counts: BTreeMap::new(),
             ranked: BTreeSet::new(),
             unwritten: None,
@@ -181,6 +184,17 @@ impl Merger {
             if let Some((position, word, count)) = self.incoming.pop() {
                 let sum = self.counts.entry((position, word)).or_default();
                 *sum = sum.saturating_add(count);
+            } else if let Some(last) = self.exclusions.0.checked_sub(1) {
+                // Dictionaries keep the case of their words, so the lookup in `new` finds only lowercase ones.
+                let word = self.request.excluded[last].iter_from(&self.exclusions.1).next();
+                let Some(word) = word.filter(|_| !self.misspelled.is_empty()) else {
+                    self.exclusions = (last, Vec::new());
+                    continue;
+                };
+                budget.spend(4 * self.misspelled.len() + word.len());
+                let lower = lowercase(word);
+                self.misspelled.retain(|position, _| terms[*position].word[..] != lower[..]);
+                self.exclusions.1 = [word, b"\0"].concat();
             } else if let Some(pair) = self.comparisons.0.checked_sub(1) {
                 let position = pair % terms.len();
                 let word = included[pair / terms.len()].iter_from(&self.comparisons.1).next();

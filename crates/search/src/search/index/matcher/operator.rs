@@ -167,7 +167,8 @@ impl Compiler<'_> {
         for synonym in self.index.extension.synonyms.of(word).take_while(|_| self.expander.synonyms) {
             self.synonym_count += 1 + synonym.len() / 64;
             check_limit(self.synonym_count, EXPANSIONS_MAX, "synonyms in the query")?;
-            synonyms.extend((synonym != word).then(|| Pattern::Exact(synonym.to_vec())));
+            // The word itself is included, so that it ranks above its synonyms.
+            synonyms.push(Pattern::Exact(synonym.to_vec()));
         }
         forms.extend((!synonyms.is_empty()).then(|| self.terms(Source::Words, fields, Selector::exact(&synonyms))));
         Ok(any_of(forms))
