@@ -35,6 +35,13 @@ pub fn is_time_series(path: &[u8]) -> bool {
     BuiltInModule::of_path(path).is_some_and(|module| module.name == TIME_SERIES.name)
 }
 
+/// Do these words of a `loadmodule` line have arguments that set directives? CONFIG REWRITE writes the directives
+/// instead, because the arguments would override them at the next start.
+pub(super) fn sets_directives(words: &[Vec<u8>]) -> bool {
+    let [path, _, ..] = words else { return false };
+    BuiltInModule::of_path(path).is_some_and(|module| module.name == "bf" || module.name == TIME_SERIES.name)
+}
+
 /// The directive that an argument of RedisTimeSeries sets, such as `RETENTION_POLICY`.
 pub(super) fn time_series_directive(argument: &[u8]) -> Vec<u8> {
     let name = String::from_utf8_lossy(argument).to_ascii_lowercase().replace('_', "-");

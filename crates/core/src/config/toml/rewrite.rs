@@ -6,8 +6,9 @@ use std::ops::Range;
 use super::{Pair, pairs, value_of};
 use crate::config::directive::Directive;
 use crate::config::file::{LoadError, words_of};
+use crate::config::modules::sets_directives;
 use crate::config::rewrite::{Extent, Owned, SIGNATURE, lines_of};
-use crate::config::words::split_words;
+use crate::config::words::{quote, split_words};
 use crate::config::{Config, DIRECTIVES, Origin};
 
 /// Returns the rewritten content of a TOML file. `old` is the current content, which is empty if there is no file.
@@ -21,6 +22,16 @@ pub fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent)
         LoadError::Open { error, .. } => error.to_string(),
     })?;
     let mut file = OldFile { old, edits: Vec::new(), appended: Vec::new() };
+    for pair in pairs.iter().filter(|pair| pair.name.eq_ignore_ascii_case("loadmodule")) {
+        if pair.lines.iter().any(|line| sets_directives(line)) {
+            let kept = |line: &Vec<Vec<u8>>| {
+                let words = if sets_directives(line) { &line[..1] } else { &line[..] };
+                words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(&b' ')
+            };
+            let lines: Vec<_> = pair.lines.iter().map(kept).collect();
+            file.put("loadmodule", &[pair], &lines.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        }
+    }
     let default = Config::default();
     for directive in DIRECTIVES {
         let is_it = |pair: &&Pair| Directive::find(pair.name.as_bytes()).is_some_and(|it| std::ptr::eq(it, directive));
