@@ -109,7 +109,7 @@ fn a_copy_that_would_lose_a_compaction_rule_is_refused() {
         let rule = format!("TS.CREATERULE {source} {destination} AGGREGATION avg 10");
         run(&lab, 3, &[&format!("TS.CREATE {source}"), &format!("TS.CREATE {destination}"), &rule]);
     }
-    lab.fails("migrate --copy @3 @0 --dry-run", "such as that into \"hourly\"");
+    lab.fails("migrate --copy @3 @0 --dry-run", "such as that into the key \"hourly\"");
     lab.ok("migrate --copy @3 @0 --dry-run --skip rules");
     lab.ok("migrate --copy @3 @0 --dry-run --prefix {t}");
 }
@@ -523,4 +523,31 @@ fn run(lab: &Lab, node: u16, lines: &[&str]) {
 #[track_caller]
 fn assert_equal(lab: &Lab, one: u16, other: u16, lines: &[&str]) {
     lines.iter().for_each(|line| assert_eq!(lab.call::<Value>(one, line), lab.call::<Value>(other, line), "{line}"));
+}
+
+#[test]
+fn a_client_that_only_deletes_prevents_the_success_of_a_filtered_copy() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, DEBUG);
+    run(&lab, 0, &["DEBUG POPULATE 5000 a"]);
+    let copy = Running::start(&lab, "@0 @1 --prefix a: --changes replication");
+    signal("USR1", copy.process.id());
+    let mut index = 0;
+    wait_until(|| {
+        index += 1;
+        run(&lab, 0, &[&format!("DEL a:{index}")]);
+        copy.log().contains("clients have written")
+    });
+    copy.await_log("Stop the", 2);
+    copy.finish();
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST"]);
+}
+
+#[test]
+fn a_count_from_before_the_last_changes_is_marked_as_approximate() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, "");
+    run(&lab, 0, &["MSET a:1 1 b 1"]);
+    let report = lab.ok("migrate --copy @0 @1 --yes --idle 0 --prefix a: --changes replication");
+    assert!(report.contains("verified about 1 key"), "{report}");
 }

@@ -31,6 +31,8 @@ pub(super) struct Changes {
     pub(super) has_unnamed_keys: bool,
     /// A counter of client writes. Expiry and eviction do not increment it.
     pub(super) writes: u64,
+    /// A counter of replicated removals, each of which is a client's write, an expiry or an eviction.
+    pub(super) removals: u64,
     /// The key of the last notification, if that reported expired elements. A `del` follows if they were its last.
     shrunk_key: Option<Vec<u8>>,
 }
@@ -53,6 +55,7 @@ impl Changes {
             gap: None,
             has_unnamed_keys: false,
             writes: 0,
+            removals: 0,
             shrunk_key: None,
         }
     }
@@ -111,7 +114,8 @@ impl Changes {
             if self.insert(*db, key) | (destination.is_some() && self.insert(destination, key)) {
                 // These commands are not counted as client writes, because expiry and eviction are replicated with
                 // them.
-                self.writes += u64::from(!matches!(&name[..], b"del" | b"unlink" | b"hdel" | b"srem"));
+                let is_removal = matches!(&name[..], b"del" | b"unlink" | b"hdel" | b"srem");
+                *(if is_removal { &mut self.removals } else { &mut self.writes }) += 1;
             }
         }
     }

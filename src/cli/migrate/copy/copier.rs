@@ -71,6 +71,8 @@ struct Copier<'a> {
 #[derive(Clone, Default)]
 pub(super) struct Scanned {
     pub(super) keys: u64,
+    /// Whether keys may have been created or deleted since they were counted.
+    pub(super) is_approximate: bool,
     /// The number of the target's keys that this copy has not written, and an example.
     pub(super) foreign_keys: u64,
     pub(super) foreign_key: String,
@@ -122,6 +124,8 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         if copier.verify().await? {
             if copier.unverified.is_some() && job.scope.covers(&copier.sources) {
                 copier.last_scan.keys = key_count(&copier.sources);
+            } else {
+                copier.last_scan.is_approximate = copier.knows_unverified_keys();
             }
             return Ok(Some(copier.last_scan));
         }
@@ -167,6 +171,7 @@ impl Copier<'_> {
         self.catch_up().await?;
         let quiet_until = tokio::time::Instant::now() + QUIET_TIME_MIN;
         let (writes, mut difference) = (self.writes(), String::new());
+        let (removals, automatic_removals) = (self.readers.lock().changes.removals, self.automatic_removals());
         for _ in 0..VERIFICATION_SCANS_MAX {
             let is_short = self.knows_unverified_keys();
             let found = if is_short {
@@ -179,8 +184,11 @@ impl Copier<'_> {
             if self.unverified.is_some() {
                 tokio::time::sleep_until(quiet_until).await;
             }
+            // Read this counter before the poll, so that the source's counters include every removal in it.
+            let removed = self.readers.lock().changes.removals - removals;
             self.catch_up().await?;
-            if self.writes() != writes || self.readers.lock().changes.gap.is_some() {
+            let has_deleted = removed > self.automatic_removals().saturating_sub(automatic_removals);
+            if has_deleted || self.writes() != writes || self.readers.lock().changes.gap.is_some() {
                 return Ok(false);
             }
             if is_short && !self.knows_unverified_keys() {
@@ -372,6 +380,13 @@ impl Copier<'_> {
         }
         job.target_evictions.set(total);
         Ok(targets)
+    }
+
+    /// An upper bound of the removals that expiry and eviction had replicated at the last poll. The expiry of a key's
+    /// last field can be replicated as two commands.
+    fn automatic_removals(&self) -> u64 {
+        let counters = [("expired_keys", 1), ("evicted_keys", 1), ("expired_subkeys", 2), ("expired_fields", 2)];
+        self.sources.iter().flat_map(|node| counters.map(|(name, factor)| node.info.number(name) * factor)).sum()
     }
 
     fn writes(&self) -> u64 {
