@@ -12,7 +12,7 @@ use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, ErrorKind, Result, bail, peer_access};
 use crate::cli::output::{Outcome, counted};
-use crate::cli::session::{Deadline, Session};
+use crate::cli::session::{Deadline, Session, require_rewritable_users};
 
 #[derive(Args)]
 pub(super) struct RolloutOptions {
@@ -60,13 +60,14 @@ impl<'a> Rollout<'a> {
                 continue;
             }
             let settings = Settings::fetch(&session.client, node).await?;
-            if rollout.save_commands(&settings).contains(&["CONFIG", "REWRITE"])
-                && node.info.text("config_file").is_empty()
-            {
-                bail!(
-                    "{} has no configuration file; pass --no-persist for a change that lasts until its restart",
-                    node.address
-                );
+            if rollout.save_commands(&settings).contains(&["CONFIG", "REWRITE"]) {
+                if node.info.text("config_file").is_empty() {
+                    bail!(
+                        "{} has no configuration file; pass --no-persist for a change that lasts until its restart",
+                        node.address
+                    );
+                }
+                require_rewritable_users(node)?;
             }
             rollout.nodes.push(settings);
         }
@@ -110,17 +111,19 @@ impl<'a> Rollout<'a> {
         new_findings(self.survey, &self.nodes, edited).into_iter().map(warning).collect()
     }
 
-    /// Notes the nodes whose command line will override these directives at the next start.
+    /// Notes the nodes whose command line or included files will override these directives at the next start.
     pub(super) fn note_overrides(&mut self, names: &[&str]) {
         for name in names.iter().filter(|_| self.subject.is_some()) {
-            let has_option =
-                |node: &&Node| node.info.text("command_line_directives").split(',').any(|own| own == *name);
-            let nodes = self.survey.nodes.iter().filter(has_option).map(|node| node.address.to_string());
-            self.overrides.extend(nodes.reduce(|all, node| format!("{all}, {node}")).map(|nodes| {
-                format!(
-                    "warning: the option --{name} restores the old value at the next start of {nodes}; remove it first"
-                )
-            }));
+            for (field, cause) in [
+                ("command_line_directives", format!("the option --{name}")),
+                ("included_directives", format!("{name} in an included file")),
+            ] {
+                let is_set = |node: &&Node| node.info.text(field).split(',').any(|own| own == *name);
+                let nodes = self.survey.nodes.iter().filter(is_set).map(|node| node.address.to_string());
+                self.overrides.extend(nodes.reduce(|all, node| format!("{all}, {node}")).map(|nodes| {
+                    format!("warning: {cause} restores the old value at the next start of {nodes}; remove it first")
+                }));
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use crate::admin::client::Fields;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
-use crate::cli::session::Session;
+use crate::cli::session::{Session, require_rewritable_users};
 
 pub(super) struct Files<'a> {
     node: &'a Node,
@@ -35,6 +35,9 @@ pub(super) async fn inspect<'a>(session: &Session<'_>, nodes: Vec<&'a Node>) -> 
 }
 
 pub(super) fn require_separate(arguments: &Arguments, old: &[Files<'_>], targets: &[Files<'_>]) -> Result<()> {
+    for target in targets.iter().filter(|target| arguments.rewrites_files() && target.config_file().is_some()) {
+        require_rewritable_users(target.node)?;
+    }
     for (index, target) in targets.iter().enumerate().filter(|_| !arguments.skips("dir")) {
         for other in old.iter().chain(&targets[..index]).filter(|other| target.shares_machine(other)) {
             if let Some(path) = target.shared_path(arguments, other) {

@@ -223,3 +223,21 @@ fn add_node_checks_the_rights_of_masteruser_before_it_joins() {
     lab.call::<()>(1, "ACL SETUSER peer ~* +@all");
     lab.ok("cluster add-node @0 @1 --yes");
 }
+
+#[test]
+fn settings_from_outside_the_main_file_are_not_saved_unnoticed() {
+    for (included, options, code, text) in [
+        ("user shop on", "", 1, "would not start"),
+        ("", "--user shop on", 1, "would not start"),
+        ("timeout 2000", "", 0, "timeout in an included file restores"),
+    ] {
+        let mut lab = Lab::new();
+        fs::write(lab.dir.join("conf"), "cluster-enabled yes\ntimeout 1000\ninclude included").expect("a file");
+        fs::write(lab.dir.join("included"), included).expect("a file");
+        lab.launch(0, lab.tool(&format!("conf --port @0 --bind 127.0.0.1 {options}")));
+        lab.ok("cluster create @0 --replicas 0 --yes --wait 60");
+        expect(&mut lab.tool("cluster set-config @0 timeout 3000 --yes"), code, text);
+        lab.restart(0..1);
+        lab.ok("ping @0 --wait 10");
+    }
+}

@@ -143,9 +143,21 @@ const SENTINEL_PORT: u16 = 26_379;
 
 /// Reads all sources in order: file, standard input, command line.
 pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Result<Loaded, LoadError> {
+    load_with_overrides(sources, role, files).map(|(loaded, _)| loaded)
+}
+
+/// Like [`load`]. Also returns the directives whose earlier value an included file replaces, and `user` if such a file
+/// defines a user or a role. CONFIG REWRITE cannot save changes to those.
+#[doc(hidden)]
+pub fn load_with_overrides(
+    sources: Sources<'_>,
+    role: Role,
+    files: &mut dyn ConfigFiles,
+) -> Result<(Loaded, Vec<&'static str>), LoadError> {
     let has_file = sources.path.is_some() || sources.stdin.is_some();
+    let (seen, overridden) = (Vec::new(), Vec::new());
     let mut loader =
-        Loader { loaded: Loaded::default(), seen: Vec::new(), role, has_file, files_left: FILES_MAX, files };
+        Loader { loaded: Loaded::default(), seen, overridden, role, has_file, files_left: FILES_MAX, files };
     if role == Role::Sentinel {
         // Clients expect sentinels on this port, and a sentinel must be reachable from other machines.
         (loader.loaded.config.port, loader.loaded.config.protected_mode) = (SENTINEL_PORT, false);
@@ -177,7 +189,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
     if loaded.config.cluster_enabled && !loaded.config.replicaof.host.is_empty() {
         return Err(LoadError::Whole("replicaof directive not allowed in cluster mode".to_owned()));
     }
-    Ok(loaded)
+    Ok((loaded, loader.overridden))
 }
 
 /// The parsed command line, before any file is read.
@@ -271,6 +283,8 @@ struct Loader<'a> {
     loaded: Loaded,
     /// The directives seen so far.
     seen: Vec<&'static Directive>,
+    /// See [`load_with_overrides`].
+    overridden: Vec<&'static str>,
     role: Role,
     /// Whether a configuration file precedes the command-line options.
     has_file: bool,
@@ -325,7 +339,13 @@ impl Loader<'_> {
             }
         }
         match (entry.words[0].as_slice(), entry.words.len()) {
-            (b"include", 2) => return self.include(&entry, depth),
+            (b"include", 2) => {
+                let (before, seen, users) = (self.loaded.config.clone(), self.seen.len(), self.loaded.users.len());
+                self.include(&entry, depth)?;
+                let replaced = self.seen[..seen].iter().filter(|known| !known.is_equal(&before, &self.loaded.config));
+                self.overridden.extend(replaced.map(|directive| directive.name()));
+                self.overridden.extend((self.loaded.users.len() > users).then_some("user"));
+            }
             (b"rename-command", 3) => self.loaded.rename_commands.push(entry),
             (b"loadmodule", 2..) => return self.add_module(entry),
             (b"user" | b"role", 2..) => return self.add_user(entry),

@@ -122,7 +122,7 @@ fn start(
         stdin: line.reads_stdin.then_some(stdin.as_slice()),
         options: &line.options,
     };
-    let loaded = file::load(sources, role, &mut RealFiles).map_err(|error| {
+    let (loaded, overridden) = file::load_with_overrides(sources, role, &mut RealFiles).map_err(|error| {
         let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
         format!("{}{usage}", error.report(PRODUCT))
     })?;
@@ -224,6 +224,7 @@ fn start(
     let mut node = Node::new(config, seed as u64, clock.now(), identity, host);
     node.reseed((seed >> 64) as u64);
     node.server.ext_mut().command_line_directives = directive_names(&line.options);
+    node.server.ext_mut().included_directives = overridden.join(",");
     set_up_commands(&mut node, role, &sentinel, &rename_commands)?;
     load_users(&mut node, &users)?;
     node.open_cluster().map_err(|why| StartError::logged(&why))?;
@@ -246,7 +247,9 @@ fn start(
 /// The canonical names of the directives in these configuration lines, separated by commas.
 fn directive_names(lines: &[u8]) -> String {
     let words = lines.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').next());
-    let name = |word: &[u8]| Directive::find(word).map(Directive::name).or((word == b"user").then_some("user"));
+    let name = |word: &[u8]| {
+        Directive::find(word).map(Directive::name).or(matches!(word, b"user" | b"role").then_some("user"))
+    };
     Vec::from_iter(std::collections::BTreeSet::from_iter(words.filter_map(name))).join(",")
 }
 

@@ -33,6 +33,8 @@ pub struct ServerExt {
     pub stats: ExtStats,
     /// The directives that options set, and will set again at the next start, separated by commas.
     pub command_line_directives: String,
+    /// Likewise, the directives that included files override.
+    pub included_directives: String,
     /// By the client ID of the replica.
     pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
     /// With the number of flushes before they were counted.
