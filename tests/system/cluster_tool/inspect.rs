@@ -181,3 +181,14 @@ fn misses_sums_the_masters_and_names_those_that_are_missing() {
     lab.call::<()>(2, "CONFIG SET cache-stats no");
     lab.fails("cluster misses @0", "Not included");
 }
+
+#[test]
+fn check_reports_a_shard_in_one_of_several_zones() {
+    let lab = Lab::cluster(3, 1, "--availability-zone north");
+    let is_reported = || lab.ok("cluster check @0 --wait 60").contains("all its replicas run in \"north\"");
+    assert!(!is_reported());
+    lab.call::<()>(3, "CONFIG SET availability-zone south");
+    assert!(is_reported());
+    (4..6).for_each(|node| lab.call(node, "CONFIG SET availability-zone south"));
+    assert!(!is_reported());
+}
