@@ -33,10 +33,10 @@ DOCUMENTED = [
     "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
     "sketches --binary p --module m --redis r --preload l --scale 0.5",
-    "timeseries --binary p --module m --redis r --preload l --scale 0.5",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
     "stalls --binary p --keys 9 --realtime",
     "sync-replication --seconds 1 --program p --valkey v",
+    "timeseries --binary p --module m --redis r --preload l --scale 0.5",
     "values --threads 2 --sizes 10,512 --scale 0.5 --program p",
     "vectors a=p --dims 8,16 --elements 99 --quantizations Q8 --port 0",
 ]
