@@ -157,8 +157,12 @@ impl Drop for Lab {
 }
 
 fn connect_cluster(first_port: u16) -> ClusterConnection {
+    try_connect_cluster(first_port).expect("a cluster client")
+}
+
+fn try_connect_cluster(first_port: u16) -> redis::RedisResult<ClusterConnection> {
     let seeds = (0..3).map(|node| ("127.0.0.1", first_port + node));
-    ClusterClient::new(seeds).and_then(|client| client.get_connection()).expect("a cluster client")
+    ClusterClient::new(seeds).and_then(|client| client.get_connection())
 }
 
 /// Checks the exit code and a part of the output. Returns standard output.
@@ -199,7 +203,11 @@ impl Writes {
             while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
                 match client.sadd(key(count), count) {
                     Ok(()) => count += 1,
-                    Err(error) if error.is_io_error() => disconnects += 1,
+                    // redis-rs may keep asking a closed connection for the slots, so replace the client.
+                    Err(error) if error.is_io_error() => {
+                        disconnects += 1;
+                        client = try_connect_cluster(first_port).unwrap_or(client);
+                    }
                     Err(error) => panic!("a write failed: {error}"),
                 }
             }
