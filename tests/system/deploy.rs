@@ -118,7 +118,7 @@ fn helm(action: &str, values: &str) -> Command {
 }
 
 /// Runs a scenario of `chart/scenarios.py`. Its network, mounts and processes end with its namespaces.
-fn operate_chart(mode: &str) {
+fn operate_chart(scenario: &str) {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
@@ -128,7 +128,7 @@ fn operate_chart(mode: &str) {
         return environment::skip("network namespaces need root, unshare and ip");
     }
     if has_tool("RUSSET_TEST_HELM") && has_tool("RUSSET_TEST_PROMETHEUS") {
-        let script = ["-B", "tests/system/chart/scenarios.py", env!("CARGO_BIN_EXE_russet"), mode];
+        let script = ["-B", "tests/system/chart/scenarios.py", env!("CARGO_BIN_EXE_russet"), scenario];
         stdout_of(unshare().arg(python().get_program()).args(script));
     }
 }
@@ -146,6 +146,16 @@ fn the_charts_sentinel_group_fails_over_alerts_and_restarts() {
 #[test]
 fn the_charts_cluster_grows_and_replaces_lost_volumes() {
     operate_chart("cluster");
+}
+
+#[test]
+fn the_charts_cluster_moves_slots_before_it_shrinks_or_refuses() {
+    operate_chart("shrink");
+}
+
+#[test]
+fn the_charts_cluster_spreads_its_masters_after_a_lost_volume() {
+    operate_chart("spread");
 }
 
 #[test]
@@ -170,14 +180,15 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
         "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1",
         // The nulls are absent after `helm upgrade --reuse-values`.
         "autoJoin=false,auth.password=a \"quoted\" password,config=timeout 100,commonLabels.a=b,podLabels.c=d,\
-         enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null,proxy=null",
+         enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null,proxy=null,\
+         shrink=null,serviceMesh=null,spreadMasters=null",
     ];
     let files = [0, 1, 2, 3].map(|index| dir.join(format!("{index}.yaml")));
     for (values, file) in variants.into_iter().zip(&files) {
         stdout_of(&mut helm("lint --strict", values));
         std::fs::write(file, stdout_of(&mut helm("template", values))).expect("the rendered chart");
     }
-    check_schemas(&files, 7 + 11 + 6 + 9);
+    check_schemas(&files, 8 + 11 + 6 + 10);
     let all = resources(&files[3..]);
     let immutable = &all["StatefulSet"]["spec"];
     let selector = json!({ "app.kubernetes.io/name": "russet", "app.kubernetes.io/instance": "release-name" });
@@ -203,6 +214,21 @@ fn the_charts_job_is_renamed_only_when_it_changes() {
 }
 
 #[test]
+fn the_charts_switches_for_meshes_shrinking_and_spreading_take_effect() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let renders = |values: &str, text: &str| stdout_of(&mut helm("template", values)).contains(text);
+    assert!(renders("serviceMesh.enabled=true", " cluster-fail-on-refused no\n"));
+    assert!(!renders("shards=3", "cluster-fail-on-refused"));
+    assert!(renders("shrink.allowEviction=true", "- --allow-eviction\n"));
+    assert!(!renders("shards=3", "--allow-eviction"));
+    assert!(!renders("shrink.enabled=false", "helm.sh/hook"));
+    assert!(renders("spreadMasters=null", "SPREAD_MASTERS: \"true\"\n"));
+    assert!(renders("spreadMasters=false", "SPREAD_MASTERS: \"false\"\n"));
+}
+
+#[test]
 fn the_charts_proxy_service_reaches_the_configured_port() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
@@ -223,7 +249,7 @@ fn the_charts_proxy_service_reaches_the_configured_port() {
             text.split("\n---").find(|part| part.contains("name: release-name-russet-proxy\n")).expect("a Service");
         assert!(service.contains(&format!("type: {type_}\n")) && service.contains("targetPort: proxy"), "{service}");
         std::fs::write(&files[0], &text).expect("the rendered chart");
-        check_schemas(&files, 9);
+        check_schemas(&files, 10);
         let all = resources(&files);
         assert!(
             all["ConfigMap"]["data"]["russet.conf"].as_str().is_some_and(|config| config.contains(lines)),

@@ -11,16 +11,25 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# A cluster has `shards` masters, a Sentinel group one. Before lowering either value in a cluster, run
-# `russet cluster remove-node` on the highest-numbered pods.
+# A cluster has `shards` masters, a Sentinel group one.
 shards: 3
 replicasPerShard: 1
+
+shrink:
+  # Before an upgrade or a rollback deletes pods of a cluster, a Job moves their slots and roles to the other pods. If it
+  # fails, Helm changes nothing. With false, you run `russet cluster remove-node` first, or lose those pods' data.
+  enabled: true
+  # Continue even if the remaining masters must evict keys.
+  allowEviction: false
+  timeoutSeconds: 3600
 
 # A second container creates the cluster, and adds new pods and those that lost their volume. With false, a Job creates
 # the cluster, and you run `russet cluster add-node`.
 autoJoin: true
-# Replaces that container's 100m of CPU and 64Mi of memory.
+# Replaces that container's 100m of CPU and 64Mi of memory, and those of the Job that shrinks the cluster.
 joinResources: {}
+# When a pod starts, that container evens out the masters over the machines by graceful failovers. So does the Job.
+spreadMasters: true
 
 proxy:
   # Adds the Service NAME-proxy, which presents a cluster as one standalone server to clients without cluster support.
@@ -85,6 +94,11 @@ persistence:
 networkPolicy:
   # Admit only the nodes to the bus port.
   enabled: true
+
+serviceMesh:
+  # Set this if sidecars or other TCP proxies carry the traffic between a cluster's pods. A crashed master is then
+  # replaced only after cluster-node-timeout, because a dead proxy looks the same. A change causes a rolling restart.
+  enabled: false
 
 service:
   # Only a standalone server is usable from outside Kubernetes. For a cluster, see `proxy`.

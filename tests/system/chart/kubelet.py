@@ -1,4 +1,4 @@
-"""Runs the StatefulSets of a rendered chart without Kubernetes.
+"""Runs the StatefulSets and hooks of a rendered chart without Kubernetes.
 
 Each pod has a network namespace and a new address at every start. Each container has its own root directory, with the
 manifest's mounts, environment and user. The caller must run in private network, mount and PID namespaces, whose end
@@ -24,6 +24,8 @@ WORK = Path("/run/chart")
 HOSTS = WORK / "hosts"
 PATH = "/image:/usr/bin:/bin:/usr/sbin:/sbin"
 host_numbers = itertools.count(2)
+# The machines of pods, by the pods' names. Every other pod has a machine of its own.
+machines: dict[str, str] = {}
 
 
 def shell(script: str) -> None:
@@ -63,7 +65,7 @@ class Pod:
     def __init__(self, resources: list[Resource], owner: Resource, name: str) -> None:
         self.resources, self.owner, self.name = resources, owner, name
         self.spec: Resource = owner["spec"]["template"]["spec"]
-        self.host = f"{name}.{owner['spec']['serviceName']}.default.svc"
+        self.host = f"{name}.{owner['spec'].get('serviceName', 'job')}.default.svc"
         number = next(host_numbers)
         self.ip, self.space, self.dir = f"198.18.0.{number}", f"pod{number}", WORK / f"pod{number}"
         shell(f"""
@@ -107,7 +109,7 @@ class Pod:
 
         for source in container.get("envFrom", []):
             env |= find(self.resources, "ConfigMap", source["configMapRef"]["name"])["data"]
-        fields = {"metadata.name": self.name, "spec.nodeName": f"machine-{self.name}"}
+        fields = {"metadata.name": self.name, "spec.nodeName": machines.get(self.name, f"machine-{self.name}")}
         for variable in container.get("env", []):
             source = variable.get("valueFrom")
             env[variable["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else expand(variable["value"])

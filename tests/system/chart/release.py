@@ -17,6 +17,10 @@ APPLICATION = {"username": "shop", "password": "pw"}
 TIMEOUT_SECONDS = 120
 
 
+class HookError(Exception):
+    """The argument is the hook's log."""
+
+
 def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
@@ -56,24 +60,36 @@ class Release:
         self.options: dict[str, Any] = {"socket_timeout": 30, "decode_responses": True}
         if self.secrets:
             self.options |= {"ssl": True, "ssl_ca_certs": str(WORK / "ca.crt"), "ssl_check_hostname": True}
+        self.resources: list[Resource] = []
         self.upgrade(**values)
 
     def upgrade(self, **values: object) -> None:
-        self.values |= values
+        """Raises HookError, and changes nothing, if a hook fails."""
+        values = self.values | values
         command = [os.environ["RUSSET_TEST_HELM"], "template", str(REPOSITORY / "deploy/helm/russet"), "--values=-"]
-        text = subprocess.check_output(command, input=json.dumps(self.values).encode(), env={"KUBECONFIG": os.devnull})
-        self.resources: list[Resource] = [*filter(None, yaml.safe_load_all(text)), *self.secrets]
+        text = subprocess.check_output(command, input=json.dumps(values).encode(), env={"KUBECONFIG": os.devnull})
+        resources: list[Resource] = [*filter(None, yaml.safe_load_all(text)), *self.secrets]
+        for hook in resources if self.resources else []:
+            if "pre-upgrade" in hook["metadata"].get("annotations", {}).get("helm.sh/hook", ""):
+                name = hook["metadata"]["name"]
+                if Pod(self.resources, hook, name).processes[0].wait(TIMEOUT_SECONDS):
+                    raise HookError(next(WORK.glob(f"{name}-*.log")).read_text())
+        self.values, self.resources = values, resources
         self.reconcile()
 
     def reconcile(self) -> None:
-        """Starts the missing pods, and waits until all probes pass."""
+        """Starts the missing pods, stops the surplus ones, and waits until all probes pass."""
         for owner in (one for one in self.resources if one["kind"] == "StatefulSet"):
-            for name in (f"{owner['metadata']['name']}-{ordinal}" for ordinal in range(owner["spec"]["replicas"])):
+            names = [f"{owner['metadata']['name']}-{ordinal}" for ordinal in range(owner["spec"]["replicas"])]
+            for name, pod in list(self.pods.items()):
+                if pod.owner["metadata"]["name"] == owner["metadata"]["name"] and name not in names:
+                    self.pods.pop(name).terminate()
+            for name in names:
                 if name not in self.pods:
                     self.pods[name] = Pod(self.resources, owner, name)
                 assert self.pods[name].owner["spec"]["template"] == owner["spec"]["template"], "a needless restart"
         for pod in self.pods.values():
-            wait_until(lambda pod=pod: pod.passes("livenessProbe") and pod.passes("readinessProbe"))
+            wait_until(lambda pod=pod: all(map(pod.passes, ("startupProbe", "livenessProbe", "readinessProbe"))))
 
     def destroy(self, *names: str) -> None:
         """Kills pods, deletes their volumes, and starts them again."""

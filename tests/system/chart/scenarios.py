@@ -1,12 +1,12 @@
-"""Operates the Helm chart in one of its modes: scenarios.py PROGRAM MODE. deploy.rs runs it."""
+"""Operates the Helm chart through one scenario: scenarios.py PROGRAM SCENARIO. deploy.rs runs it."""
 
 import sys
 
 import redis
 
-from kubelet import WORK, set_up_machine
+from kubelet import WORK, machines, set_up_machine
 from monitoring import has_result, start_prometheus
-from release import APPLICATION, Release, wait_until
+from release import APPLICATION, HookError, Release, wait_until
 
 TLS = {"existingSecret": "tls"}
 KEYS = [f"shop:{number}" for number in range(50)]
@@ -112,10 +112,81 @@ def cluster() -> None:
     release.pods["cache-7"].terminate()
 
 
+def shrink() -> None:
+    # The first four pods become masters, so the last two belong to different shards.
+    release = Release(shards=4, persistence={"enabled": False})
+
+    def application() -> redis.RedisCluster:
+        return redis.RedisCluster(release.pods["cache-0"].host, 6379, **release.options, **APPLICATION)
+
+    def replica_counts() -> list[int]:
+        infos = [release.admin(name).info("replication") for name in release.pods]
+        return [info["connected_slaves"] for info in infos if info["role"] == "master"]
+
+    def assert_shape(expected: list[int]) -> None:
+        wait_until(lambda: replica_counts() == expected)
+        assert int(release.admin("cache-0").cluster("INFO")["cluster_known_nodes"]) == len(release.pods)
+        assert application().mget_nonatomic(KEYS) == [value] * len(KEYS)
+
+    def refusal(**values: object) -> str:
+        try:
+            release.upgrade(**values)
+        except HookError as error:
+            return str(error)
+        raise AssertionError("the upgrade was not refused")
+
+    def set_maxmemory(size: str) -> None:
+        for name in release.pods:
+            release.admin(name).config_set("maxmemory", size)
+
+    def promote(name: str) -> None:
+        if release.admin(name).role()[0] != "master":
+            release.admin(name).execute_command("CLUSTER", "FAILOVER")
+        wait_until(lambda: release.admin(name).role()[0] == "master")
+
+    value = "x" * 100_000
+    wait_until(lambda: application().mset_nonatomic(dict.fromkeys(KEYS, value)))
+    assert_shape([1] * 4)
+
+    print("No pod is deleted if the keys do not fit, or if shards would have to be added.")
+    set_maxmemory("1mb")
+    assert "maxmemory" in refusal(shards=3)
+    set_maxmemory("1gb")
+    assert "separately" in refusal(shards=5, replicasPerShard=0)
+    assert_shape([1] * 4)
+
+    print("A shard is removed, although a master that stays runs in the last pod.")
+    promote("cache-7")
+    release.upgrade(shards=3)
+    assert_shape([1] * 3)
+
+    print("The replicas are removed.")
+    promote("cache-5")
+    release.upgrade(replicasPerShard=0)
+    assert_shape([0] * 3)
+
+
+def spread() -> None:
+    machines.update({f"cache-{ordinal}": f"machine-{ordinal % 3}" for ordinal in range(6)})
+    release = Release()
+
+    def masters() -> list[str]:
+        return [name for name in release.pods if release.admin(name).role()[0] == "master"]
+
+    def is_spread() -> bool:
+        return sorted(machines[name] for name in masters()) == ["machine-0", "machine-1", "machine-2"]
+
+    assert is_spread()
+
+    print("A master that lost its volume gets no failback, but its machine gets a master again.")
+    release.destroy(masters()[0])
+    wait_until(is_spread)
+
+
 if __name__ == "__main__":
     set_up_machine(sys.argv[1])
     try:
-        {"standalone": standalone, "sentinel": sentinel, "cluster": cluster}[sys.argv[2]]()
+        {scenario.__name__: scenario for scenario in (standalone, sentinel, cluster, shrink, spread)}[sys.argv[2]]()
     except Exception:
         for log in sorted(WORK.glob("*.log")):
             print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")

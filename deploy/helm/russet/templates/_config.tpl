@@ -8,6 +8,9 @@ include /etc/russet/users/server.conf
 {{- if eq (include "russet.mode" .) "cluster" }}
 cluster-enabled yes
 cluster-bus-require-auth yes
+{{- if (.Values.serviceMesh).enabled }}
+cluster-fail-on-refused no
+{{- end }}
 {{- if .Values.tls.existingSecret }}
 tls-cluster yes
 cluster-preferred-endpoint-type hostname

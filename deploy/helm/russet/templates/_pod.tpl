@@ -1,7 +1,8 @@
-{{/* What the pods of servers, sentinels and the Job have in common. */}}
+{{/* What the pods of servers, sentinels and the Jobs have in common. */}}
 
-{{/* Pod settings. They end with volumes, which a StatefulSet extends. */}}
+{{/* Pod settings. They end with volumes, which a StatefulSet extends. With `optional`, their sources may be absent. */}}
 {{- define "russet.pod" -}}
+{{- $optional := ternary ", optional: true" "" (hasKey . "optional") -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 {{- with .Values.podSecurityContext }}
@@ -19,16 +20,16 @@ nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
 volumes:
   - name: node
-    configMap: { name: {{ include "russet.name" . }} }
+    configMap: { name: {{ include "russet.name" . }}{{ $optional }} }
   - name: secret
-    secret: { secretName: {{ .Values.auth.existingSecret | default (include "russet.name" .) | quote }} }
+    secret: { secretName: {{ .Values.auth.existingSecret | default (include "russet.name" .) | quote }}{{ $optional }} }
   {{- if .Values.auth.users }}
   - name: users
-    secret: { secretName: {{ include "russet.name" . }}-users }
+    secret: { secretName: {{ include "russet.name" . }}-users{{ $optional }} }
   {{- end }}
   {{- with .Values.tls.existingSecret }}
   - name: tls
-    secret: { secretName: {{ quote . }} }
+    secret: { secretName: {{ quote . }}{{ $optional }} }
   {{- end }}
   {{- range .Values.extraVolumes }}
   - {{ toJson . }}

@@ -28,6 +28,7 @@ data:
   {{- if eq $mode "cluster" }}
   SHARDS: {{ quote .Values.shards }}
   REPLICAS: {{ quote .Values.replicasPerShard }}
+  SPREAD_MASTERS: {{ ne .Values.spreadMasters false | quote }}
   {{- else if eq $mode "sentinel" }}
   {{- with (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-topology")).data }}
   {{- if ne .MASTER_NAME $.Values.sentinel.masterName }}{{ fail "sentinel.masterName cannot be changed" }}{{ end }}

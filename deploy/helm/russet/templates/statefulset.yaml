@@ -60,9 +60,11 @@ spec:
           {{- $small := dict "cpu" "100m" "memory" "64Mi" }}
           resources: {{ .Values.joinResources | default (dict "requests" $small "limits" $small) | toJson }}
           # A new node passes its own probe as soon as it has met the others, which is before it has a role.
-          readinessProbe:
+          # A startup probe stops once it has passed. The threshold lets a pod wait for weeks.
+          startupProbe:
             exec:
               command: [test, -e, /run/russet/joined]
             timeoutSeconds: 6
+            failureThreshold: 1000000
         {{- end }}
 {{- end }}
