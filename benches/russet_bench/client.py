@@ -1,8 +1,9 @@
-"""A blocking RESP2 client for servers on the loopback interface."""
+"""A blocking RESP2 client, by default for servers on the loopback interface."""
 
 import io
 import itertools
 import socket
+import ssl
 from collections.abc import Iterable, Sequence
 from typing import TypeAlias
 
@@ -21,9 +22,11 @@ class ReplyError(BenchError):
 
 
 class Client:
-    def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection((HOST, port), timeout=120)
+    def __init__(self, port: int, *, host: str = HOST, timeout: float = 120, tls: ssl.SSLContext | None = None) -> None:
+        self._socket = socket.create_connection((host, port), timeout=timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self._socket = tls.wrap_socket(self._socket, server_hostname=host)
         self._reader = io.BufferedReader(self._socket.makefile("rb", 0), 1 << 16)
 
     def close(self) -> None:

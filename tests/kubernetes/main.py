@@ -1,0 +1,112 @@
+"""Boots the cluster if asked to, and runs the steps. tests/kubernetes/run describes the arguments."""
+
+import argparse
+import signal
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import control_plane
+import full_cache
+import registry
+import scenarios
+import volumes
+from nodes import NODES
+from release import Version
+from testbed import HERE, LOGS, REPOSITORY, RUN, create_network, is_ready, kubectl, resources, run, spawn, wait_for
+
+STEPS: dict[str, Callable[[Version], None]] = {
+    "install": scenarios.install,
+    "delete-pod": scenarios.delete_pod,
+    "delete-volume": scenarios.delete_volume,
+    "scale": scenarios.scale,
+    "roll-back-scaling": scenarios.roll_back_scaling,
+    "kill-node": scenarios.kill_node,
+    "drain": scenarios.drain,
+    "memory": full_cache.memory,
+    "tls-proxy": scenarios.tls_proxy,
+    "standalone": scenarios.standalone,
+    "sentinel": scenarios.sentinel,
+}
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    if arguments.boot:
+        boot()
+    if arguments.up:
+        print("Press Ctrl-C to remove the cluster.")
+        signal.pause()
+    version = Version(REPOSITORY, arguments.program.resolve())
+    try:
+        for step in arguments.steps:
+            print(step)
+            if step == "upgrade":
+                scenarios.upgrade(version, Version(export(arguments.previous_commit), arguments.previous.resolve()))
+            else:
+                STEPS[step](version)
+    except Exception:
+        save_logs()
+        raise
+    print("OK")
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("scripts/check-guest kubernetes", add_help=False)
+    parser.add_argument("--boot", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--up", action="store_true")
+    parser.add_argument("--program", type=Path)
+    parser.add_argument("--previous", type=Path)
+    parser.add_argument("--previous-commit")
+    parser.add_argument("steps", nargs="*", metavar="STEP", default=["upgrade", *STEPS])
+    arguments = parser.parse_args()
+    if not arguments.up:
+        if unknown := set(arguments.steps) - {"upgrade", *STEPS}:
+            parser.error(f"unknown step {unknown.pop()}; the steps are upgrade, {', '.join(STEPS)}")
+        if not (arguments.program and arguments.program.is_file()):
+            parser.error("--program must name a file")
+        has_previous = arguments.previous and arguments.previous.is_file() and arguments.previous_commit
+        if "upgrade" in arguments.steps and not has_previous:
+            parser.error("the step upgrade needs the file --previous, and --previous-commit")
+    return arguments
+
+
+def boot() -> None:
+    print(f"Booting the cluster; the logs are in {LOGS}")
+    RUN.mkdir(0o700)
+    LOGS.mkdir()
+    create_network()
+    for name in volumes.DISKS:
+        volumes.erase(name)
+    control_plane.start()
+    for node in NODES:
+        node.create()
+        node.boot()
+    registry.build_pause_image()
+    for daemon in "registry", "volumes":
+        spawn(daemon, sys.executable, "-B", HERE / f"{daemon}.py")
+    NODES[0].route_services()
+    wait_for("the nodes", lambda: sum(map(is_ready, resources("nodes"))) == len(NODES))
+    print("The nodes are ready.")
+
+
+def export(commit: str) -> Path:
+    """Extracts the files of a commit that its image and its chart need."""
+    directory = RUN / run("git", "-C", REPOSITORY, "rev-parse", "--verify", f"{commit}^{{commit}}")
+    directory.mkdir(exist_ok=True)
+    paths = "Dockerfile", "config", "deploy", "scripts"
+    run("git", "-C", REPOSITORY, "archive", f"--output={directory}.tar", commit, *paths)
+    run("tar", "-xf", f"{directory}.tar", "-C", directory)
+    return directory
+
+
+def save_logs() -> None:
+    (LOGS / "events.log").write_text(kubectl("get", "events", "--sort-by=lastTimestamp"))
+    for pod in filter(lambda pod: pod["status"]["phase"] != "Pending", resources("pods")):
+        name = pod["metadata"]["name"]
+        run("sh", "-c", 'kubectl logs "$1" --all-containers >"$2" 2>&1 || true', "-", name, LOGS / f"{name}.log")
+    print(f"The pods' logs and events are in {LOGS}")
+
+
+if __name__ == "__main__":
+    main()
