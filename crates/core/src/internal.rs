@@ -7,6 +7,7 @@ pub use crate::base::disk_budget::{Content, DiskBudget, SpillBudget};
 pub use crate::base::lzf_stream::LzfStream;
 pub use crate::base::temp_file::TempFile;
 pub use crate::config::built_in::ALL_MODULES;
+use crate::config::file;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
 pub use crate::config::table::Settings;
 pub use crate::resp::output::spill::{
@@ -32,6 +33,15 @@ pub use crate::types::timeseries::{is_newer_series, read_series};
 /// The fields of hashes and the members of sets, with their expiries.
 pub mod subkey {
     pub use crate::types::subkey::{expiry, is_emptied, remove, set_expiry};
+}
+
+/// Loads a configuration, and names the directives that its included files override.
+pub fn load_with_overrides(
+    sources: file::Sources<'_>,
+    role: file::Role,
+    files: &mut dyn file::ConfigFiles,
+) -> Result<(file::Loaded, Vec<&'static str>), file::LoadError> {
+    file::load_with_overrides(sources, role, files)
 }
 
 /// A new listpack of these elements.

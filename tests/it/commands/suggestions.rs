@@ -53,9 +53,9 @@ fn completions_are_ranked_by_score_and_length() {
         > FT.SUGADD folded Κόσμος 1
         (int) 2
         > FT.SUGGET folded ist
-        [İstanbul]
+        ["\xc4\xb0stanbul"]
         > FT.SUGGET folded ΚΌΣΜΟΣ
-        [Κόσμος]
+        ["\xce\x9a\xcf\x8c\xcf\x83\xce\xbc\xce\xbf\xcf\x82"]
         > SET k v
         OK
         > FT.SUGADD k a 1

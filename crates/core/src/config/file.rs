@@ -148,8 +148,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
 
 /// Like [`load`]. Also returns the directives whose earlier value an included file replaces, and `user` if such a file
 /// defines a user or a role. CONFIG REWRITE cannot save changes to those.
-#[doc(hidden)]
-pub fn load_with_overrides(
+pub(crate) fn load_with_overrides(
     sources: Sources<'_>,
     role: Role,
     files: &mut dyn ConfigFiles,

@@ -122,10 +122,11 @@ fn start(
         stdin: line.reads_stdin.then_some(stdin.as_slice()),
         options: &line.options,
     };
-    let (loaded, overridden) = file::load_with_overrides(sources, role, &mut RealFiles).map_err(|error| {
-        let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
-        format!("{}{usage}", error.report(PRODUCT))
-    })?;
+    let (loaded, overridden) =
+        russet_core::internal::load_with_overrides(sources, role, &mut RealFiles).map_err(|error| {
+            let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
+            format!("{}{usage}", error.report(PRODUCT))
+        })?;
     logging::probe(&loaded.config).map_err(|why| LoadError::Whole(why).report(PRODUCT))?;
     let Loaded { mut config, users, rename_commands, load_modules, module_settings, left_out, skipped, sentinel } =
         loaded;

@@ -34,7 +34,7 @@ OK
 > FT.SEARCH idx -@t:boy LIMIT 0 0
 [(int) 2]
 > FT.SEARCH idx @t:kid NOCONTENT SCORER TFIDF
-[(int) 2 {c}3 {b}2]
+[(int) 2 \"{c}3\" \"{b}2\"]
 > FT.SEARCH idx @t:boy LIMIT 0 0 VERBATIM
 [(int) 1]
 > FT.SEARCH idx @t:boy LIMIT 0 0 EXPANDER SBSTEM
