@@ -54,7 +54,7 @@ def memory(version: Version) -> None:
 
         with operation("expire half of the keys at once"):
             count = client.integer("DBSIZE")
-            deadline = int(time.time()) + 60
+            deadline = int(client.info("server")["server_time_usec"]) // 1_000_000 + 20
             client.fill(("EXPIREAT", key, deadline) for key in written[::2])
             wait_for("the keys to expire", lambda: int(client.info("stats")["expired_keys"]) > 0.45 * count)
         report(master, replica)

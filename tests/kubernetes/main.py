@@ -11,18 +11,20 @@ import full_cache
 import registry
 import scenarios
 import volumes
-from nodes import NODES
-from release import Version
+from nodes import NODES, build_slow_clock
+from release import Version, create_certificate
 from testbed import HERE, LOGS, REPOSITORY, RUN, create_network, is_ready, kubectl, resources, run, spawn, wait_for
 
 STEPS: dict[str, Callable[[Version], None]] = {
     "install": scenarios.install,
     "delete-pod": scenarios.delete_pod,
     "delete-volume": scenarios.delete_volume,
-    "scale": scenarios.scale,
+    "grow": scenarios.grow,
+    "shrink": scenarios.shrink,
     "roll-back-scaling": scenarios.roll_back_scaling,
     "kill-node": scenarios.kill_node,
     "drain": scenarios.drain,
+    "reconfigure": scenarios.reconfigure,
     "memory": full_cache.memory,
     "tls-proxy": scenarios.tls_proxy,
     "standalone": scenarios.standalone,
@@ -79,6 +81,9 @@ def boot() -> None:
     for name in volumes.DISKS:
         volumes.erase(name)
     control_plane.start()
+    # The guests' clocks fall behind, so a later certificate would not be valid there yet.
+    create_certificate()
+    build_slow_clock()
     for node in NODES:
         node.create()
         node.boot()

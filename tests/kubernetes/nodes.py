@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import registry
 import volumes
 from control_plane import KUBECONFIG
-from testbed import GATEWAY, HERE, LOGS, NODE_IMAGE, POD_NETWORK, RUN, SERVICE_NETWORK, run, shell, spawn
+from testbed import GATEWAY, HERE, LOGS, NODE_IMAGE, POD_NETWORK, RUN, SERVICE_NETWORK, SLOWDOWN, run, shell, spawn
 
 KERNEL_OPTIONS = "root=/dev/vda rw init=/usr/local/sbin/init console=ttyS0 loglevel=5 panic=-1 net.ifnames=0"
 KERNEL_OPTIONS += " no_timer_check tsc=reliable"
@@ -103,6 +103,7 @@ class Node:
         mac = f"02:00:00:00:01:{self.ip.split('.')[-1]}"
         pid = spawn(
             f"{self.name}-qemu",
+            *["env", f"LD_PRELOAD={RUN}/slow_clock.so"],
             *["qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-m", "6G", "-nodefaults", "-no-reboot"],
             *["-kernel", NODE_IMAGE / "vmlinuz", "-initrd", NODE_IMAGE / "initrd.img", "-append", KERNEL_OPTIONS],
             # The host does not crash, so it need not flush.
@@ -123,6 +124,10 @@ class Node:
     def route_services(self) -> None:
         """Makes the clients reach Services through this node's kube-proxy."""
         run("ip", "route", "replace", SERVICE_NETWORK, "via", self.ip)
+
+
+def build_slow_clock() -> None:
+    run("cc", "-O2", "-shared", "-fPIC", f"-DSLOWDOWN={SLOWDOWN}", "-o", "slow_clock.so", HERE / "slow_clock.c")
 
 
 NODES = [Node(f"node{number}", f"198.18.0.1{number}", f"198.19.{number}.0/24") for number in (1, 2, 3)]

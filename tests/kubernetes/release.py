@@ -72,7 +72,6 @@ def create_certificate() -> None:
     names = ",".join(f"DNS:{name}.default.svc" for name in (NAME, f"*.{NAME}-nodes", f"{NAME}-proxy"))
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     shell(f"""
-        [ ! -e ca.crt ] || exit 0
         {request} -subj /CN=ca -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign
         {request} -subj /CN={NAME} -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key \
             -addext basicConstraints=CA:FALSE -addext 'subjectAltName={names}'

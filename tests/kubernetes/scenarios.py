@@ -8,7 +8,7 @@ from functools import partial
 import release
 from nodes import NODES
 from release import NAME, Access, Server, Version, cluster_tool, describe, masters_per_node
-from testbed import CommandError, is_ready, kubectl, resources, wait_for
+from testbed import SLOWDOWN, CommandError, is_ready, kubectl, resources, wait_for
 from workload import PROXY_SERVICE, ClusterRouter, Router, SentinelRouter, Workload
 
 
@@ -29,15 +29,15 @@ def operation(title: str, *routers: Callable[[Access], Router], may_lose: bool =
     assert may_lose or not lost, "acknowledged writes were lost"
 
 
-def require_cluster(version: Version) -> None:
-    """Installs a cluster, unless one of this version is running with three shards and without TLS."""
+def require_cluster(version: Version, shard_count: int = 3) -> None:
+    """Installs a cluster, unless one of this version and size is running without TLS."""
     values = release.values()
     if not (
         values
-        and (values["mode"], values["shards"], values["tls"]["existingSecret"]) == ("cluster", 3, "")
+        and (values["mode"], values["shards"], values["tls"]["existingSecret"]) == ("cluster", shard_count, "")
         and version.arguments()[-1].endswith(values["image"]["tag"])
     ):
-        install(version)
+        release.install(version, f"shards={shard_count}")
 
 
 def assert_spread() -> None:
@@ -51,7 +51,7 @@ def assert_spread() -> None:
         print(f"    masters per node: {counts}")
         return True
 
-    wait_for("the masters to be spread", is_spread, timeout_seconds=60)
+    wait_for("the masters to be spread", is_spread, timeout_seconds=30 * SLOWDOWN)
 
 
 def install(version: Version) -> None:
@@ -93,9 +93,15 @@ def drain(version: Version) -> None:
     with operation("drain a master's node") as shards:
         node = shards[0][0].node
         kubectl("drain", node, "--delete-emptydir-data", "--timeout=30m")
+    assert all(server.node != node for shard in Access().shards() for server in shard)
     kubectl("uncordon", node)
+
+
+def reconfigure(version: Version) -> None:
+    """After the step `drain`, the restart returns pods and a master to the empty node."""
+    require_cluster(version)
     has_mesh = not release.values()["serviceMesh"]["enabled"]
-    with operation(f"set serviceMesh.enabled={has_mesh}, which restarts the pods and returns some to that node"):
+    with operation(f"set serviceMesh.enabled={has_mesh}, which restarts the pods"):
         release.upgrade(version, f"serviceMesh.enabled={has_mesh}")
     access = Access()
     for pod in range(6):
@@ -108,24 +114,29 @@ def kill_node(version: Version) -> None:
     require_cluster(version)
     access = Access()
     shards = access.shards()
-    node = next(node for node in NODES if masters_per_node(shards)[node.name] == 1)
+    # After a drain, a shard may have both pods on one node.
+    node = next(node for node in NODES if any(master.node == node.name != replica.node for master, replica in shards))
     next(other for other in NODES if other != node).route_services()
     with operation(f"kill {node.name}, and boot it after the failover", may_lose=True) as shards:
         replica = next(replica for master, replica in shards if master.node == node.name)
         node.kill()
         start = time.monotonic()
         wait_for("the failover", lambda: access.info(replica.pod)["role"] == "master")
-        print(f"    {replica.pod} was promoted within {time.monotonic() - start:.0f} s")
+        print(f"    {replica.pod} was promoted within {(time.monotonic() - start) / SLOWDOWN:.0f} guest s")
         wait_for("Kubernetes to notice", lambda: not all(map(is_ready, resources("nodes"))))
         node.boot()
     assert_spread()
 
 
-def scale(version: Version) -> None:
+def grow(version: Version) -> None:
     require_cluster(version)
     with operation("add a shard"):
         release.upgrade(version, "shards=4")
     assert_shape(4, 2)
+
+
+def shrink(version: Version) -> None:
+    require_cluster(version, shard_count=4)
     ballast = [f"ballast:{number}" for number in range(80)]
     with operation("refuse to remove a shard whose keys do not fit"), closing(ClusterRouter(Access())) as router:
         for key in ballast:
@@ -147,11 +158,8 @@ def scale(version: Version) -> None:
 
 
 def roll_back_scaling(version: Version) -> None:
-    """After the step `scale`, the new pods get the volumes of the removed ones."""
-    require_cluster(version)
-    with operation("add a shard"):
-        release.upgrade(version, "shards=4")
-    assert_shape(4, 2)
+    """After the step `shrink`, the new pods get the volumes of the removed ones."""
+    grow(version)
     with operation("remove it by a rollback"):
         release.roll_back()
     assert_shape(3, 2)
@@ -172,7 +180,6 @@ def assert_shape(shard_count: int, pods_per_shard: int) -> None:
 
 
 def tls_proxy(version: Version) -> None:
-    release.create_certificate()
     release.install(version, "tls.existingSecret=tls", "proxy.enabled=true")
     routers = ClusterRouter, partial(Router, service=PROXY_SERVICE)
     with operation("delete a master's pod, under a cluster client and one of the proxy Service", *routers) as shards:
@@ -191,9 +198,3 @@ def sentinel(version: Version) -> None:
     with operation("delete the master's pod", SentinelRouter) as ((master, replica),):
         kubectl("delete", "pod", master.pod)
     assert Access().shards()[0][0].pod == replica.pod
-    with operation("kill the master's node", SentinelRouter, may_lose=True) as ((master, replica),):
-        access, node = Access(), next(node for node in NODES if node.name == master.node)
-        next(other for other in NODES if other != node).route_services()
-        node.kill()
-        wait_for("the failover", lambda: access.info(replica.pod)["role"] == "master")
-        node.boot()

@@ -25,6 +25,8 @@ RUN, LOGS = STATE / "run", STATE / "logs"
 GATEWAY = "198.18.0.1"
 POD_NETWORK, SERVICE_NETWORK = "198.19.0.0/17", "198.19.128.0/24"
 TIMEOUT_SECONDS = 900
+# This many seconds of the host are one second in a guest; see slow_clock.c.
+SLOWDOWN = 3
 
 
 class CommandError(BenchError):

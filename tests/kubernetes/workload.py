@@ -16,13 +16,13 @@ from typing import Any, cast
 
 from release import NAME, Access
 from russet_bench.client import Client, Reply, ReplyError, Request, checked
-from testbed import wait_for
+from testbed import SLOWDOWN, wait_for
 
 Address = tuple[str, int]
 SERVICE, PROXY_SERVICE = f"{NAME}.default.svc", f"{NAME}-proxy.default.svc"
 WRITERS = 2
-PAUSE_SECONDS = 0.2
-REPLY_TIMEOUT_SECONDS = 10
+PAUSE_SECONDS = 0.3
+REPLY_TIMEOUT_SECONDS = 10 * SLOWDOWN
 
 
 class Router:
@@ -163,6 +163,6 @@ class Workload:
         wait_for("the keys to be readable", read_all)
         lost = {key for key in keys if found[key] != key.encode()}.union(*(writer.misread for writer in self.writers))
         errors = sum((writer.errors for writer in self.writers), Counter[str]())
-        gap = max(writer.longest_gap_seconds for writer in self.writers)
-        print(f"    {len(keys)} writes, {len(lost)} lost, longest gap {gap:.1f} s, errors: {dict(errors) or 0}")
+        gap = max(writer.longest_gap_seconds for writer in self.writers) / SLOWDOWN
+        print(f"    {len(keys)} writes, {len(lost)} lost, longest gap {gap:.1f} guest s, errors: {dict(errors) or 0}")
         return len(lost)
