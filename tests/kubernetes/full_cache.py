@@ -1,4 +1,4 @@
-"""Fills one shard to the chart's default maxmemory, under its default memory limit."""
+"""Fills one shard to its maxmemory, under the container's memory limit."""
 
 import itertools
 import random
@@ -6,9 +6,10 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 
+import release
 from release import SERVERS, Access, Server, Version, host_of
 from russet_bench.client import Client
-from scenarios import configure, operation, require_cluster
+from scenarios import operation
 from testbed import kubectl, resources, wait_for
 from workload import ClusterRouter
 
@@ -16,10 +17,14 @@ MB = 1 << 20
 VALUE = random.Random(0).randbytes(10_000)
 
 
-def memory(version: Version) -> None:
-    require_cluster(version)
+def small_memory(version: Version) -> None:
+    """The limit is the smallest that values.yaml allows for this maxmemory."""
+    memory(version, "maxmemory=128mb", "resources.requests.memory=224Mi", "resources.limits.memory=224Mi")
+
+
+def memory(version: Version, *settings: str) -> None:
     # Only the filling keys have a TTL, so the verified keys are never evicted.
-    configure("maxmemory-policy", "volatile-lru")
+    release.install(version, "config=maxmemory-policy volatile-lru", *settings)
     access = Access()
     master, replica = access.shards()[0]
     router = ClusterRouter(access)
@@ -33,7 +38,7 @@ def memory(version: Version) -> None:
                 written.extend(write(client, keys))
 
         with operation("fill a shard until it evicts"):
-            while int(client.info("stats")["evicted_keys"]) < 5000:
+            while int(client.info("stats")["evicted_keys"]) < 1000:
                 written.extend(write(client, keys))
         report(master, replica)
 

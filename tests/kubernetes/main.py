@@ -25,6 +25,7 @@ STEPS: dict[str, Callable[[Version], None]] = {
     "kill-node": scenarios.kill_node,
     "drain": scenarios.drain,
     "reconfigure": scenarios.reconfigure,
+    "small-memory": full_cache.small_memory,
     "memory": full_cache.memory,
     "tls-proxy": scenarios.tls_proxy,
     "standalone": scenarios.standalone,
