@@ -1,7 +1,7 @@
 // Preloaded into QEMU, this makes a guest's clocks run SLOWDOWN times slower than the host's.
 //
-// The periodic work of a kubelet, containerd and two idle servers takes a third of a host CPU under emulation. On a busy
-// host, nothing would be left for starting a pod. To the guest, a slower clock is the same as a faster CPU.
+// The periodic work of a kubelet, containerd and two idle servers takes a third of a host CPU under emulation. On a
+// busy host, nothing would be left for starting a pod. To the guest, a slower clock is the same as a faster CPU.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <poll.h>

@@ -16,8 +16,8 @@ shards: 3
 replicasPerShard: 1
 
 shrink:
-  # Before an upgrade or a rollback deletes pods of a cluster, a Job moves their slots and roles to the other pods. If it
-  # fails, Helm changes nothing. With false, you run `russet cluster remove-node` first, or lose those pods' data.
+  # Before an upgrade or a rollback deletes pods of a cluster, a Job moves their slots and roles to the other pods. If
+  # it fails, Helm changes nothing. With false, you run `russet cluster remove-node` first, or lose those pods' data.
   enabled: true
   # Continue even if the remaining masters must evict keys.
   allowEviction: false

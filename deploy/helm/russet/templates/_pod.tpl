@@ -1,6 +1,6 @@
 {{/* What the pods of servers, sentinels and the Jobs have in common. */}}
 
-{{/* Pod settings. They end with volumes, which a StatefulSet extends. With `optional`, their sources may be absent. */}}
+{{/* Pod settings. They end with volumes, which a StatefulSet extends. With `optional`, they may be absent. */}}
 {{- define "russet.pod" -}}
 {{- $optional := ternary ", optional: true" "" (hasKey . "optional") -}}
 automountServiceAccountToken: false
