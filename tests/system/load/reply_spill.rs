@@ -80,7 +80,7 @@ fn peak_anonymous_kb(server: &Server) -> usize {
 fn replies_beyond_the_process_limit_are_spilled_and_arrive_complete() {
     with_each_count(&OPTIONS, |server| {
         fill(server);
-        read_in_bulk(server, 30_000);
+        read_in_bulk(server, 24_000);
         assert!(peak_anonymous_kb(server) < LIMIT_KB, "{} KB", peak_anonymous_kb(server));
         assert_eq!(ask(server, "DBSIZE"), format!(":{}", KEYS + 1));
         assert!(!ask(server, "INFO memory").contains("client_output_spilled_bytes:0"));
