@@ -7,6 +7,7 @@ use clap::Args;
 use super::Seed;
 use super::migrate::{self, MigrationOptions, Scope};
 use crate::admin::Result;
+use crate::admin::survey::Survey;
 use crate::cli::endpoint::parse_node;
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::Session;
@@ -26,14 +27,25 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let survey = migrate::settled(session, arguments.seed.address()).await?;
+    let seed = arguments.seed.address();
+    let mut survey = migrate::settled(session, seed).await?;
     let mut given = BTreeMap::new();
     for (name, weight) in &arguments.weight {
         // Ignore a weight of zero for a replica: a drained master becomes a replica, and a repeated command still names
         // it.
         if *weight > 0.0 || session.find(&survey, name).await?.is_none_or(|node| node.member.is_master()) {
-            given.insert(session.find_master(&survey, name).await?.id(), *weight);
+            given.insert(session.find_master(&survey, name).await?.id().to_owned(), *weight);
         }
+    }
+    // A new master reports the cluster as down for its first seconds. One that has a weight must not be skipped.
+    let obstacle = |survey: &Survey| -> Result<Option<String>> {
+        let mut weighted = survey.masters().filter(|node| given.get(node.id()).is_some_and(|weight| *weight > 0.0));
+        let down = weighted.find(|node| !node.is_cluster_up());
+        Ok(down.map(|node| format!("{} does not report that the cluster is up", node.address)))
+    };
+    if obstacle(&survey)?.is_some() {
+        session.survey_until(seed, &obstacle).await?;
+        survey = migrate::settled(session, seed).await?;
     }
     let masters = survey.masters().filter(|node| node.is_cluster_up());
     let weights: Vec<_> = masters.map(|node| (node, given.get(node.id()).copied().unwrap_or(1.0))).collect();
