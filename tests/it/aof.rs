@@ -460,9 +460,19 @@ fn torn_ends_are_cut_off_and_broken_files_refused() {
     let whole = SET_A.replace(' ', "\r\n").len();
     let torn = format!("{SET_A}*3 $3 SET $1 b");
     let in_transaction = format!("{SET_A}*1 $5 MULTI *3 $3 SET $1 b $1 2 ");
-    for text in [torn, in_transaction] {
-        assert_eq!(starts(text.clone(), &[]), (true, whole));
-        assert!(!starts(text, &[("aof-load-truncated", "no")]).0);
+    let in_long_transaction = format!("{SET_A}*1 $5 MULTI {}", "*3 $3 SET $1 a $1 2 ".repeat(5000));
+    // After a power loss, a file can have its new size, and zeros in place of its last writes.
+    let zeros = "\0".repeat(100_000);
+    for text in [torn, in_transaction, in_long_transaction, format!("{SET_A}\0"), format!("{SET_A}#TS:1")] {
+        for text in [format!("{text}{zeros}"), text] {
+            assert_eq!(starts(text.clone(), &[]), (true, whole));
+            assert!(!starts(text, &[("aof-load-truncated", "no")]).0);
+        }
+    }
+    let allows_corrupt = [("aof-load-truncated", "no"), ("aof-load-corrupt-tail-max-size", "100000")];
+    assert_eq!(starts(format!("{SET_A}{zeros}"), &allows_corrupt), (true, whole));
+    for tail in [format!("{zeros}{SET_A}"), format!("{zeros}{SET_A}{zeros}"), format!("garbage{zeros}")] {
+        assert!(!starts(format!("{SET_A}{tail}"), &[]).0, "data would be discarded");
     }
     let broken = format!("{SET_A}garbage");
     assert!(!starts(broken.clone(), &[]).0);

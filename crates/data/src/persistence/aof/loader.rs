@@ -2,7 +2,7 @@
 //! An incompletely written (*torn*) tail of the last file is truncated if the configuration allows it.
 
 use std::collections::VecDeque;
-use std::io::Read;
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ pub struct TornEnd {
     pub corrupt_max: u64,
 }
 
-/// A file on a disk, as its reader sees it.
+/// The first `len` bytes of a file on a disk.
 struct FileSource {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -85,8 +85,8 @@ struct FileSource {
 }
 
 impl Source for FileSource {
-    fn open_at(&self, offset: u64) -> std::io::Result<Box<dyn Read + Send>> {
-        self.disk.open_at(&self.path, offset)
+    fn open_at(&self, offset: u64) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(self.disk.open_at(&self.path, offset)?.take(self.len.saturating_sub(offset))))
     }
 
     fn bytes(&self) -> u64 {
@@ -233,7 +233,7 @@ impl AofSource {
                     let loader = source.into_loader();
                     let offset = loader.offset();
                     let (rest, stream) = loader.into_reader().into_rest();
-                    let stream = stream.unwrap_or_else(|| Box::new(std::io::empty()));
+                    let stream = stream.unwrap_or_else(|| Box::new(io::empty()));
                     let reader = self.commands_of(file, size, (rest, stream), offset);
                     self.current = Some((file.clone(), Current::Commands(reader)));
                     Some(self.next())
@@ -248,7 +248,13 @@ impl AofSource {
                     self.current = Some((file.clone(), Current::Commands(reader)));
                     Some(Loaded::Commands(batch))
                 }
-                Err(stop) => {
+                Err(mut stop) => {
+                    if let Stop::Format { valid } = stop
+                        && self.torn_end.truncate
+                        && self.files.is_empty()
+                    {
+                        stop = self.stop_without_zeros(file, valid).unwrap_or_else(Stop::Io);
+                    }
                     self.bytes_done += reader.offset();
                     self.report.pinned = reader.pinned.unwrap_or(self.report.pinned);
                     if let Some(error) = self.end_of(file, stop) {
@@ -268,6 +274,27 @@ impl AofSource {
                 }
             },
         }
+    }
+
+    /// Parses the malformed tail of `file` from offset `valid` again, without its trailing zeros. A power loss leaves
+    /// zeros if the file's size reached the disk before its data did; such a tail is torn, not corrupt.
+    fn stop_without_zeros(&self, file: &FileToLoad, valid: u64) -> io::Result<Stop> {
+        let mut tail = BufReader::with_capacity(1 << 20, self.disk.open_at(&file.path, valid)?);
+        let (mut offset, mut len) = (valid, valid);
+        while let chunk @ [_, ..] = tail.fill_buf()? {
+            if let Some(last) = chunk.iter().rposition(|&byte| byte != 0) {
+                len = offset + last as u64 + 1;
+            }
+            let count = chunk.len();
+            offset += count as u64;
+            tail.consume(count);
+        }
+        let stream = Box::new(self.disk.open_at(&file.path, valid)?.take(len - valid));
+        Ok(match self.commands_of(file, len, (Vec::new(), stream), valid).next_batch() {
+            Err(Stop::End) => Stop::Short { valid, in_transaction: false },
+            Err(stop) => stop,
+            Ok(_) => Stop::Format { valid },
+        })
     }
 
     /// Handles the reason `stop` for which reading `file` ended. Returns None if the file is valid or was repaired, and
