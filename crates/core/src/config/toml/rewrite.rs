@@ -180,6 +180,16 @@ mod tests {
     }
 
     #[test]
+    fn module_arguments_become_directives() {
+        let old = "loadmodule = [\"'my m/redistimeseries.so' RETENTION_POLICY 5\", \"m/redisearch.so NOGC\"]\n";
+        for policy in [0, 5, 7] {
+            let new = rewritten(old, |config| config.ts_retention_policy = policy, Extent::Needed);
+            assert!(new.contains("my m/redistimeseries.so") && new.contains("NOGC"), "{new}");
+            assert!(!new.contains("RETENTION_POLICY"), "{new}");
+        }
+    }
+
+    #[test]
     fn rules_on_several_lines_are_one_array() {
         let old = "save = [\n  [1, 2], # soon\n  \"3 4\"\n]\n";
         assert_eq!(rewritten(old, |_| {}, Extent::Needed), old);
