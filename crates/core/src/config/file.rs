@@ -280,8 +280,8 @@ const SKIPPED: &[&[u8]] = &[
 
 struct Loader<'a> {
     loaded: Loaded,
-    /// The directives seen so far.
-    seen: Vec<&'static Directive>,
+    /// The directives seen so far, and the number of lines of each.
+    seen: Vec<(&'static Directive, usize)>,
     /// See [`load_with_overrides`].
     overridden: Vec<&'static str>,
     role: Role,
@@ -339,10 +339,10 @@ impl Loader<'_> {
         }
         match (entry.words[0].as_slice(), entry.words.len()) {
             (b"include", 2) => {
-                let (before, seen, users) = (self.loaded.config.clone(), self.seen.len(), self.loaded.users.len());
+                let (before, users) = (self.seen.clone(), self.loaded.users.len());
                 self.include(&entry, depth)?;
-                let replaced = self.seen[..seen].iter().filter(|known| !known.is_equal(&before, &self.loaded.config));
-                self.overridden.extend(replaced.map(|directive| directive.name()));
+                let replaced = before.iter().zip(&self.seen).filter(|(before, after)| after.1 > before.1);
+                self.overridden.extend(replaced.map(|((directive, _), _)| directive.name()));
                 self.overridden.extend((self.loaded.users.len() > users).then_some("user"));
             }
             (b"rename-command", 3) => self.loaded.rename_commands.push(entry),
@@ -363,11 +363,12 @@ impl Loader<'_> {
 
     fn read_directive(&mut self, directive: &'static Directive, entry: &Entry) -> Result<(), LoadError> {
         let words = words_of(directive, &entry.words[1..]).map_err(|message| entry.error(message))?;
-        let is_seen = self.seen.iter().any(|known| std::ptr::eq(*known, directive));
-        let origin = if is_seen { Origin::FurtherLine } else { Origin::FirstLine };
+        let index = self.seen.iter().position(|(known, _)| std::ptr::eq(*known, directive));
+        let origin = if index.is_some() { Origin::FurtherLine } else { Origin::FirstLine };
         directive.read(&mut self.loaded.config, &words, origin).map_err(|message| entry.error(message))?;
-        if !is_seen {
-            self.seen.push(directive);
+        match index {
+            Some(index) => self.seen[index].1 += 1,
+            None => self.seen.push((directive, 1)),
         }
         if directive.name() == "dir" {
             self.files.enter(&self.loaded.config.dir).map_err(|error| entry.error(reason(&error)))?;
