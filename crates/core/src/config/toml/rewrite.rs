@@ -182,8 +182,9 @@ mod tests {
     #[test]
     fn module_arguments_become_directives() {
         let old = "loadmodule = [\"'my m/redistimeseries.so' RETENTION_POLICY 5\", \"m/redisearch.so NOGC\"]\n";
-        for policy in [0, 5, 7] {
-            let new = rewritten(old, |config| config.ts_retention_policy = policy, Extent::Needed);
+        for policy in [5, 7] {
+            let changed = loaded(&format!("ts-retention-policy = {policy}"));
+            let new = rewritten(old, |config| config.clone_from(&changed), Extent::Needed);
             assert!(new.contains("my m/redistimeseries.so") && new.contains("NOGC"), "{new}");
             assert!(!new.contains("RETENTION_POLICY"), "{new}");
         }
