@@ -287,6 +287,9 @@ pub fn selection(command: &str, args: Args<'_>) -> Result<Selection, Error> {
 /// Parses rules of the form `aggregator:bucket:retention[:alignment]`, separated by semicolons.
 pub fn default_rules(text: &[u8]) -> Option<Vec<DefaultRule>> {
     let duration = |text: &[u8]| {
+        if text == b"0" {
+            return Some(0);
+        }
         let (unit, digits) = text.split_last()?;
         let unit_ms = [(b"mm", 1), (b"sS", 1000), (b"MM", 60_000), (b"hH", 3_600_000), (b"dD", 86_400_000)];
         natural(digits)?

@@ -81,7 +81,7 @@ fn a_reader_waits_for_enough_samples_or_takes_what_exists() {
 #[test]
 fn directives_set_the_defaults_and_create_rules() {
     run(
-        &mut TestNode::new(&[("ts-compaction-policy", "max:1s:1h;avg:10m:0m:5m"), ("ts-duplicate-policy", "sum")]),
+        &mut TestNode::new(&[("ts-compaction-policy", "max:1s:1h;avg:10m:0:5m"), ("ts-duplicate-policy", "sum")]),
         "
         > TS.ADD a 1 1 LABELS x 1
         (int) 1
