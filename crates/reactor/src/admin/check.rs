@@ -389,7 +389,7 @@ impl Checker<'_> {
         } else if let zone = master.info.text("availability_zone")
             && !zone.is_empty()
             && replicas.iter().all(|replica| replica.info.text("availability_zone") == zone)
-            && self.survey.reachable().any(|node| node.info.text("availability_zone") != zone)
+            && self.survey.reachable().any(|node| ![zone, ""].contains(&node.info.text("availability_zone")))
         {
             let remedy = "Move a replica to another zone, or swap two replicas with CLUSTER REPLICATE.";
             self.add(Notice, "single-host", format!("master {address} and all its replicas run in {zone:?}"), remedy);
