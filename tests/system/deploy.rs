@@ -229,6 +229,17 @@ fn the_charts_switches_for_meshes_shrinking_and_spreading_take_effect() {
 }
 
 #[test]
+fn the_chart_accepts_common_conventions_for_values() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let renders = |values: &str, text: &str| stdout_of(&mut helm("template", values)).contains(text);
+    assert!(renders("image.repository=r@sha256:1,image.tag=", "image: \"r@sha256:1\"\n"));
+    assert!(renders("persistence.storageClass=-", "storageClassName: \"\"\n"));
+    assert!(renders("podLabels.a=b,podAnnotations=null", "labels: {\"a\":\"b\"}\n"), "the Job's pod");
+}
+
+#[test]
 fn the_charts_proxy_service_reaches_the_configured_port() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;

@@ -7,6 +7,7 @@ mode: cluster
 image:
   # Build the image from the Dockerfile and push it to your registry.
   repository: russet
+  # Leave it empty if the repository ends with a digest.
   tag: latest
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -17,7 +18,7 @@ replicasPerShard: 1
 
 shrink:
   # Before an upgrade or a rollback deletes pods of a cluster, a Job moves their slots and roles to the other pods. If
-  # it fails, Helm changes nothing. With false, you run `russet cluster remove-node` first, or lose those pods' data.
+  # it fails, Helm deletes no pod. With false, you run `russet cluster remove-node` first, or lose those pods' data.
   enabled: true
   # Continue even if the remaining masters must evict keys.
   allowEviction: false
@@ -48,7 +49,7 @@ sentinel:
   masterName: mymaster
   downAfterMilliseconds: 5000
   failoverTimeout: 30000
-  # Further lines of sentinel.conf.
+  # Further lines of sentinel.conf. A sentinel stores its settings, so restore a default explicitly.
   config: ""
   volumeSize: 1Gi
   affinity: {}
@@ -58,7 +59,8 @@ sentinel:
 
 auth:
   # Empty values are generated on installation and kept on upgrades. Tools that only render the chart, such as
-  # `helm template` and Argo CD, cannot keep them: set both, or use existingSecret.
+  # `helm template` and Argo CD, cannot keep them: set both, or use existingSecret. To change the password, follow
+  # docs/helm.md: a new value alone locks out the pods that restart.
   password: ""
   busSecret: ""
   # A Secret whose key password.conf sets requirepass, masterauth and cluster-bus-secret.
@@ -89,6 +91,7 @@ persistence:
   enabled: true
   # Allow 2.2 x maxmemory for saves, or 3.2 x with an AOF, plus the memory limit for spilled replies.
   size: 4Gi
+  # Empty selects the default class, and "-" none.
   storageClass: ""
 
 networkPolicy:

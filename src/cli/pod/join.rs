@@ -54,7 +54,10 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     session.options.confirm(&[format!("make {myself} a member of a cluster with {shards} shards")])?;
     let (mut joiner, mut reported) = (Joiner { session, arguments, addresses, is_growing: false }, String::new());
+    let mut _announcement;
     for attempts in 1u64.. {
+        // Each attempt renews it, because the server may have restarted.
+        _announcement = lock::announce(&session.client, myself).await;
         match joiner.attempt().await {
             Ok(true) => break,
             Err(error) if error.message != reported => {
@@ -77,6 +80,9 @@ impl Joiner<'_> {
         let pods = self.query().await?;
         let (myself, is_first) = (self.myself(&pods), self.arguments.myself == self.addresses[0]);
         lost_nodes::forget(client, &pods).await?;
+        for pod in pods.iter().filter(|pod| is_renamed(myself, pod)) {
+            self.meet(pod).await?;
+        }
         let must_create = is_first && seed_of(&pods).is_none() && !myself.is_cluster_up();
         let has_predecessor =
             pods.iter().flat_map(|pod| &pod.view).any(|member| is_lost(std::slice::from_ref(myself), member));
@@ -99,9 +105,8 @@ impl Joiner<'_> {
     async fn join(&mut self, pods: &[Node], seed: &Node) -> Result<()> {
         let (client, myself) = (&self.session.client, self.myself(pods));
         if has_role(myself) && !self.is_growing {
-            for peer in pods.iter().filter(|pod| myself.view.len() == 1 && pod.view.len() > 1).map(|pod| &pod.member) {
-                let (port, bus_port) = (peer.address.port.to_string(), peer.bus_port.to_string());
-                client.call(&myself.address, &["CLUSTER", "MEET", &peer.address.host, &port, &bus_port]).await?;
+            for pod in pods.iter().filter(|pod| myself.view.len() == 1 && pod.view.len() > 1) {
+                self.meet(pod).await?;
             }
             return Ok(());
         }
@@ -136,6 +141,12 @@ impl Joiner<'_> {
         Ok(())
     }
 
+    async fn meet(&self, Node { member, .. }: &Node) -> Result<()> {
+        let (port, bus_port) = (member.address.port.to_string(), member.bus_port.to_string());
+        let command = ["CLUSTER", "MEET", &member.address.host, &port, &bus_port];
+        self.session.client.call(&self.arguments.myself, &command).await.map(drop)
+    }
+
     /// Queries the reachable pods, including this one. Fails while a DNS name resolves to the wrong pod.
     async fn query(&self) -> Result<Vec<Node>> {
         let replies = join_all(self.addresses.iter().map(|address| Node::query(&self.session.client, address))).await;
@@ -163,6 +174,12 @@ impl Joiner<'_> {
 
 fn has_role(node: &Node) -> bool {
     !node.member.is_master() || !node.member.slots.is_empty()
+}
+
+/// Does `myself` know `pod` under another host name, as after the volumes were restored into another namespace?
+fn is_renamed(myself: &Node, pod: &Node) -> bool {
+    let known = myself.view.iter().find(|member| member.id == pod.id()).and_then(|member| member.hostname.as_ref());
+    known.zip(pod.member.hostname.as_ref()).is_some_and(|(known, current)| known != current)
 }
 
 /// The pod whose view of the cluster is used: the member with the highest current epoch among those that see every slot

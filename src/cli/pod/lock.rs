@@ -9,12 +9,18 @@ use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
 
 const CHANNEL: &str = "russet:pod-joining";
+/// The chart's script `shrink` waits until this channel has no subscriber on any pod that is to be deleted.
+const WAITING_CHANNEL: &str = "russet:pod-waiting";
+
+/// Announces that this pod may still acquire the lock, until the returned connection is dropped.
+pub(super) async fn announce(client: &Client, myself: &Address) -> Result<Connection> {
+    subscribe(client, myself, WAITING_CHANNEL).await
+}
 
 /// Acquires the lock, which is held until the returned connection is dropped. Pods that try at the same time may all
 /// fail.
 pub(super) async fn acquire(client: &Client, myself: &Address, pods: &[Node]) -> Result<Connection> {
-    let mut subscription = client.connect(myself).await?;
-    subscription.call(&["SUBSCRIBE", CHANNEL]).await?;
+    let subscription = subscribe(client, myself, CHANNEL).await?;
     for pod in pods.iter().filter(|pod| pod.address != *myself) {
         if !matches!(
             client.call(&pod.address, &["PUBSUB", "NUMSUB", CHANNEL]).await?.elements(),
@@ -23,5 +29,11 @@ pub(super) async fn acquire(client: &Client, myself: &Address, pods: &[Node]) ->
             bail!("{} is changing the cluster", pod.address);
         }
     }
+    Ok(subscription)
+}
+
+async fn subscribe(client: &Client, myself: &Address, channel: &str) -> Result<Connection> {
+    let mut subscription = client.connect(myself).await?;
+    subscription.call(&["SUBSCRIBE", channel]).await?;
     Ok(subscription)
 }

@@ -19,7 +19,7 @@ pub(super) fn complete_hostnames(pods: &mut [Node]) {
     let members = pods.iter().flat_map(|pod| &pod.view);
     let names: BTreeMap<String, String> =
         members.filter_map(|member| Some((member.id.clone(), member.hostname.clone()?))).collect();
-    for member in pods.iter_mut().flat_map(|pod| &mut pod.view) {
+    for member in pods.iter_mut().flat_map(|pod| &mut pod.view).filter(|member| member.hostname.is_none()) {
         member.hostname = names.get(&member.id).cloned();
     }
 }

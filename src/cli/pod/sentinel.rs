@@ -10,7 +10,7 @@ use super::{addresses, is_other_pod};
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::{Result, bail};
-use crate::cli::output::Outcome;
+use crate::cli::output::{Outcome, note};
 use crate::cli::session::Session;
 
 /// The commands that return the host name which a pod announces.
@@ -46,11 +46,16 @@ pub(in crate::cli) struct FindArguments {
 }
 
 pub(super) async fn find_master(session: &Session<'_>, arguments: &FindArguments) -> Result<Outcome> {
-    let deadline = session.options.deadline();
+    let (deadline, mut reported) = (session.options.deadline(), String::new());
     loop {
-        match current_master(&session.client, arguments).await {
+        let cause = match current_master(&session.client, arguments).await {
             Ok(host) => return Ok(Outcome::message(host)),
-            Err(error) => deadline.pause(&error.message).await?,
+            Err(error) => error.message,
+        };
+        deadline.pause(&cause).await?;
+        if cause != reported {
+            note(&format!("Waiting: {cause}"));
+            reported = cause;
         }
     }
 }
@@ -70,7 +75,11 @@ async fn current_master(client: &Client, FindArguments { group, bootstrap }: &Fi
         return Ok(address.host.clone());
     }
     if !bootstrap {
-        bail!("no master is running, and only {} of {} sentinels reply", views.len(), group.sentinel_count);
+        bail!(
+            "no master is running, and only {} of {} sentinels reply and accept the password",
+            views.len(),
+            group.sentinel_count
+        );
     }
     let known = newest.or(servers.first().map(|(_, info)| info.text("master_host")));
     Ok(known.map_or_else(|| group.servers.host.replace('%', "0"), str::to_owned))

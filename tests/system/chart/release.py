@@ -63,7 +63,7 @@ class Release:
         self.resources: list[Resource] = []
         self.upgrade(**values)
 
-    def upgrade(self, **values: object) -> None:
+    def upgrade(self, *, waits: bool = True, **values: object) -> None:
         """Raises HookError, and changes nothing, if a hook fails."""
         values = self.values | values
         command = [os.environ["RUSSET_TEST_HELM"], "template", str(REPOSITORY / "deploy/helm/russet"), "--values=-"]
@@ -75,9 +75,9 @@ class Release:
                 if Pod(self.resources, hook, name).processes[0].wait(TIMEOUT_SECONDS):
                     raise HookError(next(WORK.glob(f"{name}-*.log")).read_text())
         self.values, self.resources = values, resources
-        self.reconcile()
+        self.reconcile(waits=waits)
 
-    def reconcile(self) -> None:
+    def reconcile(self, *, waits: bool = True) -> None:
         """Starts the missing pods, stops the surplus ones, and waits until all probes pass."""
         for owner in (one for one in self.resources if one["kind"] == "StatefulSet"):
             names = [f"{owner['metadata']['name']}-{ordinal}" for ordinal in range(owner["spec"]["replicas"])]
@@ -88,7 +88,7 @@ class Release:
                 if name not in self.pods:
                     self.pods[name] = Pod(self.resources, owner, name)
                 assert self.pods[name].owner["spec"]["template"] == owner["spec"]["template"], "a needless restart"
-        for pod in self.pods.values():
+        for pod in self.pods.values() if waits else []:
             wait_until(lambda pod=pod: all(map(pod.passes, ("startupProbe", "livenessProbe", "readinessProbe"))))
 
     def destroy(self, *names: str) -> None:

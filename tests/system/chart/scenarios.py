@@ -1,15 +1,26 @@
 """Operates the Helm chart through one scenario: scenarios.py PROGRAM SCENARIO. deploy.rs runs it."""
 
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
-from kubelet import WORK, machines, set_up_machine
+from kubelet import WORK, find, machines, set_up_machine
 from monitoring import has_result, start_prometheus
 from release import APPLICATION, HookError, Release, wait_until
 
 TLS = {"existingSecret": "tls"}
 KEYS = [f"shop:{number}" for number in range(50)]
+
+
+def restart_as_if_restored(release: Release, file: str) -> None:
+    """Kills all pods, and makes their files look like those of another namespace."""
+    for pod in release.pods.values():
+        pod.kill()
+    for path in WORK.glob(f"claims/*/{file}"):
+        path.write_text(path.read_text().replace(".default.svc", ".original.svc"))
+    release.pods.clear()
+    release.reconcile()
 
 
 def standalone() -> None:
@@ -58,6 +69,13 @@ def sentinel() -> None:
     release.pods.clear()
     release.reconcile()
     wait_until(lambda: is_settled("cache-1"))
+    wait_until(lambda: application().get("shop:a") == "kept")
+
+    print("Volumes from another namespace form a group of their own, with the same master.")
+    restart_as_if_restored(release, "sentinel.conf")
+    assert [release.admin(name).sentinel_master("mymaster")["ip"] for name in sentinels] == [
+        release.pods["cache-1"].host
+    ] * 3
     wait_until(lambda: application().get("shop:a") == "kept")
 
 
@@ -160,8 +178,21 @@ def shrink() -> None:
     release.upgrade(shards=3)
     assert_shape([1] * 3)
 
-    print("The replicas are removed.")
+    print("An unfinished scale-up is completed before it is reverted.")
+    lock = release.admin("cache-0").pubsub()
+    lock.subscribe("russet:pod-joining")
+    release.upgrade(shards=4, waits=False)
+    wait_until(lambda: all(release.admin(f"cache-{ordinal}").pubsub_channels("*-waiting") for ordinal in (6, 7)))
+    with ThreadPoolExecutor() as executor:
+        rollback = executor.submit(release.upgrade, shards=3)
+        wait_until(lambda: "the new pods have joined" in (WORK / "cache-shrink-shrink.log").read_text())
+        lock.close()
+        rollback.result()
+    assert_shape([1] * 3)
+
+    print("The replicas are removed, although the installed release does not count them, as after `kubectl scale`.")
     promote("cache-5")
+    find(release.resources, "ConfigMap", "cache-topology")["data"]["REPLICAS"] = "0"
     release.upgrade(replicasPerShard=0)
     assert_shape([0] * 3)
 
@@ -181,6 +212,11 @@ def spread() -> None:
     print("A master that lost its volume gets no failback, but its machine gets a master again.")
     release.destroy(masters()[0])
     wait_until(is_spread)
+
+    print("Volumes from another namespace form a cluster.")
+    restart_as_if_restored(release, "nodes.conf")
+    wait_until(lambda: all("original" not in str(release.admin(name).cluster("SLOTS")) for name in release.pods))
+    assert len(masters()) == 3
 
 
 if __name__ == "__main__":

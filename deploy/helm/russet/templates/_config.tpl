@@ -3,7 +3,8 @@
 {{- define "russet.config" -}}
 include /etc/russet/secret/password.conf
 {{- if .Values.auth.users }}
-include /etc/russet/users/server.conf
+{{- /* A pattern may match nothing: pods that predate the first user read this file too, but lack the mount. */}}
+include /etc/russet/users/server*.conf
 {{- end }}
 {{- if eq (include "russet.mode" .) "cluster" }}
 cluster-enabled yes

@@ -36,9 +36,19 @@ volumes:
   {{- end }}
 {{- end }}
 
+{{/* The start of a Job's pod template. Meshes and policies select the pod like the others, but the Services must not. */}}
+{{- define "russet.jobPod" -}}
+{{- $labels := merge dict (.Values.podLabels | default dict) (.Values.commonLabels | default dict) -}}
+metadata:
+  labels: {{ omit $labels "app.kubernetes.io/name" "app.kubernetes.io/instance" | toJson }}
+  annotations: {{ .Values.podAnnotations | default dict | toJson }}
+spec:
+  affinity: {{ pick (.Values.affinity | default dict) "nodeAffinity" | toJson }}
+{{- end }}
+
 {{/* Container settings. They end with volumeMounts, which the caller may extend. */}}
 {{- define "russet.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+image: "{{ .Values.image.repository }}{{ if ne (toString .Values.image.tag) "" }}:{{ .Values.image.tag }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- with .Values.securityContext }}
 securityContext: {{ toJson . }}
@@ -99,7 +109,7 @@ volumeClaimTemplates:
     spec:
       accessModes: [ReadWriteOnce]
       {{- with $values.persistence.storageClass }}
-      storageClassName: {{ quote . }}
+      storageClassName: {{ ternary "" . (eq . "-") | quote }}
       {{- end }}
       resources:
         requests: { storage: {{ quote .size }} }
@@ -111,7 +121,7 @@ template:
       checksum/config: {{ print .config (include "russet.users" $values.auth) | sha256sum | quote }}
       {{- $scheme := ternary "http" "https" (empty $values.tls.existingSecret) }}
       {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9121" "prometheus.io/scheme" $scheme }}
-      {{- mergeOverwrite $scrape $values.podAnnotations | toYaml | nindent 6 }}
+      {{- mergeOverwrite $scrape ($values.podAnnotations | default dict) | toYaml | nindent 6 }}
   spec:
     terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds | default 600 | int }}
     affinity: {{ toJson .affinity }}

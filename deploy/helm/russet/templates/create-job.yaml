@@ -15,7 +15,7 @@ spec: {{- $spec }}
   {{- $name := include "russet.name" . }}
   backoffLimit: 20
   template:
-    spec:
+    {{- include "russet.jobPod" . | nindent 4 }}
       {{- include "russet.pod" . | nindent 6 }}
       restartPolicy: OnFailure
       containers:
@@ -34,4 +34,5 @@ spec: {{- $spec }}
             {{- end }}
           resources:
             requests: { cpu: 50m, memory: 32Mi }
+            limits: { cpu: 500m, memory: 128Mi }
 {{- end }}

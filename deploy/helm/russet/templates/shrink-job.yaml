@@ -8,7 +8,7 @@
 {{- $annotations := dict "helm.sh/hook" (ternary "pre-upgrade,pre-rollback" "pre-rollback" $mayShrink) }}
 {{- $_ := set $annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 {{- $_ := set $annotations "helm.sh/hook-output-log-policy" "hook-failed" }}
-# Moves slots and roles off the pods that this revision lacks. If it fails, Helm changes nothing.
+# Moves slots and roles off the pods that this revision lacks. If it fails, Helm deletes no pod.
 apiVersion: batch/v1
 kind: Job
 metadata: {{- include "russet.metadata" (dict "root" . "suffix" "-shrink" "annotations" $annotations) | nindent 2 }}
@@ -17,7 +17,7 @@ spec:
   activeDeadlineSeconds: {{ $shrink.timeoutSeconds | default 3600 | int }}
   ttlSecondsAfterFinished: 86400
   template:
-    spec:
+    {{- include "russet.jobPod" . | nindent 4 }}
       {{- /* A hook runs before this revision's ConfigMaps and Secrets exist, so the script is inline too. */}}
       {{- include "russet.pod" (dict "Values" .Values "Release" .Release "optional" true) | nindent 6 }}
       restartPolicy: Never
@@ -27,6 +27,7 @@ spec:
           envFrom:
             - configMapRef: { name: {{ $name }}-topology, optional: true }
           env:
+            - { name: SERVERS, value: "{{ $name }}-%.{{ include "russet.domain" . }}:6379" }
             - { name: WANTED_PODS, value: {{ quote $pods }} }
             - { name: WANTED_SHARDS, value: {{ quote .Values.shards }} }
             {{- range .Values.extraEnv }}
