@@ -44,6 +44,7 @@ def memory(version: Version, *settings: str) -> None:
 
         with operation("save while writing"):
             write_until("aof_rewrite_in_progress", "0")
+            write_until("rdb_bgsave_in_progress", "0")
             client.call("BGSAVE")
             write_until("rdb_bgsave_in_progress", "0")
             assert client.info("persistence")["rdb_last_bgsave_status"] == "ok"
