@@ -45,6 +45,11 @@ async fn ip_of(node: &Node) -> Result<String> {
     if !node.member.address.host.is_empty() {
         return Ok(node.member.address.host.clone());
     }
+    resolve(node).await
+}
+
+/// The IP address at which this program reaches a node.
+pub(in crate::cli) async fn resolve(node: &Node) -> Result<String> {
     let stream = TcpStream::connect((node.address.host.as_str(), node.address.port)).await;
     let peer = stream.and_then(|stream| stream.peer_addr()).map_err(|error| format!("{}: {error}", node.address))?;
     Ok(peer.ip().to_string())

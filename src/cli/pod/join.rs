@@ -87,6 +87,12 @@ impl Joiner<'_> {
         let has_predecessor =
             pods.iter().flat_map(|pod| &pod.view).any(|member| is_lost(std::slice::from_ref(myself), member));
         if has_role(myself) && myself.view.len() > 1 && !(self.is_growing || must_create || has_predecessor) {
+            let mut names = myself.view.iter().filter_map(|member| member.hostname.as_ref());
+            if let Some(name) = names.find(|name| self.addresses.iter().all(|address| address.host != **name))
+                && !myself.is_cluster_up()
+            {
+                bail!("the cluster is down, and its member {name} is not one of the configured pods");
+            }
             return Ok(true);
         }
         if !is_first && seed_of(&pods).is_none() {
@@ -141,9 +147,11 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    async fn meet(&self, Node { member, .. }: &Node) -> Result<()> {
-        let (port, bus_port) = (member.address.port.to_string(), member.bus_port.to_string());
-        let command = ["CLUSTER", "MEET", &member.address.host, &port, &bus_port];
+    async fn meet(&self, pod: &Node) -> Result<()> {
+        // A node reports its former IP address until a peer has contacted it.
+        let ip = cluster::join::resolve(pod).await?;
+        let (port, bus_port) = (pod.member.address.port.to_string(), pod.member.bus_port.to_string());
+        let command = ["CLUSTER", "MEET", &ip, &port, &bus_port];
         self.session.client.call(&self.arguments.myself, &command).await.map(drop)
     }
 
