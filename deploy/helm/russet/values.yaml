@@ -25,7 +25,7 @@ shrink:
   timeoutSeconds: 3600
 
 # A second container creates the cluster, and adds new pods and those that lost their volume. With false, a Job creates
-# the cluster, and you run `russet cluster add-node`.
+# the cluster, and you run `russet cluster add-node`. That Job runs again whenever its definition changes.
 autoJoin: true
 # Replaces that container's 100m of CPU and 64Mi of memory, and those of the Job that shrinks the cluster.
 joinResources: {}
@@ -36,7 +36,7 @@ proxy:
   # Adds the Service NAME-proxy, which presents a cluster as one standalone server to clients without cluster support.
   # A change of this value or the next causes a rolling restart.
   enabled: false
-  # Split a transaction without WATCH or scripts by slot. It is then atomic only within a slot.
+  # proxy-split-transactions: split a transaction without WATCH or scripts by slot, and give up atomicity across slots.
   splitTransactions: false
   service:
     type: ClusterIP
