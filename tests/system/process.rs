@@ -322,6 +322,25 @@ fn dir(conn: &mut BufReader<TcpStream>) -> std::path::PathBuf {
 
 #[cfg(unix)]
 #[test]
+fn a_second_sigint_aborts_the_final_save() {
+    // The first signal races with the end of a turn.
+    for _ in 0..5 {
+        let server = ours();
+        let mut conn = BufReader::new(server.connect());
+        assert_eq!(ask(&mut conn, "CONFIG SET save '900 1' rdb-key-save-delay 600000000"), "+OK");
+        assert_eq!(ask(&mut conn, "MSET a 1 b 2"), "+OK");
+        let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+        let temporary = server.dir().join(format!("temp-{pid}.rdb"));
+        signal("INT", pid);
+        wait_until("the save starts", || temporary.exists());
+        signal("INT", pid);
+        wait_until("the save is aborted", || !temporary.exists());
+        assert!(!server.dir().join("dump.rdb").exists());
+    }
+}
+
+#[cfg(unix)]
+#[test]
 fn shutdown_abort_takes_a_signal_back() {
     let server = ours();
     let mut conn = BufReader::new(server.connect());

@@ -419,6 +419,8 @@ impl MainLoop {
             for &signal in &bytes[..count] {
                 let name = if i32::from(signal) == libc::SIGINT { "SIGINT" } else { "SIGTERM" };
                 log::warning(&format!("Received {name} scheduling shutdown..."));
+                // A turn that ended after the signal's thread had set this flag has cleared it.
+                self.shutting_down.store(true, Ordering::Relaxed);
                 self.node.shut_down_by_signal(i32::from(signal) == libc::SIGINT);
             }
         }
