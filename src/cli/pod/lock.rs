@@ -9,7 +9,7 @@ use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
 
 const CHANNEL: &str = "russet:pod-joining";
-/// The chart's script `shrink` waits until this channel has no subscriber on any pod that is to be deleted.
+/// The chart's script `shrink` waits until this channel has no subscriber on any pod.
 const WAITING_CHANNEL: &str = "russet:pod-waiting";
 
 /// Announces that this pod may still acquire the lock, until the returned connection is dropped.
