@@ -119,7 +119,7 @@ pub fn begin_snapshot(server: &mut Server) {
     if !knows_arrivals {
         import::abort_all(
             &mut MigrationContext::of(server),
-            "A replica needs all data that cannot be told of slots on their way",
+            "A replica that does not support atomic slot migration needs a full sync",
         );
     }
     let size = server.keyspace.begin_snapshot_with_arrivals();
