@@ -13,7 +13,7 @@ exec_russet() {
 
 # Builds an optimized server at the path $1. A later `cargo build --release` replaces it with a fully optimized one.
 build_russet() {
-  echo "Building Russet. The first build takes about 10 minutes on two cores; scripts/test reuses a part of it." >&2
+  echo "Building Russet. The first build takes 10 to 15 minutes on two cores; scripts/test reuses a part of it." >&2
   cargo build --profile test --config .cargo/quick-start.toml --bin russet
   mkdir -p "${1%/*}"
   install "${CARGO_TARGET_DIR:-target}/debug/russet" "$1"
