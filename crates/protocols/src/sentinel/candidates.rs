@@ -47,7 +47,7 @@ impl Sentinel {
 
     /// Has the master exited without files, and has every replica done the same or restarted empty?
     fn has_lost_all(&self, master: &Master) -> bool {
-        let is_gone = |server: &Instance| server.is_refusing && server.info.has_no_files();
+        let is_gone = |server: &Instance| server.has_exited() && server.info.has_no_files();
         let is_empty = |server: &Instance| server.command.is_open && server.info.is_empty_replica();
         let mut replicas = master.replicas.values().filter_map(|replica| self.instances.get(&replica.instance));
         self.instances.get(&master.instance).is_some_and(is_gone)

@@ -544,7 +544,7 @@ impl Sentinel {
         let Some(name) = instance.master.clone() else { return };
         let previous_info_at = instance.info_at.replace(now);
         let old = std::mem::replace(&mut instance.info, info.clone());
-        (instance.info_text, instance.is_refusing) = (text.to_vec(), false);
+        instance.info_text = text.to_vec();
         let is_reboot = !instance.run_id.is_empty() && instance.run_id != info.run_id;
         // Restarts in quick succession count as one outage, so keep the time from before the first restart.
         if is_reboot && (instance.previous_run_seen.is_none() || old.uptime_seconds > RECENT_START_SECONDS) {

@@ -43,6 +43,9 @@ pub(super) enum RequestKind {
     IsDown(String),
 }
 
+/// Consecutive refusals that count as evidence of an exit, as in a cluster.
+const EXIT_REFUSALS: u32 = 2;
+
 /// Selects one of an instance's links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Channel {
@@ -62,6 +65,8 @@ pub(super) struct Connection {
     pub(super) lookup_since: Option<MonoTime>,
     /// Whether the last connection attempt was to a hostname and reached no host.
     has_lookup_failed: bool,
+    /// Whether any bytes have arrived on this link.
+    has_replied: bool,
     received: Vec<u8>,
     pub(super) asked: VecDeque<RequestKind>,
 }
@@ -98,8 +103,10 @@ pub(super) struct Instance {
     pub(super) loading_since: Option<MonoTime>,
     /// Was SCRIPT KILL sent to the busy server?
     pub(super) is_script_killed: bool,
-    /// Was the last connection for commands refused, with no INFO since?
-    pub(super) is_refusing: bool,
+    /// When a link on which the server had replied ended with a clean EOF. None if it has replied on a newer link.
+    eof_at: Option<MonoTime>,
+    /// The number of consecutive connections for commands that were refused.
+    refusals: u32,
 }
 
 impl Instance {
@@ -127,7 +134,8 @@ impl Instance {
             role_since: now,
             loading_since: None,
             is_script_killed: false,
-            is_refusing: false,
+            eof_at: None,
+            refusals: 0,
         }
     }
 
@@ -146,6 +154,13 @@ impl Instance {
     /// Are all required links open?
     pub(super) fn is_connected(&self) -> bool {
         self.command.is_open && (self.master.is_none() || self.pubsub.is_open)
+    }
+
+    /// Has the server's process exited? Refusals alone prove nothing, because a firewall's REJECT rule causes them too.
+    /// Such a rule resets the open links or leaves them silent, whereas an exit closes them with a clean EOF.
+    pub(super) fn has_exited(&self) -> bool {
+        let is_linked = self.command.is_open || self.pubsub.is_open;
+        self.eof_at.is_some() && !is_linked && self.refusals >= EXIT_REFUSALS
     }
 
     /// Microseconds for which the instance has shown no sign of life.
@@ -355,11 +370,15 @@ impl Sentinel {
         // A refused connection shows that the hostname did resolve. Do not fall back to its previous address, which may
         // now belong to another server.
         let has_lookup_failed = connection.lookup_since.is_some() && end != LinkEnd::Refused;
+        let is_clean_eof = connection.has_replied && end == LinkEnd::Eof;
         *connection = Connection { retry_at: connection.retry_at, has_lookup_failed, ..Connection::default() };
+        if is_clean_eof {
+            instance.eof_at = Some(now.mono);
+        }
         if channel == Channel::Command {
             // A link can fail while its server is healthy, so the timeout starts now, not at the last reply.
             instance.ping_unanswered_since.get_or_insert(now.mono);
-            instance.is_refusing = end == LinkEnd::Refused;
+            instance.refusals = if end == LinkEnd::Refused { instance.refusals.saturating_add(1) } else { 0 };
         }
         self.finish_call();
     }
@@ -369,7 +388,12 @@ impl Sentinel {
         self.now = now;
         let Some((key, channel)) = self.links.get(&link.number).copied() else { return };
         let Some(instance) = self.instances.get_mut(&key) else { return };
+        let opened = instance.connection(channel).opened;
+        if instance.eof_at.is_some_and(|eof_at| eof_at <= opened) {
+            instance.eof_at = None;
+        }
         let connection = instance.connection(channel);
+        connection.has_replied = true;
         connection.received.extend_from_slice(bytes);
         let received = std::mem::take(&mut connection.received);
         let (mut done, mut is_broken) = (0, false);

@@ -288,14 +288,24 @@ impl World {
 
     fn kill(&mut self, port: u16) {
         self.servers.get_mut(&port).expect("a server").is_alive = false;
+        self.end_links(port, LinkEnd::Eof);
+    }
+
+    /// Puts a firewall's REJECT rule in front of a running server.
+    fn reject(&mut self, port: u16) {
+        self.servers.get_mut(&port).expect("a server").is_alive = false;
         self.break_links(port);
     }
 
     fn break_links(&mut self, port: u16) {
+        self.end_links(port, LinkEnd::Lost);
+    }
+
+    fn end_links(&mut self, port: u16, end: LinkEnd) {
         let broken: Vec<_> = self.links.iter().filter(|(_, to)| **to == port).map(|(link, _)| *link).collect();
         for (at, number) in broken {
             self.forget(at, link_id(number));
-            self.sentinels[at].handle_closed(self.now, link_id(number), LinkEnd::Lost);
+            self.sentinels[at].handle_closed(self.now, link_id(number), end);
         }
     }
 
@@ -770,6 +780,20 @@ fn an_empty_replica_waits_only_for_a_master_that_can_have_data() {
         world.run(6000);
         assert_eq!(world.masters(), [2]);
     }
+}
+
+#[test]
+fn an_empty_replica_waits_for_a_master_behind_a_reject_rule() {
+    let mut world = World::new(23, 1, 1, 1);
+    world.restart(1, "rdb_save_points:0 rdb_saves:0 rdb_last_load_keys_loaded:0 aof_enabled:0");
+    world.run(4000);
+    // An earlier EOF, as after CLIENT KILL, is no evidence once the master has replied again.
+    world.end_links(1, LinkEnd::Eof);
+    world.run(2000);
+    world.reject(1);
+    world.restart(2, "master_link_down_since_seconds:-1 slave_repl_offset:1");
+    world.run(4000);
+    assert_eq!(world.masters(), [1]);
 }
 
 #[test]
