@@ -20,6 +20,7 @@ mod network;
 #[allow(dead_code)]
 mod node;
 mod open_slots;
+mod partial_partition;
 mod pinned;
 mod proxy;
 mod proxy_departures;

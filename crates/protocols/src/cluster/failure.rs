@@ -125,10 +125,12 @@ impl Cluster {
     pub(super) fn handle_fail(&mut self, teller: NodeKey, id: &NodeId) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
         let Some((node, teller)) = self.nodes.get(key).zip(self.nodes.get(teller)) else { return };
-        // Detecting a failure takes the node timeout, so a report this soon after the node's slots were confirmed
-        // predates its restart.
-        let is_outdated = node.is_voter()
-            && node.confirmed_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us() / 2);
+        // A voter that has just confirmed a master's slots must not vote against that master on an older report. This
+        // blocks no election, because the majority behind a current report suspects the master itself. A replica always
+        // accepts the report: it is sent only once, and the master may be cut off from all nodes but that replica.
+        let is_just_confirmed =
+            node.confirmed_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us() / 2);
+        let is_outdated = self.nodes.myself().is_voter() && node.is_voter() && is_just_confirmed;
         if !node.flags.has(NodeFlags::FAIL.or(NodeFlags::HANDSHAKE)) && !is_outdated {
             log::notice(&format!("FAIL message received from {} about {}", teller.shown(), node.shown_at()));
             self.mark_failed(key);
