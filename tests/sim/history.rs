@@ -89,6 +89,17 @@ impl History {
     /// Compares the history of a shard with its final list. No write is there twice, or in spite of an error. The operations
     /// that were answered at a time for which `is_promised` holds are linearizable, and none of their writes is lost.
     pub fn check(&self, world: &mut World, shard: usize, is_promised: impl Fn(u64) -> bool) -> Result<(), String> {
+        self.check_writes(world, shard, &is_promised)?;
+        self.check_freshness(shard, &is_promised)
+    }
+
+    /// As `check`, but accepts stale reads.
+    pub fn check_writes(
+        &self,
+        world: &mut World,
+        shard: usize,
+        is_promised: impl Fn(u64) -> bool,
+    ) -> Result<(), String> {
         let lines = find(world, &["LRANGE", KEYS[shard], "0", "-1"].map(str::to_owned));
         let mut lengths = BTreeMap::new();
         for (length, line) in lines.iter().enumerate().skip(1) {
@@ -105,6 +116,11 @@ impl History {
         if let Some((first, last)) = lost.first().zip(lost.last()) {
             return Err(format!("shard {shard} lost {} writes, acknowledged from {first} to {last} ms", lost.len()));
         }
+        Ok(())
+    }
+
+    fn check_freshness(&self, shard: usize, is_promised: impl Fn(u64) -> bool) -> Result<(), String> {
+        let promised = || self.acknowledged(shard).filter(|(_, operation, _)| is_promised(operation.answered_us));
         let mut by_answer: Vec<(u64, usize)> =
             promised().map(|(_, operation, length)| (operation.answered_us, length)).collect();
         by_answer.sort_unstable();

@@ -30,6 +30,7 @@ mod scene;
 mod search;
 mod sentinels;
 mod shutdown;
+mod silent_winner;
 mod slot_assignment;
 mod slot_events;
 mod slots;

@@ -26,6 +26,7 @@ russet_core::workspace_methods! {
         fn failback_target(self: &Self) -> Option<NodeId>;
         fn forgo_failback(self: &mut Self);
         fn has_output(self: &Self) -> bool;
+        fn is_arbitrating(self: &Self) -> bool;
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
         fn step_failback(self: &mut Self, now: Now, is_enabled: bool, is_target_ready: bool);

@@ -201,6 +201,10 @@ impl Node {
                 replica::promote(server);
                 self.pause_writes_until_saved();
             }
+            // The only master of a cluster revokes a failover without a message, so nothing else waits for its disk.
+            Event::ResumeWrites if self.nodes_conf.as_ref().is_some_and(|conf| !conf.is_claim_saved()) => {
+                self.pause_writes_until_saved();
+            }
             Event::MasterRestarted => replica::reconnect_now(server),
             Event::QuorumMessage { sender, payload } => {
                 voting::handle_bus_message(&mut SyncContext::of(server), sender, payload)

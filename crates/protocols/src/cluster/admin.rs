@@ -351,6 +351,11 @@ impl Cluster {
     /// If this node is not a replica, or its master is unavailable for a coordinated failover.
     pub fn failover(&mut self, now: Now, how: Failover) -> Result<(), CommandError> {
         self.now = now;
+        if how == Failover::Takeover && self.arbitration.is_some() {
+            self.overrule_arbitration();
+            self.finish_call();
+            return Ok(());
+        }
         let myself = self.nodes.myself();
         if myself.is_master() {
             // With Redis, an operator can stop a master and then force its replica's promotion. Russet may already have
@@ -368,6 +373,10 @@ impl Cluster {
         let is_away = master.flags.has(NodeFlags::FAIL) || self.open_link_to(key).is_none();
         if how == Failover::Agreed && is_away {
             return Err(CommandError::err("Master is down or failed, please use CLUSTER FAILOVER FORCE"));
+        }
+        if self.manual.master_gives_up_at().is_some() {
+            // The votes of an election that the master can revoke must not count for one that it cannot.
+            self.election = super::election::Election::default();
         }
         self.end_manual_failover();
         match how {

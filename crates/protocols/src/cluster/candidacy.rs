@@ -56,6 +56,11 @@ impl Candidacy {
         matches!(self.origin, Origin::Files | Origin::Synced(_))
     }
 
+    /// Has this process synced with a master of its shard, and not been demoted since?
+    pub(super) fn has_synced(&self) -> bool {
+        matches!(self.origin, Origin::Synced(_))
+    }
+
     pub(super) fn demote(&mut self) {
         self.origin = Origin::Demoted;
     }

@@ -46,11 +46,11 @@ impl Confirmation {
 impl Cluster {
     /// Is this a master that may have been replaced without knowing it?
     pub fn is_unconfirmed(&self) -> bool {
-        self.confirmation.is_some()
+        self.confirmation.is_some() || self.arbitration.is_some()
     }
 
     pub(super) fn wants_confirmation(&self) -> bool {
-        self.is_unconfirmed() && !self.readiness.is_loading_files && !self.is_yielding()
+        self.confirmation.is_some() && !self.readiness.is_loading_files && !self.is_yielding()
     }
 
     /// Does this master wait for a replica with more data to be elected?
@@ -85,7 +85,7 @@ impl Cluster {
     /// Stops serving if a replica and a majority of the voters have closed their links. A proxy in front of this master
     /// may have died, which those nodes cannot distinguish from an exit of this process.
     pub(super) fn fence_if_abandoned(&mut self) {
-        if self.is_unconfirmed() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
+        if self.confirmation.is_some() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
             return;
         }
         let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && self.has_disconnected(node)).count();

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::arbitration::{Dispute, Party};
 use super::candidacy::Reason;
 use super::failback::Departure;
 use super::failure::can_take_over;
@@ -198,6 +199,7 @@ impl Cluster {
         log::notice(&format!("Starting a failover election for epoch {epoch}."));
         let mut header = self.header();
         header.status.flags = header.status.flags.or_if(StatusFlags::MEMBER, self.in_sync.is_member == Some(true));
+        header.status.flags = header.status.flags.or_if(StatusFlags::REVOCABLE, self.revocation_time().is_some());
         if matches!(reason, Reason::Manual | Reason::Yielded | Reason::Excluded) {
             header.message_flags = header.message_flags.or(MessageFlags::FORCE_ACK);
         }
@@ -213,6 +215,12 @@ impl Cluster {
             }
             self.send_saved(key, header.clone(), Body::AuthRequest);
         }
+    }
+
+    /// If the current election belongs to a graceful failover that the master can revoke, the time at which it may
+    /// start to do so.
+    fn revocation_time(&self) -> Option<MonoTime> {
+        if self.election.reason == Some(Reason::Manual) { self.manual.master_gives_up_at() } else { None }
     }
 
     /// Handles a master's vote.
@@ -266,7 +274,11 @@ impl Cluster {
         }
         let assignments = std::mem::take(&mut self.accepted);
         let is_graceful = self.manual.has_caught_up(self.local.repl_offset);
+        let revocation_time = self.revocation_time();
         self.become_master();
+        if let Some(pause_end) = revocation_time {
+            self.begin_arbitration(Dispute { party: Party::Winner, rival: master }, pause_end);
+        }
         self.manual.predecessor = self.nodes.get(master).map(|master| master.id).filter(|_| is_graceful);
         self.nodes.myself_mut().config_epoch = config_epoch;
         slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
@@ -295,7 +307,11 @@ impl Cluster {
         if was_master {
             self.cancel_failback();
             self.nodes.disown(MYSELF);
-            self.candidacy.demote();
+            // A winner whose claim was never settled has accepted no write, so its data are still those of a replica.
+            let has_replica_data = self.is_unsettled_winner() && self.candidacy.has_synced();
+            if !has_replica_data {
+                self.candidacy.demote();
+            }
         }
         let myself = self.nodes.myself_mut();
         myself.flags = myself.flags.without(NodeFlags::MASTER.or(NodeFlags::MIGRATE_TO)).or(NodeFlags::REPLICA);

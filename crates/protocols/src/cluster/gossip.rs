@@ -303,6 +303,9 @@ impl Cluster {
             (Body::MfStart, Some(sender)) => self.handle_mfstart(link, sender),
             (Body::Module { id: super::failback::KEEP, .. }, Some(sender)) => self.handle_keep(sender),
             (Body::Module { id: super::manual::GAVE_UP, .. }, Some(sender)) => self.handle_gave_up(link, sender),
+            (Body::Module { id: super::arbiter::MODULE_ID, kind, payload }, Some(sender)) => {
+                self.handle_arbitration_message(sender, &header, kind, &payload);
+            }
             (Body::Module { id, payload, .. }, Some(_)) => self.handle_module_message(header.sender, id, payload),
             (_, None) => {}
         }
@@ -325,8 +328,9 @@ impl Cluster {
         }
         node.flags = node.flags.without(NodeFlags::TOLD).or(told);
         if header.message_flags.has(MessageFlags::PAUSED) {
-            self.note_paused_master(sender, header.repl_offset);
+            self.note_paused_master(sender, header);
         }
+        self.note_concession(sender, header);
     }
 
     fn handle_heartbeat(
@@ -730,9 +734,9 @@ impl Cluster {
         let Some(other) = self.nodes.get(sender) else { return };
         let myself = self.nodes.myself();
         let collides = myself.is_master() && header.master.is_none() && header.config_epoch == myself.config_epoch;
-        // An unconfirmed master must not take a new epoch: if it has been replaced, that would give it its former slots
-        // back.
-        if !collides || myself.id >= other.id || self.is_unconfirmed() {
+        // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
+        let may_be_replaced = self.is_unconfirmed() || self.open_dispute().is_some();
+        if !collides || myself.id >= other.id || may_be_replaced {
             return;
         }
         let other = other.id;

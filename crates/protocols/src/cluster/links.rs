@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
-use super::wire::{self, Body, Header, Kind, MessageFlags, Packet, RunId};
+use super::wire::{self, Body, Header, Kind, MessageFlags, Packet, RunId, StatusFlags};
 use super::{Cluster, Output, link_id};
 use crate::base::link::{LinkEnd, LinkId};
 use crate::base::log;
@@ -178,6 +178,7 @@ impl Cluster {
             link.received = rest;
         }
         self.manual_step();
+        self.arbitration_step();
         self.election_step();
         self.finish_call();
     }
@@ -417,7 +418,9 @@ impl Cluster {
         if myself.is_replica() && master.is_some_and(|master| master.flags.has(NodeFlags::FAIL)) {
             flags = flags.or(NodeFlags::MY_MASTER_FAILED);
         }
-        let is_paused = self.manual.is_master_paused() && self.local.is_paused;
+        let is_paused = self.manual.has_sent_offset() && self.local.is_paused;
+        let mut status = self.own_status();
+        status.flags = status.flags.or_if(StatusFlags::REVOCABLE, self.manual.dispute().is_some());
         let paused = if is_paused { MessageFlags::PAUSED } else { MessageFlags::default() };
         Header {
             sender: myself.id,
@@ -433,7 +436,7 @@ impl Cluster {
             flags,
             is_cluster_down: !self.state.is_ok,
             message_flags: paused.or(MessageFlags::EXTENSIONS),
-            status: self.own_status(),
+            status,
         }
     }
 

@@ -5,15 +5,19 @@
 //!
 //! A master that is shutting down starts the failover itself: it sends MFSTART to its best replica, which proceeds as
 //! above. Replicas of other servers ignore that message.
+//!
+//! A master that aborts the failover after it has reported its offset cannot know whether the replica has won. If the
+//! replica and all voters support it, an `arbitration` decides before writes resume. Such a failover is *revocable*.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::arbitration::{Dispute, Party};
 use super::failback::KEEP;
 use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::wire::{Body, Durability, Kind, RunId, Status, StatusFlags};
-use super::{Cluster, Event};
+use super::wire::{Body, Durability, Header, Kind, RunId, Status, StatusFlags};
+use super::{Cluster, Event, SaveNeed};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
@@ -48,12 +52,29 @@ struct Replica {
     can_start: bool,
     /// Did the master, and not an operator, ask for this failover?
     is_requested: bool,
+    is_forced: bool,
+    /// Set if the paused master has declared the failover revocable.
+    revocation: Option<Revocation>,
+}
+
+/// What a replica knows about its master's right to revoke the failover.
+#[derive(Clone, Copy, Debug)]
+struct Revocation {
+    /// The master's configuration epoch during its pause. It resumes writes only with a higher one.
+    master_epoch: u64,
+    /// When the master stops waiting for this replica's claim.
+    at: MonoTime,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Master {
-    /// The end of the pause: twice the replica's timeout, unless it sends `GAVE_UP`.
+    /// When this master aborts the failover.
     until: MonoTime,
+    /// The latest end of the pause: twice the replica's timeout.
+    pause_end: MonoTime,
+    is_revocable: bool,
+    /// Whether another replica has requested a failover during the same pause, and may have won.
+    has_other_candidate: bool,
     replica: NodeKey,
     /// The link on which the replica requested the failover.
     link: u64,
@@ -110,6 +131,24 @@ impl ManualFailover {
         self.as_master.is_some()
     }
 
+    /// Has this master reported its final offset, so that its replica can start the election?
+    pub(super) fn has_sent_offset(&self) -> bool {
+        self.as_master.is_some_and(|master| master.has_sent_offset)
+    }
+
+    /// The dispute that the voters must decide if this master aborts its failover now.
+    pub(super) fn dispute(&self) -> Option<Dispute> {
+        let master = self.as_master?;
+        let may_have_winner = master.has_sent_offset || master.has_other_candidate;
+        (master.is_revocable && may_have_winner)
+            .then_some(Dispute { party: Party::FormerMaster, rival: master.replica })
+    }
+
+    /// When this replica's master starts to revoke the failover. None if the failover is not revocable.
+    pub(super) fn master_gives_up_at(&self) -> Option<MonoTime> {
+        Some(self.as_replica?.revocation?.at)
+    }
+
     /// The replica for which this master has paused writes.
     pub(super) fn paused_for(&self) -> Option<NodeKey> {
         self.as_master.map(|master| master.replica)
@@ -125,8 +164,15 @@ impl Cluster {
     pub(super) fn begin_manual_failover(&mut self, master: NodeKey, is_forced: bool) {
         let until = self.now.mono.plus_us(self.settings.manual_failover_timeout_ms.saturating_mul(1000));
         let master_run = self.master_node().and_then(|master| master.process.status.run);
-        self.manual.as_replica =
-            Some(Replica { until, master_run, master_offset: None, can_start: is_forced, is_requested: false });
+        self.manual.as_replica = Some(Replica {
+            until,
+            master_run,
+            master_offset: None,
+            can_start: is_forced,
+            is_requested: false,
+            is_forced,
+            revocation: None,
+        });
         self.wake_at(until);
         if !is_forced {
             self.send_to(master, Body::MfStart);
@@ -166,19 +212,21 @@ impl Cluster {
     /// Is this master paused for a failover? Its slots must not change meanwhile, because the replica claims the slots
     /// that it knows of.
     pub fn is_failing_over(&self) -> bool {
-        self.manual.is_master_paused()
+        self.manual.is_master_paused() || self.arbitration.is_some()
     }
 
     /// Is a replica about to take over from this node?
     pub fn is_handing_over(&self) -> bool {
-        self.manual.shutdown_failover.is_some()
+        // A master that exits with an open dispute would have to settle it at its next start, which takes longer.
+        let is_settling = self.arbitration.is_some() && !self.is_arbitration_overdue() && self.has_linked_majority();
+        self.manual.shutdown_failover.is_some() || is_settling
     }
 
     /// Cancels the graceful failover because the shutdown was aborted.
     pub fn keep_slots(&mut self, now: Now) {
         self.now = now;
         if self.manual.shutdown_failover.take().is_some() {
-            self.end_manual_failover();
+            self.abort_pause();
         }
     }
 
@@ -228,7 +276,8 @@ impl Cluster {
         let has_answers = self.has_majority_answered(began);
         if !self.has_linked_majority() || !has_answers && self.now.mono.since(began) >= ANSWER_US {
             log::notice("Graceful failover aborted: a majority of masters is not reachable.");
-            return self.end_manual_failover();
+            self.abort_pause();
+            return;
         }
         let is_there = shutdown_failover.last.is_none_or(|last| self.open_link_to(last).is_some());
         if !has_answers || is_there && (self.manual.as_master.is_some() || self.now.mono < shutdown_failover.until) {
@@ -236,7 +285,12 @@ impl Cluster {
             self.manual.shutdown_failover = Some(shutdown_failover);
             return;
         }
-        self.end_manual_failover();
+        self.abort_pause();
+        if self.arbitration.is_some() {
+            // The next replica is asked once it is certain that the last one has not taken over.
+            self.manual.shutdown_failover = Some(shutdown_failover);
+            return;
+        }
         if !self.ask_successor(shutdown_failover) {
             log::notice("Graceful failover failed: no replica was promoted.");
         }
@@ -264,42 +318,94 @@ impl Cluster {
         if !self.nodes.myself().is_master() || node.master != Some(super::MYSELF) {
             return;
         }
+        if self.arbitration.is_some() {
+            log::warning(&format!("Ignoring the failover request of {}: the last one is undecided", node.shown_at()));
+            return;
+        }
         log::warning(&format!("Manual failover requested by replica {}.", node.shown_at()));
-        let pause_us = self.settings.manual_failover_timeout_ms.saturating_mul(2000);
-        let until = self.now.mono.plus_us(pause_us);
-        self.manual.as_master = Some(Master { until, replica: sender, link, has_sent_offset: false });
-        self.emit_event(Event::PauseWrites { until });
+        let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
+        let pause_end = self.now.mono.plus_us(timeout_us.saturating_mul(2));
+        let is_revocable = node.process.is_heard && self.can_arbitrate_with(sender);
+        let until = if is_revocable { self.now.mono.plus_us(self.revocation_delay_us()) } else { pause_end };
+        let has_other_candidate = self.manual.as_master.is_some_and(|earlier| {
+            earlier.has_other_candidate || (earlier.has_sent_offset && earlier.replica != sender)
+        });
+        self.manual.as_master = Some(Master {
+            until,
+            pause_end,
+            is_revocable,
+            has_other_candidate,
+            replica: sender,
+            link,
+            has_sent_offset: false,
+        });
+        self.emit_event(Event::PauseWrites { until: pause_end });
+    }
+
+    /// How long a master waits for the claim of a revocable failover. The last quarter of its pause is left for the
+    /// arbitration.
+    fn revocation_delay_us(&self) -> u64 {
+        self.settings.manual_failover_timeout_ms.saturating_mul(1500)
     }
 
     /// Handles `GAVE_UP`. Only the link of the request orders it with a further request.
     pub(super) fn handle_gave_up(&mut self, link: u64, sender: NodeKey) {
-        let pause = self.manual.as_master.as_mut().filter(|master| (master.replica, master.link) == (sender, link));
-        pause.into_iter().for_each(|master| master.until = self.now.mono);
+        let Some(master) = &mut self.manual.as_master else { return };
+        if master.replica != sender || master.link != link {
+            return;
+        }
+        master.until = self.now.mono;
+        if !master.has_other_candidate {
+            // No replica has won, so there is nothing to arbitrate.
+            self.waive_arbitration();
+        }
         self.wake_at(self.now.mono);
     }
 
-    /// Records the offset at which this replica's master has paused.
-    pub(super) fn note_paused_master(&mut self, sender: NodeKey, offset: u64) {
-        if self.nodes.myself().master == Some(sender)
-            && let Some(replica) = &mut self.manual.as_replica
-            && replica.master_offset.is_none()
-        {
-            replica.master_offset = Some(offset);
-            log::notice(&format!("Received replication offset for paused master manual failover: {offset}"));
+    /// Gives up this master's right to revoke its failover.
+    pub(super) fn waive_arbitration(&mut self) {
+        if let Some(master) = &mut self.manual.as_master {
+            master.is_revocable = false;
+            self.save_later(SaveNeed::Lazy);
         }
+        if !self.is_unsettled_winner() {
+            self.end_arbitration();
+        }
+    }
+
+    /// Records the offset at which this replica's master has paused.
+    pub(super) fn note_paused_master(&mut self, sender: NodeKey, header: &Header) {
+        let revocation_time = self.now.mono.plus_us(self.revocation_delay_us());
+        let Some(replica) = &mut self.manual.as_replica else { return };
+        if self.nodes.myself().master != Some(sender) || replica.master_offset.is_some() {
+            return;
+        }
+        // The master may still be paused for an earlier attempt. FORCE must not wait for its offset.
+        if replica.is_forced {
+            return;
+        }
+        let offset = header.repl_offset;
+        replica.master_offset = Some(offset);
+        if header.status.has(StatusFlags::REVOCABLE) {
+            replica.revocation = Some(Revocation { master_epoch: header.config_epoch, at: revocation_time });
+        }
+        log::notice(&format!("Received replication offset for paused master manual failover: {offset}"));
     }
 
     /// Advances a manual failover in progress.
     pub(super) fn manual_step(&mut self) {
         let now = self.now.mono;
         let master_run = self.master_node().and_then(|master| master.process.status.run);
+        let master_epoch = self.master_node().map_or(0, |master| master.config_epoch);
         if let Some(replica) = &mut self.manual.as_replica {
+            let is_revoked = replica.revocation.is_some_and(|revocation| master_epoch > revocation.master_epoch);
             // Offsets can be compared only within the stream of the process that has paused.
             let is_level =
                 |offset| self.local.is_master_link_up && !self.local.is_incomplete && self.local.repl_offset >= offset;
             let has_all = replica.master_offset.is_some_and(is_level);
-            if now >= replica.until {
-                log::warning("Manual failover timed out.");
+            if now >= replica.until || is_revoked {
+                let outcome = if is_revoked { "aborted: the master has a new epoch" } else { "timed out" };
+                log::warning(&format!("Manual failover {outcome}."));
                 self.manual.as_replica = None;
                 self.nodes.myself().master.into_iter().for_each(|master| _ = self.send_signal(master, GAVE_UP));
             } else if replica.master_offset.is_some() && replica.master_run != master_run {
@@ -320,22 +426,38 @@ impl Cluster {
         if let Some(master) = self.manual.as_master {
             if now >= master.until {
                 log::warning("Manual failover timed out.");
-                self.end_manual_failover();
+                self.abort_pause();
                 // A second attempt would use up the time that a shutdown has for its final save.
                 self.manual.shutdown_failover.take_if(|failover| failover.last == Some(master.replica));
             } else if !self.local.is_paused {
                 self.wake_at(now.plus_us(POLL_US));
             } else if !master.has_sent_offset {
                 self.manual.as_master = Some(Master { has_sent_offset: true, ..master });
+                // The dispute is stored for a restart. The failover does not wait for that, since a failing disk is a
+                // common reason for it.
+                self.save_later(SaveNeed::Lazy);
                 let ping = self.heartbeat(Some(master.replica), Kind::Ping);
                 self.send_on(master.link, ping);
             }
+            self.wake_at(master.until);
         }
         self.shutdown_failover_step();
     }
 
+    /// Stops waiting for this master's replica to take over. If the replica may have won, writes stay paused for an
+    /// arbitration.
+    fn abort_pause(&mut self) {
+        let dispute = self.manual.dispute();
+        let Some(master) = self.manual.as_master.take() else { return };
+        match dispute {
+            Some(dispute) => self.begin_arbitration(dispute, master.pause_end),
+            None => self.emit_event(Event::ResumeWrites),
+        }
+    }
+
     /// Ends a manual failover, whatever its outcome.
     pub(super) fn end_manual_failover(&mut self) {
+        self.end_arbitration();
         self.manual.as_replica = None;
         if self.manual.as_master.take().is_some() {
             self.emit_event(Event::ResumeWrites);

@@ -7,6 +7,8 @@
 //! `handle_timeout`. `local` and `readiness` must be updated before each call.
 
 pub mod admin;
+mod arbiter;
+mod arbitration;
 mod candidacy;
 mod claim;
 mod confirmation;
@@ -197,6 +199,8 @@ pub struct Cluster {
     saved_claim: (u64, usize),
     /// Set while this master waits for a majority to confirm its slots.
     confirmation: Option<confirmation::Confirmation>,
+    /// Set while the voters have yet to decide a graceful failover in which this master takes part.
+    arbitration: Option<arbitration::Arbitration>,
     candidacy: candidacy::Candidacy,
     in_sync: InSyncFacts,
     settings: Settings,
@@ -295,6 +299,7 @@ impl Cluster {
         cluster.reported_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
         cluster.confirmation = Some(confirmation::Confirmation::after_restart());
+        cluster.arbitration = file.dispute.map(arbitration::Arbitration::new);
         // The server loads its files next, so this node must already count as loading when its initial state is
         // computed.
         cluster.readiness.is_loading_files = true;
@@ -311,6 +316,7 @@ impl Cluster {
             announced: StatusFlags::default(),
             saved_claim: (nodes.myself().config_epoch, nodes.myself().slot_count),
             confirmation: None,
+            arbitration: None,
             candidacy: candidacy::Candidacy::default(),
             in_sync: InSyncFacts::default(),
             accepted: BTreeMap::new(),
@@ -409,6 +415,7 @@ impl Cluster {
             self.has_changed |= !self.state.is_ok || self.has_lost_majority();
         }
         self.manual_step();
+        self.arbitration_step();
         self.election_step();
         self.finish_call();
     }

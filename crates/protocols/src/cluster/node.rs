@@ -238,6 +238,8 @@ pub struct Node {
     pub secret: Option<NodeId>,
     pub(super) process: Process,
     pub(super) open_vote: Option<OpenVote>,
+    /// The last epoch in which this server voted for the node to keep its slots.
+    pub(super) arbitration_vote: Option<u64>,
     /// When this server last confirmed the node's slots.
     pub(super) confirmed_at: Option<MonoTime>,
     /// When this server learned of the node's promotion from replica to master.
@@ -297,6 +299,7 @@ impl Node {
             secret: None,
             process: Process::default(),
             open_vote: None,
+            arbitration_vote: None,
             confirmed_at: None,
             promoted_at: None,
         }

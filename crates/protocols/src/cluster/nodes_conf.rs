@@ -6,10 +6,14 @@
 //! <id> ip:port@busport,hostname,key=value... flags master ping pong epoch connected slots...
 //! vars currentEpoch 6 lastVoteEpoch 5
 //! ```
+//!
+//! Until a graceful failover is settled, the last line also has `failoverTo <id>` on the former master, and
+//! `failoverFrom <id>` on the winner. Other servers skip these variables.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
+use super::arbitration::{Dispute, Party};
 use super::node::{Address, FLAG_NAMES, MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
 use super::{ClientTransport, Cluster};
 use crate::base::number::parse_leading_integer;
@@ -39,6 +43,7 @@ pub(super) struct File {
     pub(super) importing: BTreeMap<Slot, NodeKey>,
     pub(super) current_epoch: u64,
     pub(super) last_vote_epoch: u64,
+    pub(super) dispute: Option<Dispute>,
 }
 
 /// A node's line, split into fields but not fully parsed.
@@ -57,6 +62,8 @@ struct Line<'a> {
 pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, CorruptNodesConf> {
     let text = String::from_utf8_lossy(text);
     let (mut lines, mut current_epoch, mut last_vote_epoch) = (Vec::new(), 0, 0);
+    let mut failover_to = None;
+    let mut failover_from = None;
     for (index, line) in text.lines().enumerate() {
         // A crash can leave NUL bytes at the end of the file.
         let line = line.split('\0').next().unwrap_or_default();
@@ -69,6 +76,8 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
                     match pair {
                         ["currentEpoch", value] => current_epoch = parse_or_zero(value),
                         ["lastVoteEpoch", value] => last_vote_epoch = parse_or_zero(value),
+                        ["failoverTo", id] => failover_to = NodeId::parse(id.as_bytes()),
+                        ["failoverFrom", id] => failover_from = NodeId::parse(id.as_bytes()),
                         ["currentEpoch" | "lastVoteEpoch"] => return Err(fault("non-numeric variable")),
                         _ => {}
                     }
@@ -92,7 +101,10 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
         return Err(CorruptNodesConf { line: 0, why: "an epoch is out of range" });
     }
     let (migrating, importing) = (BTreeMap::new(), BTreeMap::new());
-    let mut file = File { nodes, migrating, importing, current_epoch, last_vote_epoch };
+    let party = if failover_from.is_some() { Party::Winner } else { Party::FormerMaster };
+    let rival = failover_from.or(failover_to).and_then(|id| nodes.find(&id));
+    let dispute = rival.map(|rival| Dispute { party, rival });
+    let mut file = File { nodes, migrating, importing, current_epoch, last_vote_epoch, dispute };
     for line in &lines {
         relate(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
     }
@@ -240,7 +252,17 @@ impl Cluster {
         for (key, _) in self.nodes.iter().filter(|(_, node)| !node.flags.has(NodeFlags::HANDSHAKE)) {
             self.write_node(key, None, &mut text);
         }
-        let _ = writeln!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
+        let _ = write!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
+        if let Some(dispute) = self.open_dispute()
+            && let Some(rival) = self.nodes.get(dispute.rival)
+        {
+            let name = match dispute.party {
+                Party::FormerMaster => "failoverTo",
+                Party::Winner => "failoverFrom",
+            };
+            let _ = write!(text, " {name} {}", rival.id);
+        }
+        text.push('\n');
         text
     }
 

@@ -246,7 +246,8 @@ impl Cluster {
             assignment.is_outbid &= !(offered.has(*slot) && source_shard == Some(assignment.source));
         }
         // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
-        if !is_current || !self.nodes.myself().is_master() || !self.is_up_to_date(self.now) {
+        let may_be_replaced = !self.is_up_to_date(self.now) || self.open_dispute().is_some();
+        if !is_current || !self.nodes.myself().is_master() || may_be_replaced {
             return;
         }
         let is_released = |(slot, from): &(&Slot, &NodeKey)| {

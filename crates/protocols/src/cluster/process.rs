@@ -154,6 +154,7 @@ impl Cluster {
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
             .or_if(StatusFlags::SYNC_REPLICATION, true)
+            .or_if(StatusFlags::ARBITRATES, true)
             .or_if(StatusFlags::EXCLUDED, self.in_sync.is_excluded)
             .or_if(StatusFlags::ELECTING, self.election.is_counting_votes())
             .or_if(StatusFlags::EARLY_CANDIDATE, self.election.is_early());

@@ -97,10 +97,11 @@ impl Cluster {
         let has_majority = reachable >= self.nodes.quorum() && !self.has_lost_majority();
         if !has_majority {
             self.state.minority_at = Some(now);
-        } else if self.is_rejoining() && !self.is_unconfirmed() {
+        } else if self.is_rejoining() && self.confirmation.is_none() {
             self.confirm_rejoin();
         }
-        let is_ok = has_majority && !self.is_unconfirmed() && (is_whole || !self.settings.require_full_coverage);
+        let is_fenced = self.confirmation.is_some() || self.is_arbitration_overdue();
+        let is_ok = has_majority && !is_fenced && (is_whole || !self.settings.require_full_coverage);
         let is_early = self.state.minority_at.is_some_and(|minority| now.since(minority) < self.rejoin_us());
         if is_ok == self.state.is_ok || is_ok && is_master && is_early {
             return;

@@ -1,6 +1,6 @@
 //! The voter's side of an election. Each master with slots votes at most once in an epoch.
 
-use super::node::{MYSELF, Node, NodeKey};
+use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
 use super::{Cluster, SaveNeed};
 use crate::base::log;
@@ -15,6 +15,8 @@ pub(super) struct OpenVote {
     /// The vote's expiry. A candidate that has not reported by then has lost the election, or can no longer reach a
     /// majority.
     until: MonoTime,
+    /// Whether the winner accepts no write before its claim is settled (`arbitration`).
+    is_revocable: bool,
 }
 
 impl Cluster {
@@ -40,8 +42,12 @@ impl Cluster {
         assert!(self.last_vote_epoch < self.current_epoch, "one vote per epoch");
         self.last_vote_epoch = self.current_epoch;
         let until = self.now.mono.plus_us(self.settings.contact_us().saturating_mul(2));
+        let is_revocable = header.status.has(StatusFlags::REVOCABLE);
         if let Some(candidate) = self.nodes.get_mut(sender) {
-            candidate.open_vote = Some(OpenVote { master, epoch, until });
+            candidate.open_vote = Some(OpenVote { master, epoch, until, is_revocable });
+        }
+        if master == MYSELF && !is_revocable {
+            self.waive_arbitration();
         }
         if let Some(Node { process, .. }) = self.nodes.get_mut(master).filter(|master| !master.is_suspect())
             && (header.status.has(StatusFlags::EARLY_CANDIDATE) || process.status.has(StatusFlags::SHUTTING_DOWN))
@@ -65,6 +71,9 @@ impl Cluster {
         let key = self.nodes.get(sender).filter(|node| node.is_replica()).and_then(|node| node.master);
         let (key, master) =
             key.and_then(|key| Some((key, self.nodes.get(key)?))).ok_or("it is not a replica of a known master")?;
+        if key == MYSELF && self.arbitration.is_some() && header.status.has(StatusFlags::REVOCABLE) {
+            return Err("this master has aborted the failover".to_owned());
+        }
         // Ignore the in-sync set if the master does not support synchronous replication: the shard may have been rolled
         // back to an older version without retiring its set.
         let has_set = self.in_sync.shards.contains(&master.shard_id) && !self.lacks_sync_replication(key);
@@ -108,9 +117,22 @@ impl Cluster {
         }
     }
 
+    /// Could a replica of this shard have won with this node's vote, and accept writes without an arbitration?
+    pub(super) fn has_irrevocable_vote_in(&self, shard_id: NodeId) -> bool {
+        let members = self.nodes.iter().filter(|(_, node)| node.shard_id == shard_id);
+        let mut votes = members.filter_map(|(_, node)| node.open_vote);
+        votes.any(|vote| !vote.is_revocable && self.can_still_elect(vote))
+    }
+
+    /// A vote elects nobody after its expiry, or after the master has claimed its slots in a later epoch.
+    fn can_still_elect(&self, vote: OpenVote) -> bool {
+        let is_outbid = self.nodes.get(vote.master).is_some_and(|master| master.config_epoch > vote.epoch);
+        self.now.mono < vote.until && !is_outbid
+    }
+
     /// Could a replica still replace this master with this node's vote? If so, asks the replica for the result.
     pub(super) fn awaits_election(&mut self, master: NodeKey) -> bool {
-        let is_open = |vote: OpenVote| vote.master == master && self.now.mono < vote.until;
+        let is_open = |vote: OpenVote| vote.master == master && self.can_still_elect(vote);
         let Some((key, node)) = self.nodes.iter().find(|(_, node)| node.open_vote.is_some_and(is_open)) else {
             return false;
         };

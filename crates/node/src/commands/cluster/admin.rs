@@ -8,6 +8,7 @@ use super::{check_count, cluster_of, done};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::cluster::{BUS_PORT_DISTANCE, Failover};
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
@@ -92,7 +93,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         sync_replication::check_member(cx.server, "CLUSTER FAILOVER TAKEOVER")?;
     }
     let is_stuck = how == Failover::Takeover && sync_replication::is_stuck(cx.server);
-    if !is_stuck {
+    if !is_stuck || cluster_of(cx)?.is_arbitrating() {
         cluster_of(cx)?.failover(now, how)?;
     }
     if is_stuck || how == Failover::Takeover && cx.server.is_replica() {

@@ -1,16 +1,18 @@
-//! Russet's addition to the header: the facts that an early failover and a restart depend on. It fills the last 20 of the
+//! Russet's addition to the header: the facts that an early failover and a restart depend on. It fills the last 22 of the
 //! header's 30 unused bytes, which Redis and Valkey send as zero and ignore.
 //!
 //! ```text
-//! "Ru" | flags u16 | run u64 | master_run u64
+//! high flags u16 | "Ru" | low flags u16 | run u64 | master_run u64
 //! ```
+//!
+//! Russet 0.4.0 and earlier send the high flags as zero, and ignore them.
 
 use std::num::NonZeroU64;
 
 use super::Malformed;
 use super::bytes::{Reader, put_u16, put_u64};
 
-pub(super) const STATUS_BYTES: usize = 20;
+pub(super) const STATUS_BYTES: usize = 22;
 const MARKER: u16 = u16::from_be_bytes(*b"Ru");
 
 /// A random number that identifies one process of a node.
@@ -33,7 +35,7 @@ pub enum Durability {
 
 /// What the sender reports about itself and about the receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StatusFlags(u16);
+pub struct StatusFlags(u32);
 
 impl StatusFlags {
     /// The sender has just started and is loading its files.
@@ -64,9 +66,13 @@ impl StatusFlags {
     pub(crate) const EXCLUDED: StatusFlags = StatusFlags(1 << 14);
     /// Sent to a former master: less than the node timeout ago, the sender voted to replace it in an early failover.
     pub(crate) const REPLACED_EARLY: StatusFlags = StatusFlags(1 << 15);
+    /// The sender can take part in the arbitration of a graceful failover.
+    pub(crate) const ARBITRATES: StatusFlags = StatusFlags(1 << 16);
+    /// The graceful failover for which the sender has paused writes, or requests votes, is subject to arbitration.
+    pub(crate) const REVOCABLE: StatusFlags = StatusFlags(1 << 17);
 
     pub(crate) const fn of(durability: Durability) -> StatusFlags {
-        StatusFlags((durability as u16) << 6)
+        StatusFlags((durability as u32) << 6)
     }
 
     pub(crate) const fn durability(self) -> Durability {
@@ -97,8 +103,13 @@ pub struct Status {
 impl Status {
     /// The status with these fields of a packet. It is empty without a run id.
     pub fn from_wire(flags: u16, run: u64, master_run: u64) -> Status {
-        let [run, master_run] = [run, master_run].map(|run| NonZeroU64::new(run).map(RunId));
-        if run.is_some() { Status { flags: StatusFlags(flags), run, master_run } } else { Status::default() }
+        Status::from_fields(StatusFlags(flags.into()), run, master_run)
+    }
+
+    fn from_fields(flags: StatusFlags, run: u64, master_run: u64) -> Status {
+        let run = NonZeroU64::new(run).map(RunId);
+        let master_run = NonZeroU64::new(master_run).map(RunId);
+        if run.is_some() { Status { flags, run, master_run } } else { Status::default() }
     }
 
     pub(crate) fn has(&self, flag: StatusFlags) -> bool {
@@ -106,13 +117,21 @@ impl Status {
     }
 
     pub(super) fn parse(reader: &mut Reader<'_>) -> Result<Status, Malformed> {
-        let (marker, status) = (reader.u16()?, Status::from_wire(reader.u16()?, reader.u64()?, reader.u64()?));
-        Ok(if marker == MARKER { status } else { Status::default() })
+        let high_flags = u32::from(reader.u16()?);
+        let marker = reader.u16()?;
+        let low_flags = u32::from(reader.u16()?);
+        let run = reader.u64()?;
+        let master_run = reader.u64()?;
+        if marker != MARKER {
+            return Ok(Status::default());
+        }
+        Ok(Status::from_fields(StatusFlags(high_flags << 16 | low_flags), run, master_run))
     }
 
     pub(super) fn emit(&self, out: &mut Vec<u8>) {
+        put_u16(out, (self.flags.0 >> 16) as u16);
         put_u16(out, if self.run.is_some() { MARKER } else { 0 });
-        put_u16(out, self.flags.0);
+        put_u16(out, self.flags.0 as u16);
         for run in [self.run, self.master_run] {
             put_u64(out, run.map_or(0, |run| run.0.get()));
         }
