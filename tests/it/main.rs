@@ -23,6 +23,7 @@ mod memory;
 mod migrate;
 #[path = "../support/node.rs"]
 mod node;
+mod older_replicas;
 mod overload;
 mod pipelines;
 mod propagation;

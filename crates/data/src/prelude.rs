@@ -70,7 +70,10 @@ russet_core::workspace_methods! {
         fn blessed_keys(self: &Self) -> usize;
         fn retire_document(self: &mut Self, index: &[u8], doc: DocId);
         fn features(self: &mut Self) -> &mut Features;
+        fn has_blessed_keys(self: &Self) -> bool;
+        fn has_expiring_members(self: &Self) -> bool;
         fn has_new_types(self: &Self) -> bool;
+        fn has_sized_cells(self: &Self) -> bool;
         fn is_replaying(self: &Self) -> bool;
         fn stored_features(self: &Self) -> Vec<&'static str>;
         fn take_expired_members(self: &mut Self) -> Vec<bool>;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+pub mod internal;
 pub mod prelude;
 pub mod replication;
 pub mod sentinel;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use russet_core::internal::DiskBudget;
 pub use russet_core::prelude::*;
 
+use crate::base::commit::ReplOffset;
 use crate::base::job::Wake;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
@@ -13,6 +14,8 @@ use crate::cluster::node::{Node, NodeId};
 use crate::cluster::wire::RunId;
 use crate::replication::Replication;
 use crate::replication::ack_link::AckLink;
+use crate::replication::features::FeatureSet;
+use crate::replication::log::Log;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Replica;
 use crate::replication::temp_file::{DiskQueue, DiskWorker};
@@ -34,6 +37,10 @@ russet_core::workspace_methods! {
     DiskQueueMethods for DiskQueue {
         fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker);
     }
+    LogMethods for Log {
+        fn features_after(self: &Self, offset: ReplOffset) -> FeatureSet;
+        fn record_features(self: &mut Self, features: FeatureSet, end: ReplOffset);
+    }
     MasterMethods for Master {
         fn has_pinning_conflict(self: &Self) -> bool;
         fn set_loads_directly(self: &mut Self, loads_directly: bool);
@@ -46,8 +53,10 @@ russet_core::workspace_methods! {
         fn set_capa_access_hints(self: &mut Self);
         fn set_capa_redis_8_12(self: &mut Self);
         fn set_capa_timeseries(self: &mut Self);
-        fn lacks_new_types(self: &Self) -> bool;
-        fn lacks_newest_features(self: &Self, has_redis_them: bool) -> bool;
+        fn assess_features(self: &Self, assumes_redis_8_12: bool) -> Option<FeatureSet>;
+        fn blocking_features(self: &Self, log: &Log) -> FeatureSet;
+        fn missing_features(self: &Self) -> Option<FeatureSet>;
+        fn set_missing_features(self: &mut Self, missing: Option<FeatureSet>);
         fn rdb_no_compress(self: &Self) -> bool;
         fn set_rdb_no_compress(self: &mut Self, rdb_no_compress: bool);
     }

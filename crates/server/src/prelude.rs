@@ -4,6 +4,7 @@ pub use russet_data::prelude::*;
 pub use russet_protocols::prelude::*;
 
 use russet_core::internal::Settings;
+use russet_protocols::internal::Feature;
 
 use crate::acl::{Acl, NewChannels, User};
 use crate::base::time::MonoTime;
@@ -13,7 +14,7 @@ use crate::server::ext::ServerExt;
 use crate::server::memory::Memory;
 use crate::server::overload::Users;
 use crate::server::table::CommandEntry;
-use crate::server::{Client, ClientFlags, ClientIndex, Clients, DataContext, Server};
+use crate::server::{Client, ClientFlags, ClientIndex, Clients, DataContext, Propagation, Server};
 
 russet_core::workspace_methods! {
     AclMethods for Acl {
@@ -40,12 +41,14 @@ russet_core::workspace_methods! {
         fn allows(self: &Self, argv: &[&[u8]]) -> bool;
     }
     DataContextMethods for DataContext<'_> {
-        fn use_new_types(self: &mut Self, feature: &str) -> Result<(), CommandError>;
-        fn use_newest(self: &mut Self, feature: &str) -> Result<(), CommandError>;
+        fn check_replicas(self: &Self, feature: Feature, subject: &str) -> Result<(), CommandError>;
         fn settings(self: &Self) -> &Settings;
     }
     MemoryMethods for Memory {
         fn allow_spill(self: &Self, out: &mut Output);
+    }
+    PropagationMethods for Propagation {
+        fn note_feature(self: &mut Self, feature: Feature);
     }
     ServerMethods for Server {
         fn reset_ext_stats(self: &mut Self);

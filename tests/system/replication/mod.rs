@@ -3,6 +3,7 @@
 //! much is written while a replica is suspended.
 
 mod divergence;
+mod older_replicas;
 mod resources;
 
 use std::io::{Read, Write};

@@ -1,25 +1,14 @@
-//! The data features of Redis 8.12. An older replica would skip their commands, and an older server rejects a file with
-//! them, so the keyspace tracks their use.
-
-use std::collections::BTreeMap;
+//! Reports whether the data use features that an older server cannot load from a snapshot.
 
 use super::{Db, DbState, Keyspace, OnDue};
-use crate::base::time::MonoTime;
 
 /// The state that is not derived from the keys.
 #[derive(Debug, Default)]
 pub struct Features {
-    /// The addresses of this master's replicas that lack the features, and when each was last connected.
-    pub older_replicas: BTreeMap<String, MonoTime>,
     /// Whether the running command is from `CLIENT IMPORT-SOURCE`. It ignores expiry, but has a client's limits.
     pub is_import: bool,
-    /// Whether a command has used one of them, so that the replication log may contain it.
-    pub were_used: bool,
     /// Whether the keyspace has held a count-min sketch of encoding version 1 since it was last flushed.
     pub has_sized_cells: bool,
-    /// Like `older_replicas` and `were_used`, for time series, suggestions, synonyms and dictionaries.
-    pub replicas_without_new_types: BTreeMap<String, MonoTime>,
-    pub were_new_types_used: bool,
 }
 
 impl Keyspace {
@@ -34,20 +23,39 @@ impl Keyspace {
         self.policy.on_due == OnDue::Ignore && !self.features.is_import
     }
 
-    /// The names of the features that a snapshot would contain.
+    /// The names of the features of Redis 8.12 that a snapshot would contain, as its header lists them.
     pub(crate) fn stored_features(&self) -> Vec<&'static str> {
-        let any = |count: fn(&DbState) -> usize| self.dbs.iter().chain(self.arrivals.dbs()).any(|db| count(db) > 0);
         let features = [
-            ("member-expiry", any(DbState::expiring_sets)),
-            ("blessed-keys", any(|db| db.blessed(false))),
-            ("count-min-cell-size", self.features.has_sized_cells),
+            ("member-expiry", self.has_expiring_members()),
+            ("blessed-keys", self.has_blessed_keys()),
+            ("count-min-cell-size", self.has_sized_cells()),
         ];
         features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name).collect()
     }
 
+    /// Would a snapshot contain a set with expiring members?
+    pub(crate) fn has_expiring_members(&self) -> bool {
+        self.dbs_with_arrivals().any(|db| db.expiring_sets() > 0)
+    }
+
+    /// Would a snapshot contain a blessed key?
+    pub(crate) fn has_blessed_keys(&self) -> bool {
+        self.dbs_with_arrivals().any(|db| db.blessed(false) > 0)
+    }
+
+    /// Might a snapshot contain a count-min sketch with a `CELL_SIZE` other than the default?
+    pub(crate) fn has_sized_cells(&self) -> bool {
+        self.features.has_sized_cells
+    }
+
     /// Would a snapshot contain a time series or suggestions?
     pub(crate) fn has_new_types(&self) -> bool {
-        self.dbs.iter().chain(self.arrivals.dbs()).any(|db| db.new_types().count > 0)
+        self.dbs_with_arrivals().any(|db| db.new_types().count > 0)
+    }
+
+    /// All databases, including the hidden ones of slot imports.
+    fn dbs_with_arrivals(&self) -> impl Iterator<Item = &DbState> {
+        self.dbs.iter().chain(self.arrivals.dbs())
     }
 
     /// The number of blessed keys in all databases.

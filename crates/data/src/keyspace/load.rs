@@ -90,7 +90,6 @@ impl Keyspace {
 
     /// Records whether a loaded value needs a newer RDB version.
     pub(super) fn note_type(&mut self, entry: &OwnedEntry) {
-        self.features.were_new_types_used |= matches!(entry.read().value_type(), Type::TimeSeries | Type::Suggestions);
         self.has_arrays |= entry.read().value_type() == Type::Array;
         if entry.read().value_type() == Type::CountMin {
             self.features.has_sized_cells |=

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use russet_core::internal::has_sized_cells;
 use russet_data::internal::{is_intact_payload, is_newer_payload};
+use russet_protocols::internal::Feature;
 
 use crate::config::RdbVersionCheck;
 use crate::keyspace::Notify;
@@ -175,13 +176,30 @@ impl Options {
     }
 }
 
-/// The feature of Redis 8.12 that an entry uses, if any.
-fn newest_feature(entry: EntryRef<'_>) -> Option<&'static str> {
-    match entry.value() {
-        _ if entry.is_blessed() => Some("BLESS"),
-        Value::Object(Object::Module(value)) if has_sized_cells(&**value) => Some(CELL_SIZES),
-        _ => (entry.value_type() == Type::Set && next_field_expiry(entry).is_some()).then_some(MEMBER_EXPIRY),
+/// The feature that a replica needs in order to restore a value.
+#[derive(Clone, Copy)]
+struct ValueFeature {
+    feature: Feature,
+    /// The name of the feature in the error for an older replica.
+    subject: &'static str,
+}
+
+fn feature_of_value(entry: EntryRef<'_>) -> Option<ValueFeature> {
+    if matches!(entry.value_type(), Type::TimeSeries | Type::Suggestions) {
+        return Some(ValueFeature {
+            feature: Feature::TimeSeriesOrSuggestions,
+            subject: "Time series and suggestions",
+        });
     }
+    if entry.value_type() == Type::Set && next_field_expiry(entry).is_some() {
+        return Some(ValueFeature { feature: Feature::MemberExpiry, subject: MEMBER_EXPIRY });
+    }
+    if let Value::Object(Object::Module(value)) = entry.value()
+        && has_sized_cells(&**value)
+    {
+        return Some(ValueFeature { feature: Feature::CountMinCellSize, subject: CELL_SIZES });
+    }
+    None
 }
 
 fn restore(cx: &mut DataContext<'_>) -> CommandResult {
@@ -222,16 +240,16 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
         crate::base::log::warning(&format!("RESTORE: integrity check failed: {bad}"));
         CommandError::err("Bad data format")
     })?;
-    let feature = newest_feature(entry.read());
-    if let Some(feature) = feature {
-        cx.use_newest(feature)?;
+    let arrives_blessed = entry.read().is_blessed();
+    if arrives_blessed {
+        cx.check_replicas(Feature::BlessedKeys, "BLESS")?;
     }
-    if matches!(entry.read().value_type(), Type::TimeSeries | Type::Suggestions) {
-        cx.use_new_types("Time series and suggestions")?;
+    let value_feature = feature_of_value(entry.read());
+    if let Some(ValueFeature { feature, subject }) = value_feature {
+        cx.check_replicas(feature, subject)?;
     }
     // A replica accepts the value, but perhaps not the version of this payload or the blessing in it.
     let older_payload = (is_newer_payload(payload) && cx.propagates()).then(|| encode::dump(entry.read()));
-    let arrives_blessed = entry.read().is_blessed();
     if options.replace && cx.db.peek(key).is_some_and(|old| old.is_blessed()) {
         entry.edit().set_blessed(true);
     }
@@ -249,6 +267,12 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     cx.db.put_back(key, entry);
+    if arrives_blessed {
+        cx.propagation.note_feature(Feature::BlessedKeys);
+    }
+    if let Some(ValueFeature { feature, .. }) = value_feature {
+        cx.propagation.note_feature(feature);
+    }
     let at = expire.filter(|_| !options.absolute).map(|at| at.to_string());
     if at.is_some() || older_payload.is_some() {
         let mut argv = cx.argv.to_vec();

@@ -460,6 +460,11 @@ fn sync(cx: &mut ServerContext<'_>) -> CommandResult {
     if may_sync(cx)?
         && let Some(index) = cx.server.clients.index_of(cx.client)
     {
+        // A client that has announced PSYNC2 is a server whose PSYNC has failed. Other clients of SYNC are tools.
+        let is_server = cx.server.replication.replicas.get(cx.client.0).is_some_and(|replica| replica.capa_psync2);
+        if is_server {
+            russet_server::internal::check_replica_version(cx.server, cx.client)?;
+        }
         master::begin_old_sync(cx.server, index);
     }
     Ok(Outcome::Done)

@@ -1,6 +1,7 @@
 //! Code shared by the commands for expiring hash fields and set members. Both are called subkeys.
 
 use russet_core::internal::subkey;
+use russet_protocols::internal::Feature;
 
 use crate::base::number;
 use crate::keyspace::{Notify, OnDue};
@@ -178,7 +179,7 @@ impl Subkeys {
     ) -> CommandResult {
         let (key, past, seed) = (cx.argv[1], is_past(cx, at), cx.db.keyspace().hash_seed());
         if self.type_ == Type::Set && !past {
-            cx.use_newest(MEMBER_EXPIRY)?;
+            cx.check_replicas(Feature::MemberExpiry, MEMBER_EXPIRY)?;
         }
         cx.db.expire_fields(key, names.iter().copied());
         let (mut answers, mut changed) = (vec![-2; names.len()], Vec::new());

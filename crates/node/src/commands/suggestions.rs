@@ -1,6 +1,7 @@
 //! The suggestion dictionaries of RediSearch. Unlike indexes, they are keys.
 
 use russet_core::internal::Suggestions;
+use russet_protocols::internal::Feature;
 
 use crate::base::number::{format_f64, parse_f64, parse_i64};
 use crate::keyspace::Notify;
@@ -72,7 +73,7 @@ fn sugadd(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     let weight = parse_f64(cx.argv[3]).ok_or(CommandError::err("invalid score"))? as f32;
-    cx.use_new_types("Suggestions")?;
+    cx.check_replicas(Feature::TimeSeriesOrSuggestions, "Suggestions")?;
     let add =
         |suggestions: &mut Suggestions| (suggestions.add(cx.argv[2], weight, increments, payload), suggestions.count());
     let (has_changed, count) = match cx.db.lookup_write(key) {

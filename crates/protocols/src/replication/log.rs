@@ -15,6 +15,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::disk::Disk;
 use crate::prelude::*;
 
+use super::features::{FeatureSet, LastUses};
 use super::temp_file::{DiskQueue, ReadBack};
 
 /// The size of a block. All blocks except the last are full, so an offset maps directly to a block.
@@ -92,6 +93,7 @@ pub struct Log {
     overflow: Option<Overflow>,
     /// Discarded blocks that the disk's queue still holds.
     forgotten: VecDeque<Arc<Vec<u8>>>,
+    last_uses: LastUses,
 }
 
 impl Log {
@@ -145,6 +147,19 @@ impl Log {
             bytes = &bytes[count..];
         }
         debug_assert!(self.has_exact_blocks(), "all blocks but the last are full");
+    }
+
+    /// Records that the writes which end at the offset `end` use these features. Call it before they can be sent.
+    #[inline]
+    pub(crate) fn record_features(&mut self, features: FeatureSet, end: ReplOffset) {
+        if !features.is_empty() {
+            self.last_uses.record(features, end);
+        }
+    }
+
+    /// The features that a replica needs in order to apply the log after `offset`.
+    pub(crate) fn features_after(&self, offset: ReplOffset) -> FeatureSet {
+        self.last_uses.after(offset)
     }
 
     /// The contiguous bytes from an offset; empty at the end or outside the log. `None` while they are being read from

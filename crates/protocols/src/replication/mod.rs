@@ -5,6 +5,7 @@
 pub mod ack_link;
 pub mod early;
 pub mod failover;
+pub(crate) mod features;
 pub mod feed;
 pub mod incoming;
 pub mod incoming_file;

@@ -6,6 +6,8 @@ use crate::base::commit::ReplOffset;
 use crate::base::pinned::PinnedDatabases;
 use crate::base::time::MonoTime;
 
+use super::features::FeatureSet;
+use super::log::Log;
 use super::master_link::Offers;
 use super::spool::SpoolReader;
 use super::sync_replication::record::Version;
@@ -96,6 +98,7 @@ pub struct Replica {
     capa_redis_8_12: bool,
     /// Has it announced time series and suggestions?
     capa_timeseries: bool,
+    missing_features: Option<FeatureSet>,
     /// Whether the replica's snapshot should include the functions, and whether it should include the keys.
     pub wants: (bool, bool),
     /// The next offset of the stream to send to the replica.
@@ -158,6 +161,7 @@ impl Replica {
             capa_access_hints: false,
             capa_redis_8_12: false,
             capa_timeseries: false,
+            missing_features: None,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
             log_end_seen: ReplOffset::MAX,
@@ -194,25 +198,50 @@ impl Replica {
         self.capa_redis_8_12 = true;
     }
 
-    /// Would the replica skip the commands of Redis 8.12's data features? Redis does not announce its version, so the
-    /// caller decides for it. Tools that do not follow the stream as a server do not count.
-    pub(crate) fn lacks_newest_features(&self, has_redis_them: bool) -> bool {
-        !(self.is_tool() || self.capa_redis_8_12 || self.is_redis() && has_redis_them)
-    }
-
     /// Records `REPLCONF capa timeseries`.
     pub(crate) fn set_capa_timeseries(&mut self) {
         self.capa_timeseries = true;
     }
 
-    /// Would the replica skip time series, suggestions, synonyms and dictionaries? Redis is assumed to have
-    /// the modules.
-    pub(crate) fn lacks_new_types(&self) -> bool {
-        !(self.is_tool() || self.capa_timeseries || self.is_redis())
+    /// The features that the replica lacks, according to its handshake. None if no server applies the stream of this
+    /// connection.
+    ///
+    /// Redis announces neither its version nor its modules. The caller decides on the version, and the modules are
+    /// assumed to be loaded.
+    pub(crate) fn assess_features(&self, assumes_redis_8_12: bool) -> Option<FeatureSet> {
+        let is_snapshot_only = self.rdb_only || matches!(self.channel, Channel::Snapshot(_));
+        // A server uses SYNC only after PSYNC has failed. Unlike `redis-cli --replica`, it has then announced PSYNC2.
+        let is_tool = self.uses_sync && !self.capa_psync2;
+        if is_snapshot_only || is_tool {
+            return None;
+        }
+        let has_redis_8_12 = self.capa_redis_8_12 || (self.is_redis() && assumes_redis_8_12);
+        let has_timeseries = self.capa_timeseries || self.is_redis();
+        let mut missing = FeatureSet::EMPTY;
+        if !has_redis_8_12 {
+            missing = missing.union(FeatureSet::CAPA_REDIS_8_12);
+        }
+        if !has_timeseries {
+            missing = missing.union(FeatureSet::CAPA_TIMESERIES);
+        }
+        Some(missing)
     }
 
-    fn is_tool(&self) -> bool {
-        self.rdb_only || self.uses_sync || matches!(self.channel, Channel::Snapshot(_))
+    /// The recorded result of `assess_features`. None until a request for a sync is accepted.
+    pub(crate) fn missing_features(&self) -> Option<FeatureSet> {
+        self.missing_features
+    }
+
+    pub(crate) fn set_missing_features(&mut self, missing: Option<FeatureSet>) {
+        self.missing_features = missing;
+    }
+
+    /// The features that the replica lacks, and that its unsent part of `log` uses. Nothing may be sent to the replica
+    /// unless this set is empty.
+    pub(crate) fn blocking_features(&self, log: &Log) -> FeatureSet {
+        let Some(missing) = self.missing_features else { return FeatureSet::EMPTY };
+        let Some(unsent_from) = self.lacks_from() else { return FeatureSet::EMPTY };
+        missing.intersection(log.features_after(unsent_from))
     }
 
     fn is_redis(&self) -> bool {

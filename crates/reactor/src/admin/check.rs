@@ -1,6 +1,7 @@
 //! Finds problems in a cluster, each with its remedy. Findings never contain secrets or password hashes.
 
 mod failover;
+mod lockouts;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -272,7 +273,7 @@ impl Checker<'_> {
                 format!("{address} is loading data"),
                 "Wait. If this repeats, read the node's log.",
             );
-        } else if !node.member.is_master() && !node.is_link_up() {
+        } else if !node.member.is_master() && !node.is_link_up() && !self.is_locked_out(node) {
             let cause = info.0.get("master_link_down_reason").map(|cause| format!(" ({cause})")).unwrap_or_default();
             let message = format!("replica {address} is disconnected from its master{cause}");
             self.add(
@@ -290,6 +291,7 @@ impl Checker<'_> {
                 "Check its CPU load, disk and network, and whether it is paused.",
             );
         }
+        self.lockouts(node);
         self.compression(node);
         self.sync_replication(node, impact);
         let statuses = ["aof_last_write_status", "rdb_last_bgsave_status", "aof_last_bgrewrite_status"];

@@ -2,6 +2,7 @@
 //! access the whole server.
 
 use russet_core::internal::Settings;
+use russet_protocols::internal::Feature;
 
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
@@ -11,6 +12,7 @@ use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 
 use super::client::{Client, ClientId};
+use super::older_replicas::OlderReplicas;
 use super::propagation::Propagation;
 use super::table::CommandId;
 use super::workers::Prepared;
@@ -43,6 +45,7 @@ pub struct DataContext<'a> {
     pub propagation: &'a mut Propagation,
     pub(crate) bigs: &'a [BigArg],
     pub(crate) settings: &'a Settings,
+    pub(crate) older_replicas: &'a OlderReplicas,
 }
 
 impl DataContext<'_> {
@@ -52,32 +55,12 @@ impl DataContext<'_> {
         self.settings
     }
 
-    /// Must be called before a command stores something that only Redis 8.12 and this release know.
+    /// Must be called before a command introduces `feature` into the data. The error calls the feature `subject`.
     ///
     /// # Errors
-    /// If a replica lacks the `feature`. It would skip the command, and could still be promoted.
-    pub(crate) fn use_newest(&mut self, feature: &str) -> Result<(), CommandError> {
-        let features = self.db.keyspace().features();
-        if let Some(replica) = features.older_replicas.keys().next() {
-            return Err(CommandError::err(format!(
-                "{feature} cannot be used while this server has a replica whose version lacks it. Upgrade {replica}; \
-                 if it runs Redis 8.12 or later, set replica-assumed-rdb-version 17"
-            )));
-        }
-        features.were_used = true;
-        Ok(())
-    }
-
-    /// Like `use_newest`, before a command creates a time series or suggestions.
-    pub(crate) fn use_new_types(&mut self, feature: &str) -> Result<(), CommandError> {
-        let features = self.db.keyspace().features();
-        if let Some(replica) = features.replicas_without_new_types.keys().next() {
-            return Err(CommandError::err(format!(
-                "{feature} cannot be used while this server has a replica whose version lacks them. Upgrade {replica}"
-            )));
-        }
-        features.were_new_types_used = true;
-        Ok(())
+    /// If a replica lacks the feature.
+    pub(crate) fn check_replicas(&self, feature: Feature, subject: &str) -> Result<(), CommandError> {
+        self.older_replicas.check(feature, subject)
     }
 
     /// Sends this command to the append-only file and the replicas instead of the request.

@@ -9,6 +9,7 @@ use super::Server;
 use super::access_feed::AccessFeed;
 use super::metrics::process_sample::ProcessSample;
 use super::metrics::stats::Rate;
+use super::older_replicas::OlderReplicas;
 use crate::base::account::Charge;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeFlags, NodeId};
@@ -37,6 +38,7 @@ pub struct ServerExt {
     pub included_directives: String,
     /// By the client ID of the replica.
     pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
+    pub(crate) older_replicas: OlderReplicas,
     /// With the number of flushes before they were counted.
     pub(crate) size_histograms: (u64, SizeHistograms),
     /// The Unix time in seconds at which `Stats::peak_memory` last rose.

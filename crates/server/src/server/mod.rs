@@ -15,6 +15,7 @@ pub(crate) mod ext;
 pub mod memory;
 pub mod metrics;
 pub mod migrate;
+pub(crate) mod older_replicas;
 pub mod overload;
 pub(crate) mod peer;
 pub mod permission;
@@ -52,7 +53,6 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::persistence::Persistence;
-use crate::prelude::*;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
 use crate::replication::spool::Sharing;
@@ -397,8 +397,7 @@ impl Server {
         self.limits_writes = self.must_limit_writes();
         if self.replication.master.is_some() || self.persistence.loading.is_some() {
             // Replayed writes are never refused.
-            self.keyspace.features().older_replicas.clear();
-            self.keyspace.features().replicas_without_new_types.clear();
+            self.ext_mut().older_replicas.known.clear();
         }
     }
 

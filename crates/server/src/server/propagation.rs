@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use russet_protocols::internal::{Feature, FeatureSet};
+
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
@@ -67,6 +69,10 @@ pub struct Propagation {
     offset: u64,
     /// The last epoch that has ended.
     ended_epoch: CommitEpoch,
+    /// The features that replicas need in order to apply the buffered commands.
+    buffered_features: FeatureSet,
+    /// The features that handlers have passed to `note_feature`, whether or not there is a listener.
+    noted_features: FeatureSet,
 }
 
 /// The commands of one turn.
@@ -178,6 +184,7 @@ impl Propagation {
     /// Propagates this command instead of the request. Several calls propagate all their commands.
     pub fn instead(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled {
+            self.detect_feature(argv);
             write_command(&mut self.instead, argv);
             self.replacement_ends.push((db, self.instead.len()));
         }
@@ -226,7 +233,45 @@ impl Propagation {
     #[inline]
     pub fn command(&mut self, db: DbIndex, argv: &[&[u8]]) {
         self.begin_command(db);
+        self.detect_feature(argv);
         write_command(&mut self.bytes, argv);
+    }
+
+    /// Records that the running command uses a feature that `Feature::of_write` cannot see in its arguments. Call it
+    /// once the command can no longer fail.
+    pub(crate) fn note_feature(&mut self, feature: Feature) {
+        self.noted_features.insert(feature);
+        self.buffer_feature(feature);
+    }
+
+    /// The features passed to `note_feature` since the last call. A replica needs them for its log, which holds the
+    /// master's bytes instead of the buffered commands.
+    #[inline]
+    pub(crate) fn take_noted_features(&mut self) -> FeatureSet {
+        std::mem::take(&mut self.noted_features)
+    }
+
+    /// The features that replicas need in order to apply the commands buffered since the last call.
+    pub(crate) fn take_buffered_features(&mut self) -> FeatureSet {
+        // If an epoch ends within a command, that command's replacements are buffered in the next epoch.
+        if self.is_rewritten() {
+            return self.buffered_features;
+        }
+        std::mem::take(&mut self.buffered_features)
+    }
+
+    #[inline]
+    fn detect_feature(&mut self, argv: &[&[u8]]) {
+        if let Some(feature) = Feature::of_write(argv) {
+            self.buffer_feature(feature);
+        }
+    }
+
+    fn buffer_feature(&mut self, feature: Feature) {
+        let reaches_replicas = self.enabled && matches!(self.listeners, Listeners::All | Listeners::Replicas);
+        if reaches_replicas {
+            self.buffered_features.insert(feature);
+        }
     }
 
     fn begin_command(&mut self, db: DbIndex) {

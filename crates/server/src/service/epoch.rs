@@ -4,6 +4,7 @@
 
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::propagation::{Listeners, drain_in_chunks};
 use crate::server::{Propagation, Server};
@@ -19,6 +20,7 @@ pub(super) fn end(server: &mut Server) {
     request_acks(&mut server.replication, &mut server.propagation);
     let aof = &mut server.persistence.aof;
     let (selected, start) = (server.propagation.selected(), server.propagation.ended_at());
+    let features = server.propagation.take_buffered_features();
     let run = server.propagation.gathered();
     if run.bytes.is_empty() {
         if server.keyspace.unsynced.is_active() {
@@ -41,6 +43,10 @@ pub(super) fn end(server: &mut Server) {
                 server.replication.log.append(part);
             }
         }
+    }
+    if is_logged {
+        let log = &mut server.replication.log;
+        log.record_features(features, log.end());
     }
     let exported = match server.slot_moves.exports.is_empty() {
         true => Vec::new(),

@@ -1,5 +1,7 @@
 //! BLESS: exempts keys from eviction.
 
+use russet_protocols::internal::Feature;
+
 use super::scan::{Walk, reply_page};
 use crate::commands::help;
 use crate::keyspace::Notify;
@@ -59,7 +61,7 @@ fn change(cx: &mut DataContext<'_>, is_blessed: bool) -> CommandResult {
     let differs = cx.db.peek(key).ok_or(CommandError::NoSuchKey)?.is_blessed() != is_blessed;
     if differs {
         if is_blessed {
-            cx.use_newest("BLESS")?;
+            cx.check_replicas(Feature::BlessedKeys, "BLESS")?;
         }
         cx.db.set_blessed(key, is_blessed);
         cx.db.modified(key);

@@ -1,6 +1,7 @@
 //! Commands for expiring set members.
 
 use russet_core::internal::subkey;
+use russet_protocols::internal::Feature;
 
 use super::{add_members, lookup_before_write};
 use crate::base::number::parse_i64;
@@ -209,7 +210,7 @@ fn saddex(cx: &mut DataContext<'_>) -> CommandResult {
     lookup_before_write(&mut cx.db, key)?;
     let past = matches!(ttl, Some(FieldTtl::At(at)) if is_past(cx, at));
     if matches!(ttl, Some(FieldTtl::At(_))) && !past {
-        cx.use_newest(MEMBER_EXPIRY)?;
+        cx.check_replicas(Feature::MemberExpiry, MEMBER_EXPIRY)?;
     }
     cx.db.expire_fields(key, members.iter().copied());
     let entry = cx.db.peek(key);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use russet_protocols::internal::Feature;
+
 use crate::base::number::{parse_f64, parse_i64};
 use crate::prelude::*;
 use crate::resp::CommandError;
@@ -89,7 +91,7 @@ fn cms_incrby(cx: &mut DataContext<'_>) -> CommandResult {
     let parse = |[_, increment]: &[&[u8]; 2]| parse_i64(increment).ok_or(error("CMS: Cannot parse number"));
     let increments = pairs.iter().map(parse).collect::<Result<SmallVec<[i64; 16]>, _>>();
     if increments.iter().flatten().any(|&increment| increment < 0) {
-        cx.use_newest("A negative increment")?;
+        cx.check_replicas(Feature::CountMinDecrement, "A negative increment")?;
     }
     let increment_all = |sketch: &mut CountMin| {
         let increments = increments?;
@@ -232,7 +234,7 @@ fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandRes
     let (width, depth) = (width.to_string(), depth.to_string());
     let mut argv = vec![&b"CMS.INITBYDIM"[..], cx.argv[1], width.as_bytes(), depth.as_bytes()];
     if cell_size != CELL_SIZE {
-        cx.use_newest(CELL_SIZES)?;
+        cx.check_replicas(Feature::CountMinCellSize, CELL_SIZES)?;
         cx.db.keyspace().features().has_sized_cells = true;
         argv.extend(&cx.argv[4..]);
     }

@@ -1,5 +1,6 @@
 //! Creating a series, and changing its options.
 
+use russet_protocols::internal::Feature;
 use russet_timeseries::arguments::{self, DefaultRule};
 use russet_timeseries::{Encoding, Error, Options, Rule, Series};
 
@@ -109,7 +110,7 @@ pub(super) fn create_for_sample(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Res
 
 /// An empty series for the command's key.
 fn new_series(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Result<Series, CommandError> {
-    cx.use_new_types("Time series")?;
+    cx.check_replicas(Feature::TimeSeriesOrSuggestions, "Time series")?;
     let mut options = default_options(cx);
     let (encoding, labels) = arguments::options(args, &mut options).map_err(|error| failure(cx, error))?;
     Ok(Series::new(cx.argv[1].into(), encoding.unwrap_or(default_encoding(cx)), options, labels.unwrap_or_default()))

@@ -10,6 +10,7 @@ use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;
 
 use super::info::fields;
+use crate::server::older_replicas::Lockout;
 use crate::server::{ClientId, Server};
 
 /// Writes the section, for a master or a replica.
@@ -40,6 +41,7 @@ pub(crate) fn write(server: &Server, out: &mut String) {
     // Disconnected replicas, and the log bytes retained for the one furthest behind.
     fields! { out; "lost_replicas": lost; }
     fields! { out; "lost_replicas_bytes": lost_bytes; }
+    write_lockouts(server, out);
     let (replication, config) = (&server.replication, &server.config);
     fields! { out; "master_failover_state": replication.failover.name(); }
     fields! { out; "master_replid": replication.replid; }
@@ -119,6 +121,15 @@ fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
         let (port, state, offset) = (replica.port, replica.state_name(), replica.ack_offset);
         let kind = replica.type_name();
         let _ = write!(out, "slave{index}:ip={ip},port={port},state={state},offset={offset},lag={lag},type={kind}\r\n");
+    }
+}
+
+/// Lists the replicas that cannot sync, because they lack features that the data use.
+fn write_lockouts(server: &Server, out: &mut String) {
+    let lockouts = &server.ext().older_replicas.lockouts;
+    fields! { out; "locked_out_replicas": lockouts.len(); }
+    for (index, Lockout { ip, port, features, .. }) in lockouts.iter().enumerate() {
+        let _ = write!(out, "locked_out_replica{index}:ip={ip},port={port},features={features}\r\n");
     }
 }
 

@@ -25,7 +25,7 @@ use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
 use crate::service::replication::ReplicationContext;
 
-use super::{dual_channel, retention, spill};
+use super::{dual_channel, older_replicas, retention, spill};
 use crate::service::epoch::{ASK_BYTES, GETACK};
 use crate::service::event::Event;
 use crate::service::{aof, history, snapshot, sync_replication};
@@ -68,26 +68,16 @@ pub fn begin_stream(
     activate(server);
     // The log offset must include this turn's writes.
     aof::write_now(server);
+    older_replicas::admit(server, client);
     // The log beyond the backlog is guaranteed only to replicas for which it was retained.
     let backlog = server.config.repl_backlog_size as u64;
-    let would_skip = server.keyspace.features().were_used
-        && server
-            .replication
-            .replicas
-            .get(client)
-            .is_none_or(|replica| super::older_replicas::is_older(server, replica))
-        || server.keyspace.features().were_new_types_used
-            && server.replication.replicas.get(client).is_some_and(|replica| replica.lacks_new_types());
     let replication = &mut server.replication;
     replication.trim(backlog);
-    let wanted = offset.map(|offset| match would_skip {
-        true => (
-            offset,
-            Err("Partial resynchronization not accepted: the replica lacks features of Redis 8.12, or time series"
-                .to_owned()),
-        ),
-        false => (offset, replication.continue_from(replid, offset)),
-    });
+    let check_resumption = |offset| {
+        replication.continue_from(replid, offset)?;
+        older_replicas::check_partial_resync(replication, client, offset)
+    };
+    let wanted = offset.map(|offset| (offset, check_resumption(offset)));
     let name = name_of(&server.replication, &server.clients, client);
     log::notice(&format!("Replica {name} asks for synchronization"));
     let replication = &mut server.replication;
@@ -130,7 +120,6 @@ pub fn begin_stream(
     if answer.is_some() {
         sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
-    super::older_replicas::update(server);
     answer
 }
 
@@ -150,6 +139,7 @@ pub fn begin_old_sync(server: &mut Server, index: ClientIndex) {
     activate(server);
     await_snapshot(&mut ReplicationContext::of(server), client);
     server.replication.replicas.of(client, server.now.mono).uses_sync = true;
+    older_replicas::admit(server, client);
     attach(&mut ReplicationContext::of(server), index);
 }
 
@@ -288,8 +278,9 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
     }
 }
 
-/// Schedules a write to every replica that has data pending.
+/// Schedules a write to every replica that has data pending, and disconnects those that cannot apply their data.
 pub fn wake_replicas(server: &mut Server) {
+    older_replicas::disconnect_before_write(server);
     server.replication.trim(server.config.repl_backlog_size as u64);
     if let Some(memory_max) = exceeded_memory_max(server) {
         spill(&mut ReplicationContext::of(server), memory_max);
@@ -326,6 +317,10 @@ pub fn send_stream(
     if !is_streaming || !client.out.is_empty() || !client.holds.is_empty() || client.flags.has(ClientFlags::CLOSING) {
         return None;
     }
+    if !replica.blocking_features(log).is_empty() {
+        // The replica would skip a write. `wake_replicas` disconnects it.
+        return None;
+    }
     let end = replica.window_end(asks).min(replica.cursor + logged + FED_MAX as u64);
     let mut slices: SmallVec<[_; 8]> = log.in_memory(replica.cursor..end).take(SLICES_MAX).map(IoSlice::new).collect();
     let offered = slices.iter().map(|slice| slice.len()).sum();
@@ -339,6 +334,10 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     let id = client.id;
     let asks = replication.master.is_none();
     let Some(replica) = replication.replicas.get_mut(id.0) else { return };
+    if !replica.blocking_features(&replication.log).is_empty() {
+        // The replica would skip a write. `wake_replicas` disconnects it.
+        return;
+    }
     let mut failure = None;
     let window_end = replica.window_end(asks);
     match &mut replica.stage {
@@ -523,7 +522,7 @@ pub fn cron(server: &mut Server) {
     enforce_output_limits(&mut ReplicationContext::of(server), now);
     let backlog = server.config.repl_backlog_size as u64;
     server.replication.trim(backlog);
-    super::older_replicas::update(server);
+    older_replicas::update(server);
     if server.replication.replicas.is_empty() {
         return;
     }

@@ -1,87 +1,226 @@
-//! The replicas that would skip the commands of Redis 8.12's data features, or of time series and suggestions.
-//! Those commands are refused while a master has such a replica, because it could still be promoted.
-
-use std::collections::BTreeMap;
+//! Ensures that no replica receives a write that it would skip, because it lacks the write's `Feature`.
+//!
+//! These rules apply on every node that has replicas, whether it is a master or forwards its master's stream:
+//!
+//! | the feature is used by | consequence | function |
+//! |---|---|---|
+//! | the data, when the replica asks for a sync | the sync is refused | `check_sync` |
+//! | the data, when its snapshot is about to begin | the link closes | `disconnect_before_snapshot` |
+//! | the log, after the offset that it asks for | it gets a full sync | `check_partial_resync` |
+//! | the log, after what it has been sent | it is sent nothing more, and the link closes | `disconnect_before_write` |
+//!
+//! A master also refuses the commands that would cost it a replica in this way. `update` lists the replicas for that
+//! purpose; the rules above do not depend on the list.
 
 use russet_data::internal::VERSION_NEWEST;
+use russet_protocols::internal::{Feature, FeatureSet};
 
 use super::master::name_of;
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::node::MYSELF;
+use crate::keyspace::Keyspace;
 use crate::prelude::*;
+use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
-use crate::server::{ClientId, Server};
-
-/// Would this replica skip the commands?
-pub(crate) fn is_older(server: &Server, replica: &Replica) -> bool {
-    replica.lacks_newest_features(server.settings().replica_assumed_rdb_version >= VERSION_NEWEST.into())
-}
+use crate::search::catalog::Catalog;
+use crate::server::older_replicas::{Lockout, OlderReplica};
+use crate::server::{ClientFlags, ClientId, Server};
 
 /// Refuses to synchronize a replica that would reject the snapshot, or lose a part of its data.
 ///
 /// # Errors
 /// If the keyspace has a feature that the replica of `client` lacks. Redis and Valkey log the error and try again.
-pub fn check_sync(server: &Server, client: ClientId) -> Result<(), CommandError> {
-    let (mut features, replica) = (server.keyspace.stored_features(), server.replication.replicas.get(client.0));
-    features.retain(|_| replica.is_none_or(|it| is_older(server, it)));
-    if replica.is_some_and(|it| it.lacks_new_types()) {
-        features.extend(server.keyspace.has_new_types().then_some("time series or suggestions"));
-        features.extend(server.keyspace.indexes.catalog().newer_feature(&Default::default()));
-    }
+pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
+    let now = server.now.mono;
+    let assumes_redis_8_12 = assumes_redis_8_12(server);
+    let replica = server.replication.replicas.of(client.0, now);
+    let Some(missing) = replica.assess_features(assumes_redis_8_12) else { return Ok(()) };
+    let port = replica.port;
+    let ip = server.replica_ip(client).to_owned();
+    let features = missing.intersection(stored_features(&server.keyspace));
     if features.is_empty() {
+        server.ext_mut().older_replicas.forget_lockout(&ip, port);
         return Ok(());
     }
+    server.ext_mut().older_replicas.record_lockout(Lockout { ip, port, features, refused_at: now });
+    let descriptions: Vec<&str> = features.iter().map(|feature| describe_stored(&server.keyspace, feature)).collect();
     let reason = format!(
         "the data use features that the replica's version lacks ({}). Upgrade the replica; if it runs Redis 8.12 or \
          later, set replica-assumed-rdb-version 17 on the master",
-        features.join(", ")
+        descriptions.join(", ")
     );
     log::warning(&format!("Refusing to sync {}: {reason}", name_of(&server.replication, &server.clients, client.0)));
     Err(CommandError::coded(format!("NOMASTERLINK Can't SYNC: {reason}")))
 }
 
-/// Updates the lists that the commands consult. A disconnected replica stays listed while it may return: in a cluster
-/// until all replicas of the shard are connected, and otherwise for `repl-timeout`.
-pub(crate) fn update(server: &mut Server) {
-    let listed = std::mem::take(&mut server.keyspace.features().older_replicas);
-    server.keyspace.features().older_replicas = relist(server, listed, |replica| is_older(server, replica));
-    let listed = std::mem::take(&mut server.keyspace.features().replicas_without_new_types);
-    server.keyspace.features().replicas_without_new_types = relist(server, listed, |replica| replica.lacks_new_types());
-    // A master cannot refuse the cluster's catalog. Replicas that have skipped a part of it must not stay online.
-    if !server.keyspace.features().replicas_without_new_types.is_empty()
-        && server.keyspace.indexes.catalog().newer_feature(&Default::default()).is_some()
-    {
-        let older = server.replication.replicas.attached().filter(|(_, replica)| replica.lacks_new_types());
-        for client in Vec::from_iter(older.map(|(client, _)| client)) {
-            server.clients.close(&mut server.actions, ClientId(client), false);
+/// Records the features that `client` lacks, once its request for a sync is accepted.
+pub(super) fn admit(server: &mut Server, client: u64) {
+    let assumes_redis_8_12 = assumes_redis_8_12(server);
+    let replica = server.replication.replicas.of(client, server.now.mono);
+    replica.set_missing_features(replica.assess_features(assumes_redis_8_12));
+    update(server);
+}
+
+/// Checks that the admitted replica of `client` can apply the whole log after `offset`.
+///
+/// # Errors
+/// The reason why a full sync is needed, as a log message.
+pub(super) fn check_partial_resync(replication: &Replication, client: u64, offset: ReplOffset) -> Result<(), String> {
+    let missing = replication.replicas.get(client).and_then(Replica::missing_features).unwrap_or_default();
+    let features = missing.intersection(replication.log.features_after(offset));
+    if features.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "Partial resynchronization not accepted: the backlog uses features that the replica's version lacks ({features})"
+    ))
+}
+
+/// Disconnects the replicas that would skip a write which they have not been sent yet.
+pub(super) fn disconnect_before_write(server: &mut Server) {
+    let mut affected = Vec::new();
+    for (client, replica) in server.replication.replicas.iter() {
+        let features = replica.blocking_features(&server.replication.log);
+        if !features.is_empty() {
+            affected.push(Conflict { client: ClientId(client), features });
         }
+    }
+    disconnect(server, &affected, "the replication stream");
+}
+
+/// Disconnects the replicas that wait for a snapshot, if the data have gained a feature that they lack since they asked
+/// for it. Returns whether there is such a replica.
+pub(super) fn disconnect_before_snapshot(server: &mut Server) -> bool {
+    let stored = stored_features(&server.keyspace);
+    let mut affected = Vec::new();
+    for (client, replica) in server.replication.replicas.iter() {
+        let Some(missing) = replica.missing_features() else { continue };
+        let awaits_snapshot = replica.lacks_from().is_none();
+        let features = missing.intersection(stored);
+        if awaits_snapshot && !features.is_empty() {
+            affected.push(Conflict { client: ClientId(client), features });
+        }
+    }
+    disconnect(server, &affected, "the snapshot");
+    !affected.is_empty()
+}
+
+/// A replica, and the features that it needs but lacks.
+struct Conflict {
+    client: ClientId,
+    features: FeatureSet,
+}
+
+fn disconnect(server: &mut Server, conflicts: &[Conflict], source: &str) {
+    for &Conflict { client, features } in conflicts {
+        let is_open = server.clients.get(client).is_some_and(|client| !client.flags.has(ClientFlags::CLOSING));
+        if is_open {
+            let name = name_of(&server.replication, &server.clients, client.0);
+            log::warning(&format!(
+                "Disconnecting replica {name}: {source} uses features that its version lacks ({features}). Upgrade the \
+                 replica"
+            ));
+        }
+        server.close_client(client, false);
     }
 }
 
-fn relist(
-    server: &Server,
-    mut listed: BTreeMap<String, MonoTime>,
-    lacks: impl Fn(&Replica) -> bool,
-) -> BTreeMap<String, MonoTime> {
-    let (now, attached) = (server.now.mono, || server.replication.replicas.attached());
-    if server.replication.master.is_some()
-        || server.persistence.loading.is_some()
-        || listed.is_empty() && !attached().any(|(_, replica)| lacks(replica))
-    {
-        return BTreeMap::new();
+/// Follows a change of `replica-assumed-rdb-version`, and updates the lists that commands and INFO consult.
+pub(super) fn update(server: &mut Server) {
+    let assumes_redis_8_12 = assumes_redis_8_12(server);
+    for (_, replica) in server.replication.replicas.iter_mut() {
+        let is_admitted = replica.missing_features().is_some();
+        if is_admitted {
+            replica.set_missing_features(replica.assess_features(assumes_redis_8_12));
+        }
     }
-    listed.retain(|_, seen| match &server.cluster {
-        Some(cluster) => cluster.nodes().replicas_of(MYSELF).count() > attached().count(),
-        None => now.since(*seen) / 1_000_000 < server.config.repl_timeout as u64,
-    });
-    for (client, replica) in attached() {
-        let name = name_of(&server.replication, &server.clients, client);
-        match lacks(replica) {
-            true => listed.insert(name, now),
-            false => listed.remove(&name),
-        };
+    let mut lockouts = std::mem::take(&mut server.ext_mut().older_replicas.lockouts);
+    lockouts.retain(|lockout| is_within_repl_timeout(server, lockout.refused_at));
+    server.ext_mut().older_replicas.lockouts = lockouts;
+    update_known(server);
+}
+
+/// Lists the replicas for whose sake commands are refused.
+fn update_known(server: &mut Server) {
+    // Replayed writes are never refused.
+    if server.replication.master.is_some() || server.persistence.loading.is_some() {
+        server.ext_mut().older_replicas.known.clear();
+        return;
     }
-    listed
+    let mut known = std::mem::take(&mut server.ext_mut().older_replicas.known);
+    known.retain(|_, replica| may_return(server, replica));
+    let replicas = &server.replication.replicas;
+    for (client, replica) in replicas.iter() {
+        let Some(missing) = replica.missing_features() else { continue };
+        let address = name_of(&server.replication, &server.clients, client);
+        // A later connection from the address of a disconnected replica is that replica, which may have been upgraded.
+        // Connections that are open at the same time count separately, even if they share an address.
+        known.retain(|&other_client, other| {
+            let is_disconnected = replicas.get(other_client).is_none();
+            let has_returned = is_disconnected && other_client < client && other.address == address;
+            !has_returned
+        });
+        if missing.is_empty() {
+            known.remove(&client);
+        } else {
+            known.insert(client, OlderReplica { address, missing, last_connected: server.now.mono });
+        }
+    }
+    server.ext_mut().older_replicas.known = known;
+}
+
+/// Is a disconnected replica still expected? In a cluster it is until all replicas of the shard are connected, and
+/// otherwise for `repl-timeout`.
+fn may_return(server: &Server, replica: &OlderReplica) -> bool {
+    let Some(cluster) = &server.cluster else { return is_within_repl_timeout(server, replica.last_connected) };
+    let admitted = server.replication.replicas.iter().filter(|(_, replica)| replica.missing_features().is_some());
+    cluster.nodes().replicas_of(MYSELF).count() > admitted.count()
+}
+
+fn is_within_repl_timeout(server: &Server, then: MonoTime) -> bool {
+    let elapsed_seconds = server.now.mono.since(then) / 1_000_000;
+    elapsed_seconds < server.config.repl_timeout as u64
+}
+
+fn assumes_redis_8_12(server: &Server) -> bool {
+    server.settings().replica_assumed_rdb_version >= VERSION_NEWEST.into()
+}
+
+/// The features that a replica needs in order to load a snapshot of the keyspace. `VectorOptions` is never among them,
+/// because Redis loads such a field as plain HNSW.
+fn stored_features(keyspace: &Keyspace) -> FeatureSet {
+    let mut features = FeatureSet::EMPTY;
+    if keyspace.has_expiring_members() {
+        features.insert(Feature::MemberExpiry);
+    }
+    if keyspace.has_blessed_keys() {
+        features.insert(Feature::BlessedKeys);
+    }
+    if keyspace.has_sized_cells() {
+        features.insert(Feature::CountMinCellSize);
+    }
+    if keyspace.has_new_types() {
+        features.insert(Feature::TimeSeriesOrSuggestions);
+    }
+    if search_extension(keyspace).is_some() {
+        features.insert(Feature::SearchExtensions);
+    }
+    features
+}
+
+/// How the refusal of a sync refers to a stored feature.
+fn describe_stored(keyspace: &Keyspace, feature: Feature) -> &'static str {
+    match feature {
+        Feature::TimeSeriesOrSuggestions => "time series or suggestions",
+        Feature::SearchExtensions => search_extension(keyspace).unwrap_or(feature.name()),
+        _ => feature.name(),
+    }
+}
+
+/// Names one of the `SearchExtensions` that the catalog uses, if there is any.
+fn search_extension(keyspace: &Keyspace) -> Option<&'static str> {
+    keyspace.indexes.catalog().newer_feature(&Catalog::default())
 }

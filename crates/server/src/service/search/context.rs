@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
 use crate::server::migrate::Migrations;
+use crate::server::older_replicas::OlderReplicas;
 use crate::server::search::Search;
 use crate::server::{Action, CommandTable, Propagation, Server};
 
@@ -22,6 +23,7 @@ pub struct SearchContext<'a> {
     pub(super) acl: &'a Acl,
     pub(super) commands: &'a CommandTable,
     pub(super) migrations: &'a Migrations,
+    pub(super) older_replicas: &'a OlderReplicas,
     pub(super) host: &'a dyn Host,
     pub(crate) config: &'a Config,
     pub(crate) now: Now,
@@ -41,6 +43,7 @@ impl SearchContext<'_> {
             acl: &server.acl,
             commands: &server.commands,
             migrations: &server.migrations,
+            older_replicas: &server.metrics.ext.older_replicas,
             host: &*server.host,
             config: &server.config,
             now: server.now,

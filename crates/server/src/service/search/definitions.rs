@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use russet_protocols::internal::{Feature, FeatureSet};
+
 use crate::acl::Acl;
 use crate::cluster::Cluster;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
@@ -72,27 +74,29 @@ pub enum Framing {
     Together,
 }
 
-/// Fails if a replica could not apply the change to `catalog`. It would skip the commands, and could still be promoted.
-pub(super) fn check_replicas(cx: &mut SearchContext<'_>, catalog: &Catalog) -> Result<(), CommandError> {
-    let features = cx.keyspace.features();
-    if features.older_replicas.is_empty() && features.replicas_without_new_types.is_empty() {
+/// Fails if a replica could not apply the change to `catalog`.
+pub(super) fn check_replicas(cx: &SearchContext<'_>, catalog: &Catalog) -> Result<(), CommandError> {
+    if cx.older_replicas.known.is_empty() {
         return Ok(());
     }
-    let Some(feature) = catalog.newer_feature(cx.keyspace.indexes.catalog()) else { return Ok(()) };
-    let has_vectors = catalog.vector_option_records() != cx.keyspace.indexes.catalog().vector_option_records();
-    let features = cx.keyspace.features();
-    match features
-        .replicas_without_new_types
-        .keys()
-        .chain(features.older_replicas.keys().filter(|_| has_vectors))
-        .next()
-    {
-        Some(replica) => Err(CommandError::err(format!(
-            "{feature} cannot be used while this server has a replica whose version lacks it. Upgrade {replica}; if it \
-             runs Redis 8.12 or later, set replica-assumed-rdb-version 17"
-        ))),
-        None => Ok(()),
+    let old = cx.keyspace.indexes.catalog();
+    let Some(subject) = catalog.newer_feature(old) else { return Ok(()) };
+    for feature in features_of_change(old, catalog).iter() {
+        cx.older_replicas.check(feature, subject)?;
     }
+    Ok(())
+}
+
+/// The features that a replica needs in order to apply the commands that turn `old` into `new`.
+fn features_of_change(old: &Catalog, new: &Catalog) -> FeatureSet {
+    let mut features = FeatureSet::EMPTY;
+    if new.newer_feature(old).is_some() {
+        features.insert(Feature::SearchExtensions);
+        if new.vector_option_records() != old.vector_option_records() {
+            features.insert(Feature::VectorOptions);
+        }
+    }
+    features
 }
 
 /// Replaces the catalog, and propagates the difference.
@@ -114,10 +118,9 @@ fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Or
         commands.iter_mut().for_each(rename_for_shard);
     }
     commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
-    let is_newer = catalog.newer_feature(old).is_some();
-    let has_vectors = is_newer && catalog.vector_option_records() != old.vector_option_records();
-    cx.keyspace.features().were_new_types_used |= is_newer;
-    cx.keyspace.features().were_used |= has_vectors;
+    for feature in features_of_change(old, &catalog).iter() {
+        cx.propagation.note_feature(feature);
+    }
     cx.keyspace.dirty += commands.len() as u64;
     cx.keyspace.set_catalog(catalog, origin);
     // Run one backfill step now, so that a small database is fully indexed before the reply.

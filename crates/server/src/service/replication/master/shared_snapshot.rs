@@ -17,7 +17,7 @@ use crate::prelude::*;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::server::{ClientId, Server};
-use crate::service::replication::{ReplicationContext, dual_channel, full_sync};
+use crate::service::replication::{ReplicationContext, dual_channel, full_sync, older_replicas};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
 use crate::service::{PersistenceContext, aof, snapshot, workers};
@@ -63,6 +63,14 @@ pub fn begin_snapshot(server: &mut Server) {
         return;
     }
     let waiting = |replica: &&Replica| matches!(replica.stage, Stage::Waiting);
+    if !server.replication.replicas.iter().any(|(_, replica)| waiting(&replica)) {
+        return;
+    }
+    let has_disconnected = older_replicas::disconnect_before_snapshot(server);
+    if has_disconnected {
+        // The snapshot for the other replicas begins in a later turn, when the closed connections cannot join it.
+        return;
+    }
     let all: Vec<&Replica> = server.replication.replicas.iter().map(|(_, replica)| replica).filter(waiting).collect();
     let Some(first) = all.iter().map(|replica| replica.ack_at).min() else { return };
     let config = &server.config;

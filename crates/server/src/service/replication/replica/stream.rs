@@ -1,11 +1,14 @@
 //! Execution of the master's stream, which is suspended while the replica cannot write to disk.
 
+use russet_protocols::internal::Feature;
 use smallvec::SmallVec;
 
+use crate::base::commit::ReplOffset;
 use crate::base::link::LinkEnd;
 use crate::base::log;
 use crate::dispatch::{deliver, gates};
 use crate::keyspace::OnDue;
+use crate::prelude::*;
 use crate::replication::master_link::Master;
 use crate::replication::stream::Stream;
 use crate::replication::sync_replication::wire::LINK_REQUEST;
@@ -75,6 +78,8 @@ fn apply_stream(server: &mut Server) {
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
     let (mut has_refused_write, mut wants_ack_link) = (false, false);
+    // What was noted while loading a file, or for the clients of a writable replica, is not part of the stream.
+    server.propagation.take_noted_features();
     loop {
         if count % STEP_COMMANDS == 0 {
             prefetch(&ReplicationContext::of(server), index, &stream);
@@ -114,6 +119,7 @@ fn apply_stream(server: &mut Server) {
                     log::warning(&why);
                     return server.exit(1);
                 }
+                record_features(server, &argv, begin + (end - first) as u64);
                 if !in_multi {
                     server.propagation.end_unit();
                     if !server.keyspace.events.is_quiet() || !server.keyspace.garbage.is_empty() {
@@ -158,6 +164,16 @@ fn apply_stream(server: &mut Server) {
     if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
         acknowledge(&mut ReplicationContext::of(server));
     }
+}
+
+/// Records in the log the features of the command that was just executed, and that ends at the offset `end`. The command
+/// is forwarded even if it failed or changed nothing here, so its result does not matter.
+fn record_features(server: &mut Server, argv: &[&[u8]], end: ReplOffset) {
+    let mut features = server.propagation.take_noted_features();
+    if let Some(feature) = Feature::of_write(argv) {
+        features.insert(feature);
+    }
+    server.replication.log.record_features(features, end);
 }
 
 /// Prefetches the keys of the stream's next step, so that their cache misses overlap.

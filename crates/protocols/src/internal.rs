@@ -1,0 +1,3 @@
+//! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
+
+pub use crate::replication::features::{Feature, FeatureSet};

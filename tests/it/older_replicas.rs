@@ -1,0 +1,303 @@
+//! No replica receives a write that it would skip. The tests play the replicas, and the master of a chain.
+
+use crate::runner::{TestNode, encode};
+
+/// The options that each kind of replica sends with REPLCONF.
+const REDIS: &str = "listening-port 7000 capa eof capa psync2";
+const RUSSET_0_3: &str = "listening-port 7000 capa eof capa psync2 capa russet";
+const RUSSET_0_4: &str = "listening-port 7000 capa eof capa psync2 capa russet capa redis-8.12 capa timeseries";
+
+const SADDEX: &str = "SADDEX s EX 1000 MEMBERS 1 a";
+const VAMANA: &str = "FT.CREATE v SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
+
+#[test]
+fn commands_are_refused_throughout_a_sync_with_an_rdb_channel() {
+    let mut node = TestNode::new(&[]);
+    let reply = request_sync(&mut node, "stream", &format!("{REDIS} capa rdb-channel-repl"), "PSYNC ? -1");
+    let client_id = reply.trim().strip_prefix("+RDBCHANNELSYNC ").expect("an offer");
+    assert!(is_refused(&mut node));
+    let options = format!("{REDIS} rdb-only 1 rdb-channel 1 main-ch-client-id {client_id}");
+    request_sync(&mut node, "snapshot", &options, "PSYNC ? -1");
+    for _ in 0..10 {
+        assert!(is_refused(&mut node));
+        node.advance_ms(1000);
+    }
+}
+
+#[test]
+fn commands_are_refused_before_a_dual_channel_replica_asks_for_the_stream() {
+    let mut node = TestNode::new(&[("dual-channel-replication-enabled", "yes")]);
+    let reply = request_sync(&mut node, "stream", &format!("{REDIS} capa dual-channel version 9.0.0"), "PSYNC ? -1");
+    assert_eq!(reply, "+DUALCHANNELSYNC\r\n");
+    assert!(is_refused(&mut node));
+}
+
+#[test]
+fn a_replica_at_the_same_address_replaces_only_a_disconnected_one() {
+    let mut node = TestNode::new(&[]);
+    request_sync(&mut node, "older", REDIS, "PSYNC ? -1");
+    request_sync(&mut node, "current", RUSSET_0_4, "PSYNC ? -1");
+    assert!(is_refused(&mut node));
+    node.ask("CLIENT KILL TYPE replica");
+    node.advance_ms(1000);
+    assert!(is_refused(&mut node));
+    request_sync(&mut node, "upgraded", RUSSET_0_4, "PSYNC ? -1");
+    assert!(!is_refused(&mut node));
+}
+
+#[test]
+fn a_client_of_sync_counts_only_if_it_is_a_server() {
+    for (options, is_server) in [(REDIS, true), ("capa eof", false), ("capa psync2 rdb-only 1", false)] {
+        let mut node = TestNode::new(&[]);
+        request_sync(&mut node, "r", options, "SYNC");
+        assert_eq!(is_refused(&mut node), is_server, "{options}");
+
+        let mut node = TestNode::new(&[]);
+        node.ask(SADDEX);
+        let reply = request_sync(&mut node, "r", options, "SYNC");
+        assert_eq!(reply.starts_with("-NOMASTERLINK"), is_server, "{options}");
+    }
+}
+
+#[test]
+fn a_chained_replica_is_disconnected_before_a_write_that_it_would_skip() {
+    let streams = [
+        commands(&["SADD s a", "SPEXPIREAT s 99999999999999 MEMBERS 1 a"]),
+        commands(&["MULTI", "SET k v", "BLESS SET k NO-EVICT", "DEL k", "EXEC"]),
+        commands(&["saddex s MEMBERS 1 a"]),
+        commands(&["CMS.INITBYDIM m 9 2 CELL_SIZE 1"]),
+        commands(&["CMS.INITBYDIM m 9 2", "CMS.INCRBY m a 5 a -1"]),
+        commands(&["TS.CREATE t"]),
+        commands(&["FT.SUGADD d a 1"]),
+        commands(&["FT.DICTADD d a"]),
+        commands(&[VAMANA]),
+        restore_of(SADDEX),
+        restore_of("TS.CREATE s"),
+        restore_of("CMS.INITBYDIM s 9 2 CELL_SIZE 1"),
+    ];
+    for stream in streams {
+        let mut node = replica_node(&[]);
+        attach(&mut node, "older", RUSSET_0_3);
+        attach(&mut node, "current", RUSSET_0_4);
+        receive_from_master(&mut node, &stream);
+        assert!(!node.is_connected("older"), "{}", stream.escape_ascii());
+        assert_eq!(node.read_raw("older"), b"");
+        assert_eq!(node.read_raw("current"), stream);
+    }
+}
+
+#[test]
+fn a_chained_replica_receives_the_writes_that_it_supports() {
+    let mut node = replica_node(&[("replica-read-only", "no")]);
+    attach(&mut node, "redis", REDIS);
+    // The writes of a replica's own clients are not forwarded.
+    node.send("local", &restore_of(SADDEX));
+    assert_eq!(node.read_raw("local"), b"+OK\r\n");
+    let stream =
+        commands(&["SET saddex bless", "CMS.INITBYDIM m 9 2", "CMS.INCRBY m -1 1", "TS.CREATE t", "FT.DICTADD d a"]);
+    receive_from_master(&mut node, &stream);
+    assert_eq!(node.read_raw("redis"), stream);
+    assert!(node.is_connected("redis"));
+}
+
+#[test]
+fn a_chained_replica_that_waits_for_its_snapshot_is_disconnected() {
+    let mut node = replica_node(&[]);
+    request_sync(&mut node, "older", REDIS, "PSYNC ? -1");
+    request_sync(&mut node, "current", RUSSET_0_4, "PSYNC ? -1");
+    receive_from_master(&mut node, &commands(&[SADDEX]));
+    node.advance_ms(10_000);
+    assert!(!node.is_connected("older"));
+    assert!(!read_text(&mut node, "older").contains("FULLRESYNC"));
+    assert!(read_text(&mut node, "current").contains("FULLRESYNC"));
+}
+
+#[test]
+fn a_chained_replica_that_loads_its_snapshot_is_disconnected() {
+    let mut node = replica_node(&[]);
+    request_sync(&mut node, "older", REDIS, "PSYNC ? -1");
+    node.advance_ms(10_000);
+    assert!(read_text(&mut node, "older").contains("FULLRESYNC"));
+    receive_from_master(&mut node, &commands(&[SADDEX, "DEL s"]));
+    assert!(!node.is_connected("older"));
+    assert_eq!(node.read_raw("older"), b"");
+}
+
+#[test]
+fn a_master_disconnects_a_replica_before_a_write_that_was_not_refused() {
+    let mut node = master_node();
+    attach(&mut node, "older", REDIS);
+    assert_eq!(node.ask("DEBUG REPLICATE BLESS CLEAR k NO-EVICT"), "OK");
+    assert!(!node.is_connected("older"));
+    assert_eq!(node.read_raw("older"), b"");
+}
+
+#[test]
+fn a_partial_resync_is_refused_only_across_a_write_that_would_be_skipped() {
+    let script = "redis.call('SADDEX','s','EX',9,'MEMBERS',1,'a')";
+    let requests = [
+        commands(&[SADDEX]),
+        commands(&["MULTI", "SET k v", SADDEX, "EXEC"]),
+        commands(&[&format!("EVAL {script} 0")]),
+        commands(&["CMS.INITBYDIM s 9 2", "CMS.INCRBY s a 5 a -1"]),
+        commands(&[VAMANA]),
+        restore_of(SADDEX),
+    ];
+    for request in requests {
+        let mut node = master_node();
+        let before = psync_at_end(&mut node);
+        node.send("writer", &request);
+        let after = psync_at_end(&mut node);
+        node.ask("DEL s");
+        assert!(!resumes(&mut node, "behind", REDIS, &before), "{}", request.escape_ascii());
+        assert!(resumes(&mut node, "past", REDIS, &after), "{}", request.escape_ascii());
+        assert!(resumes(&mut node, "upgraded", RUSSET_0_4, &before));
+    }
+}
+
+#[test]
+fn a_command_that_replicates_no_feature_costs_no_full_sync() {
+    let mut node = master_node();
+    let before = psync_at_end(&mut node);
+    for request in [
+        "CMS.INCRBY missing a -1",
+        "TS.CREATE t RETENTION x",
+        "SEXPIRE missing 9 MEMBERS 1 a",
+        "SADDEX s MXX EX 9 MEMBERS 1 a",
+        "SADDEX s MEMBERS 2 a b",
+        "SEXPIRE s 0 MEMBERS 1 a",
+        "FT.SUGADD s a 1",
+        "EVAL \"redis.set_repl(redis.REPL_AOF) redis.call('TS.CREATE','t') redis.call('DEL','t')\" 0",
+    ] {
+        node.ask(request);
+    }
+    assert!(resumes(&mut node, "older", RUSSET_0_3, &before));
+}
+
+#[test]
+fn a_promoted_replica_knows_the_features_in_its_backlog() {
+    let mut node = replica_node(&[]);
+    let before = psync_at_end(&mut node);
+    receive_from_master(&mut node, &commands(&[SADDEX, "DEL s"]));
+    let after = psync_at_end(&mut node);
+    node.ask("REPLICAOF NO ONE");
+    assert!(!resumes(&mut node, "behind", REDIS, &before));
+    assert!(resumes(&mut node, "past", REDIS, &after));
+}
+
+#[test]
+fn after_a_restart_only_later_writes_prevent_a_partial_resync() {
+    for (request, may_resume) in [("TS.ADD s 1 1", false), ("TS.GET s", true)] {
+        let mut former = master_node();
+        former.ask("TS.CREATE s");
+        former.ask("SAVE");
+        let saved = psync_at_end(&mut former);
+        let mut node = TestNode::start_on(former.host.disk.clone(), &[]);
+        node.ask(request);
+        node.ask("DEL s");
+        assert_eq!(resumes(&mut node, "older", RUSSET_0_3, &saved), may_resume, "{request}");
+    }
+}
+
+#[test]
+fn info_lists_a_locked_out_replica_until_it_syncs_or_stops_asking() {
+    let mut node = TestNode::new(&[]);
+    node.ask(SADDEX);
+    node.ask("BLESS SET s NO-EVICT");
+    request_sync(&mut node, "first", REDIS, "PSYNC ? -1");
+    request_sync(&mut node, "second", REDIS, "PSYNC ? -1");
+    assert_eq!(info(&mut node, "locked_out_replicas"), "1");
+    assert!(info(&mut node, "locked_out_replica0").ends_with(",port=7000,features=member-expiry+blessed-keys"));
+    node.advance_ms(1000);
+    assert!(!is_refused(&mut node), "a replica that cannot sync restricts no command");
+    node.advance_ms(61_000);
+    assert_eq!(info(&mut node, "locked_out_replicas"), "0");
+    request_sync(&mut node, "third", REDIS, "PSYNC ? -1");
+    request_sync(&mut node, "upgraded", RUSSET_0_4, "PSYNC ? -1");
+    assert_eq!(info(&mut node, "locked_out_replicas"), "0");
+}
+
+/// A master that has a backlog, but no replica.
+fn master_node() -> TestNode {
+    let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
+    request_sync(&mut node, "former", RUSSET_0_4, "PSYNC ? -1");
+    node.ask("CLIENT KILL TYPE replica");
+    node
+}
+
+/// An empty replica whose link is up.
+fn replica_node(config: &[(&str, &str)]) -> TestNode {
+    const SNAPSHOT: &[u8] = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
+    let mut node = TestNode::new(config);
+    let header = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), SNAPSHOT.len());
+    node.replicate_script(&[header.as_bytes(), SNAPSHOT]);
+    assert_eq!(info(&mut node, "master_link_status"), "up");
+    node
+}
+
+fn receive_from_master(node: &mut TestNode, stream: &[u8]) {
+    let master = node.node.server.replication.master.as_ref().expect("a master");
+    let link = master.link.expect("a link");
+    node.node.link_received(link, stream);
+    node.advance_ms(10);
+}
+
+/// Connects a replica, and returns the immediate reply to its request.
+fn request_sync(node: &mut TestNode, client: &str, options: &str, request: &str) -> String {
+    node.send(client, &commands(&[&format!("REPLCONF {options}")]));
+    assert_eq!(read_text(node, client), "+OK\r\n");
+    node.send(client, &commands(&[request]));
+    read_text(node, client)
+}
+
+/// Whether a replica gets a partial resync, as opposed to a full sync.
+fn resumes(node: &mut TestNode, client: &str, options: &str, psync: &str) -> bool {
+    let reply = request_sync(node, client, options, psync);
+    assert!(!reply.starts_with('-'), "{reply}");
+    assert!(node.is_connected(client));
+    reply.starts_with("+CONTINUE")
+}
+
+/// Connects a replica that is in sync.
+fn attach(node: &mut TestNode, client: &str, options: &str) {
+    let psync = psync_at_end(node);
+    assert!(resumes(node, client, options, &psync));
+}
+
+/// The request of a replica that has applied the node's whole stream.
+fn psync_at_end(node: &mut TestNode) -> String {
+    let offset: u64 = info(node, "master_repl_offset").parse().expect("an offset");
+    format!("PSYNC {} {}", info(node, "master_replid"), offset + 1)
+}
+
+fn is_refused(node: &mut TestNode) -> bool {
+    node.ask(SADDEX).contains("a replica whose version lacks it")
+}
+
+/// A RESTORE of the key `s`, as `request` creates it.
+fn restore_of(request: &str) -> Vec<u8> {
+    let mut node = TestNode::new(&[]);
+    node.ask(request);
+    node.send("dump", b"DUMP s\r\n");
+    encode(&["RESTORE".into(), "s".into(), "0".into(), node.take_bulk("dump")])
+}
+
+fn commands(lines: &[&str]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for line in lines {
+        let argv: Vec<Vec<u8>> = line.split(' ').map(Vec::from).collect();
+        bytes.extend(encode(&argv));
+    }
+    bytes
+}
+
+fn read_text(node: &mut TestNode, client: &str) -> String {
+    String::from_utf8_lossy(&node.read_raw(client)).into_owned()
+}
+
+fn info(node: &mut TestNode, field: &str) -> String {
+    node.send("info", b"INFO replication\r\n");
+    let text = read_text(node, "info");
+    let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    value.expect(field).to_owned()
+}
