@@ -11,7 +11,7 @@ use std::path::Path;
 use russet::base::rng::Rng;
 use russet::types::sketch::{self, Layered};
 
-use crate::commands::newest;
+use crate::commands::redis_8_12_valkey_9_2;
 use crate::{environment, node};
 
 /// How often each run is repeated with other seeds.
@@ -129,7 +129,12 @@ fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
     let files = [rdb_sample("redis", "yes"), rdb_sample("redis", "no"), rdb_sample("valkey", "no")];
     let samples: Vec<&[u8]> = files.iter().map(Vec::as_slice).collect();
     smoke_changed("rdb_file", drivers::rdb_file, &samples, 1500);
-    smoke_changed("rdb_file", drivers::rdb_file, &[&newest::zstd_file(), &newest::file_with_commands()], 3000);
+    smoke_changed(
+        "rdb_file",
+        drivers::rdb_file,
+        &[&redis_8_12_valkey_9_2::zstd_file(), &redis_8_12_valkey_9_2::file_with_commands()],
+        3000,
+    );
     // Lengths that promise more than there is.
     for head in [&b"REDIS0011\xfb\x81"[..], b"REDIS0011\x00\x81", b"REDIS0011\x02\x01k\x81", b"REDIS0011\x05\x01k\x80"]
     {
@@ -288,7 +293,7 @@ fn parsers_refuse_or_understand() {
         b"\x1f\x00\x0c\x0c\x00\x00\x00\x02\x00\x81a\x02\x01\x01\xff\x01x\x01y",
     ];
     smoke_changed("dump_payload", drivers::dump_payload, &payloads, 60_000);
-    smoke_changed("dump_payload", drivers::dump_payload, &newest::VALUES, 6000);
+    smoke_changed("dump_payload", drivers::dump_payload, &redis_8_12_valkey_9_2::VALUES, 6000);
     let packed: [&[u8]; 2] =
         [b"\x0b\x00\x00\x00\x02\x00\x01\x01\x02\x01\xff", b"\x02\x00\x00\x00\x02\x00\x00\x00\x01\x00\x02\x00"];
     smoke_changed("packed_bytes", drivers::packed_bytes, &packed, 30_000);

@@ -72,10 +72,10 @@ russet_core::workspace_methods! {
         fn features(self: &mut Self) -> &mut Features;
         fn has_blessed_keys(self: &Self) -> bool;
         fn has_expiring_members(self: &Self) -> bool;
-        fn has_new_types(self: &Self) -> bool;
+        fn has_series_or_suggestions(self: &Self) -> bool;
         fn has_sized_cells(self: &Self) -> bool;
         fn is_replaying(self: &Self) -> bool;
-        fn stored_features(self: &Self) -> Vec<&'static str>;
+        fn redis_8_12_features(self: &Self) -> Vec<&'static str>;
         fn take_expired_members(self: &mut Self) -> Vec<bool>;
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
         fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;

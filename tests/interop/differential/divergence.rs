@@ -8,7 +8,7 @@ use russet::base::rng::Rng;
 use super::commands::Compare::Shape;
 use super::commands::{Generator, Line};
 use super::led_here;
-use super::newest::{ARRAYS, IMPORTS, VECTORS};
+use super::redis_8_10::{ARRAYS, IMPORTS, VECTORS};
 use super::wire::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;

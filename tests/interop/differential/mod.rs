@@ -6,7 +6,7 @@
 mod commands;
 mod divergence;
 mod lua;
-mod newest;
+mod redis_8_10;
 mod scripts;
 mod sessions;
 mod users;
@@ -120,8 +120,8 @@ fn is_same(compare: Compare, got: &Reply, wanted: &Reply) -> bool {
         Compare::Unordered => got.sorted(1) == wanted.sorted(1),
         Compare::UnorderedPairs => got.sorted(2) == wanted.sorted(2),
         Compare::Shape => got.shape() == wanted.shape(),
-        Compare::Near => newest::is_near(got, wanted),
-        Compare::Ranked => newest::is_ranked_alike(got, wanted),
+        Compare::Near => redis_8_10::is_near(got, wanted),
+        Compare::Ranked => redis_8_10::is_ranked_alike(got, wanted),
     }
 }
 
@@ -148,14 +148,14 @@ fn compare_state(us: &mut wire::Conn, them: &mut wire::Conn, seed: u64) {
                 "zset" => conn.ask(&["ZRANGE", key, "0", "-1", "WITHSCORES"]),
                 "hash" => conn.ask(&["HGETALL", key]).sorted(2),
                 "stream" => conn.ask(&["XRANGE", key, "-", "+"]),
-                "array" => newest::read_array(conn, key),
-                "vectorset" => newest::read_vectors(conn, key),
+                "array" => redis_8_10::read_array(conn, key),
+                "vectorset" => redis_8_10::read_vectors(conn, key),
                 other => panic!("seed {seed}: {key} is a {other}"),
             };
             (kind, content)
         };
         let (ours, theirs) = (read(us), read(them));
-        let is_near = ours.0 == "+vectorset" && newest::is_near(&ours.1, &theirs.1);
+        let is_near = ours.0 == "+vectorset" && redis_8_10::is_near(&ours.1, &theirs.1);
         assert!(ours == theirs || is_near, "seed {seed}: {key} is {}, not {}", ours.1.show(), theirs.1.show());
         let expiry = |conn: &mut Conn| match conn.ask(&["PEXPIRETIME", key]) {
             Reply::Int(at) => at,

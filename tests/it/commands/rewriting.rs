@@ -24,7 +24,7 @@ fn check_repeated(lines: &str) {
 }
 
 #[test]
-fn the_newest_commands_are_repeated_in_the_oldest_possible_form() {
+fn commands_of_redis_8_12_and_valkey_9_2_are_propagated_in_the_oldest_possible_form() {
     check_repeated(
         "
         SADDEX s MEMBERS 2 a b -> SADD s a b

@@ -24,7 +24,7 @@ impl Keyspace {
     }
 
     /// The names of the features of Redis 8.12 that a snapshot would contain, as its header lists them.
-    pub(crate) fn stored_features(&self) -> Vec<&'static str> {
+    pub(crate) fn redis_8_12_features(&self) -> Vec<&'static str> {
         let features = [
             ("member-expiry", self.has_expiring_members()),
             ("blessed-keys", self.has_blessed_keys()),
@@ -49,8 +49,8 @@ impl Keyspace {
     }
 
     /// Would a snapshot contain a time series or suggestions?
-    pub(crate) fn has_new_types(&self) -> bool {
-        self.dbs_with_arrivals().any(|db| db.new_types().count > 0)
+    pub(crate) fn has_series_or_suggestions(&self) -> bool {
+        self.dbs_with_arrivals().any(|db| db.series_and_suggestions().count > 0)
     }
 
     /// All databases, including the hidden ones of slot imports.

@@ -10,13 +10,13 @@ use crate::storage::{EntryMut, EntryRef, Type};
 use crate::types::module;
 
 #[derive(Default)]
-pub(super) struct NewTypes {
+pub(super) struct SeriesAndSuggestions {
     pub labels: LabelIndex,
     /// The number of time series and suggestion dictionaries, which older replicas cannot load.
     pub count: usize,
 }
 
-impl NewTypes {
+impl SeriesAndSuggestions {
     /// Is a value of this type tracked here?
     #[inline]
     pub fn has(type_: Type) -> bool {
@@ -37,7 +37,7 @@ impl NewTypes {
 
     #[inline]
     pub fn remove(&mut self, entry: EntryRef<'_>) {
-        if NewTypes::has(entry.value_type()) {
+        if SeriesAndSuggestions::has(entry.value_type()) {
             self.remove_tracked(entry);
         }
     }
@@ -52,16 +52,16 @@ impl NewTypes {
 impl Db<'_> {
     /// Includes keys that have expired.
     pub(crate) fn label_index(&self) -> &LabelIndex {
-        &self.keyspace.dbs[usize::from(self.index.0)].new_types().labels
+        &self.keyspace.dbs[usize::from(self.index.0)].series_and_suggestions().labels
     }
 
     /// Replaces the labels of a time series. The caller must report the change with `modified`.
     pub(crate) fn set_labels(&mut self, key: &[u8], labels: Labels) {
         let Some(mut found) = self.find_to_change(key) else { return };
-        let (entry, new_types) = found.with_new_types();
+        let (entry, series_and_suggestions) = found.with_series_and_suggestions();
         if let Some(series) = module::write::<Series>(entry) {
-            new_types.labels.remove(key, &std::mem::replace(&mut series.labels, labels));
-            new_types.labels.insert(&series.key, &series.labels);
+            series_and_suggestions.labels.remove(key, &std::mem::replace(&mut series.labels, labels));
+            series_and_suggestions.labels.insert(&series.key, &series.labels);
         }
     }
 }

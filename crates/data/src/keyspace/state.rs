@@ -5,7 +5,7 @@
 //! Deliberately absent: events, the snapshot (`Db` and `Keyspace` announce a change before they make it), freeing removed
 //! entries.
 
-use super::labels::NewTypes;
+use super::labels::SeriesAndSuggestions;
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
@@ -36,7 +36,7 @@ struct Indexes {
     expiring_sets: usize,
     /// The number of blessed keys without an expiry, and with one.
     blessed: [usize; 2],
-    new_types: NewTypes,
+    series_and_suggestions: SeriesAndSuggestions,
 }
 
 /// The expiry times of an entry, as the indexes hold them.
@@ -99,8 +99,8 @@ impl DbState {
         &self.table
     }
 
-    pub(super) fn new_types(&self) -> &NewTypes {
-        &self.indexes.new_types
+    pub(super) fn series_and_suggestions(&self) -> &SeriesAndSuggestions {
+        &self.indexes.series_and_suggestions
     }
 
     /// Number of keys that expire.
@@ -250,8 +250,8 @@ impl DbState {
         self.indexes.fields.join(other.indexes.fields);
         self.indexes.keys_at_sum += other.indexes.keys_at_sum;
         self.indexes.expiring_sets += other.indexes.expiring_sets;
-        self.indexes.new_types.count += other.indexes.new_types.count;
-        self.indexes.new_types.labels.absorb(other.indexes.new_types.labels);
+        self.indexes.series_and_suggestions.count += other.indexes.series_and_suggestions.count;
+        self.indexes.series_and_suggestions.labels.absorb(other.indexes.series_and_suggestions.labels);
         self.indexes.blessed = [0, 1].map(|index| self.indexes.blessed[index] + other.indexes.blessed[index]);
     }
 
@@ -292,8 +292,8 @@ impl<'s> Keys<'s> {
     ) -> Found<'s> {
         let Keys { table, indexes } = self;
         let mut entry = table.insert_new(hash, key, value, type_, expire, lru);
-        if NewTypes::has(type_) {
-            indexes.new_types.insert(&mut entry);
+        if SeriesAndSuggestions::has(type_) {
+            indexes.series_and_suggestions.insert(&mut entry);
         }
         let expiries = Expiries { key: expire, field: next_field_expiry(entry.read()) };
         indexes.follow(hash, Expiries::NONE, expiries);
@@ -304,8 +304,8 @@ impl<'s> Keys<'s> {
     /// Adds an entry with this hash and these expiry times. Its key must not have an entry.
     #[inline]
     pub(super) fn insert_owned(self, hash: u64, expiries: Expiries, mut entry: OwnedEntry) {
-        if NewTypes::has(entry.read().value_type()) {
-            self.indexes.new_types.insert(&mut entry.edit());
+        if SeriesAndSuggestions::has(entry.read().value_type()) {
+            self.indexes.series_and_suggestions.insert(&mut entry.edit());
         }
         self.indexes.follow(hash, Expiries::NONE, expiries);
         self.indexes.expiring_sets += is_expiring_set(entry.read(), expiries.field);
@@ -332,7 +332,7 @@ impl<'s> Keys<'s> {
     /// Removes a key and returns its entry.
     pub(super) fn remove(self, hash: u64, key: &[u8]) -> Option<OwnedEntry> {
         let entry = self.table.remove(hash, key)?;
-        self.indexes.new_types.remove(entry.read());
+        self.indexes.series_and_suggestions.remove(entry.read());
         let expiries = Expiries::of(entry.read());
         self.indexes.follow(hash, expiries, Expiries::NONE);
         self.indexes.expiring_sets -= is_expiring_set(entry.read(), expiries.field);
@@ -355,16 +355,16 @@ impl<'s> Found<'s> {
     /// Replaces the value. Returns the old value if it is an object.
     #[inline]
     pub(super) fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
-        self.indexes.new_types.remove(self.entry.read());
+        self.indexes.series_and_suggestions.remove(self.entry.read());
         let old = self.change(|entry| entry.replace_value(type_, value));
-        if NewTypes::has(type_) {
-            self.indexes.new_types.insert(&mut self.entry);
+        if SeriesAndSuggestions::has(type_) {
+            self.indexes.series_and_suggestions.insert(&mut self.entry);
         }
         old
     }
 
-    pub(super) fn with_new_types(&mut self) -> (&mut EntryMut<'s>, &mut NewTypes) {
-        (&mut self.entry, &mut self.indexes.new_types)
+    pub(super) fn with_series_and_suggestions(&mut self) -> (&mut EntryMut<'s>, &mut SeriesAndSuggestions) {
+        (&mut self.entry, &mut self.indexes.series_and_suggestions)
     }
 
     pub(super) fn set_blessed(&mut self, is_blessed: bool) {

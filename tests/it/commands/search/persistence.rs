@@ -57,7 +57,7 @@ fn an_aof_restores_the_indexes_before_and_after_a_rewrite() {
 }
 
 #[test]
-fn newer_features_are_refused_while_a_replica_lacks_them() {
+fn search_extensions_are_refused_while_a_replica_lacks_them() {
     let vamana = "FT.CREATE v SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
     let writes = ["FT.SYNUPDATE idx g a", "FT.DICTADD d a", "FT.CREATE p PAYLOAD_FIELD p SCHEMA t TEXT", vamana];
     for (capa, refused) in [("russet", &writes[..]), ("eof", &[vamana]), ("redis-8.12", &[])] {

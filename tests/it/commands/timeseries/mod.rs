@@ -1,8 +1,8 @@
 //! Time series.
 
 mod keyspace;
-mod newest;
 mod persistence;
+mod redis_8;
 mod replies;
 
 /// The reference server has no modules, so a transcript runs only on Russet.

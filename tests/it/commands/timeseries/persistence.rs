@@ -49,9 +49,10 @@ fn a_file_of_redis_continues_like_the_same_requests() {
 
 #[test]
 fn every_stored_form_keeps_the_data_whatever_the_settings_of_its_reader() {
-    let newest = ["TS.ADD nan * 1", "TS.CREATERULE a nan AGGREGATION countnan 9", "TS.ADD a 3000 nan", "TS.INCRBY n 2"];
+    let redis_8_writes =
+        ["TS.ADD nan * 1", "TS.CREATERULE a nan AGGREGATION countnan 9", "TS.ADD a 3000 nan", "TS.INCRBY n 2"];
     let requests =
-        [sample(), newest.map(str::to_owned).into(), vec!["TS.MADD a * 1 none 1 1 n 1 x".to_owned()]].concat();
+        [sample(), redis_8_writes.map(str::to_owned).into(), vec!["TS.MADD a * 1 none 1 1 n 1 x".to_owned()]].concat();
     for (rewrites, preamble) in [(false, "yes"), (true, "yes"), (true, "no")] {
         let config = [DEBUG, ("appendonly", "yes"), ("aof-use-rdb-preamble", preamble)];
         let mut node = node_after(
@@ -96,7 +97,7 @@ fn a_snapshot_keeps_the_state_of_its_start() {
 }
 
 #[test]
-fn new_types_and_replicas_that_lack_them_exclude_each_other() {
+fn time_series_and_suggestions_exclude_the_replicas_that_lack_them() {
     for (announced, lacks) in
         [("capa russet", true), ("version 9.1.0", true), ("capa eof", false), ("capa russet capa timeseries", false)]
     {

@@ -1,7 +1,7 @@
 //! The writes that Valkey 9.2 places between the keys of a forkless snapshot, each as a request in RESP.
 
-use super::newest::COMMANDS_IN_RDB;
 use super::reader::Reader;
+use super::redis_8_12::COMMANDS_IN_RDB;
 use super::{BadFormat, UNEXPECTED_EOF};
 use crate::base::number::parse_u64;
 use crate::keyspace::DbIndex;

@@ -19,8 +19,8 @@ use crate::types::hash::EXPIRE_AT_MAX;
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::{LONG_BYTES, Reader};
 use super::{
-    BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, newest, opcode, roaring,
-    stream,
+    BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, opcode, redis_8_12,
+    roaring, stream,
 };
 
 /// The longest string to which a roaring bitmap is expanded: the default of `proto-max-bulk-len`.
@@ -32,7 +32,7 @@ pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
     let Some((_, footer)) = payload.split_last_chunk::<10>() else { return false };
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let known = version <= VERSION_MAX || (VERSION_VALKEY..=VERSION_VALKEY_MAX).contains(&version);
-    known && newest::is_intact_payload(payload, skip_checksum)
+    known && redis_8_12::is_intact_payload(payload, skip_checksum)
 }
 
 /// Decodes a DUMP payload into an entry. The caller must have validated the footer with `has_valid_footer`.

@@ -82,7 +82,7 @@ pub(super) fn is_known(id: u64) -> bool {
 }
 
 /// Reads the record after its ID. Definitions that cannot be read are skipped with a warning, so that the keys still load.
-/// But a record of the newest version is refused then, because no sample has confirmed its layout.
+/// But a record of version 28 is refused then, because no sample has confirmed its layout.
 pub(super) fn read(reader: &mut Reader<'_>, id: u64, version: u64) -> Result<Catalog, BadFormat> {
     let mut fields = Vec::new();
     module::read_aux(reader, |field| fields.push(field))?;

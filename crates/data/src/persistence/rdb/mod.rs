@@ -13,8 +13,8 @@ pub mod indexes;
 pub mod legacy;
 pub mod load;
 pub mod module;
-pub(crate) mod newest;
 pub mod reader;
+pub(crate) mod redis_8_12;
 pub(crate) mod released;
 mod roaring;
 pub mod save;
@@ -49,7 +49,7 @@ pub fn version_of(kind: u8) -> u16 {
         code::HASH_METADATA | code::HASH_LISTPACK_EX => VERSION_FIELD_TTL,
         code::SET_LISTPACK | code::STREAM_3 => VERSION_SET_LISTPACK,
         code::STREAM_4 | code::STREAM_5 | code::ARRAY => VERSION_STREAM_5,
-        code::SET_METADATA => newest::VERSION_NEWEST,
+        code::SET_METADATA => redis_8_12::VERSION_REDIS_8_12,
         _ => VERSION_OLDEST,
     }
 }

@@ -29,7 +29,7 @@ use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
 
 use super::encode::{self, Compression, Form, Out};
-use super::newest::{FEATURES_FIELD, VERSION_NEWEST};
+use super::redis_8_12::{FEATURES_FIELD, VERSION_REDIS_8_12};
 use super::{
     VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, functions, indexes,
     opcode,
@@ -109,7 +109,7 @@ impl RdbOptions {
         match (self.form, self.size.has_field_expiry) {
             (Form::Redis70, _) => format!("REDIS{VERSION_OLDEST:04}"),
             (Form::Redis, _) if self.aux.iter().any(|(name, _)| *name == FEATURES_FIELD) => {
-                format!("REDIS{VERSION_NEWEST:04}")
+                format!("REDIS{VERSION_REDIS_8_12:04}")
             }
             (Form::Redis, _) if self.size.has_stream_extras || self.size.has_arrays => {
                 format!("REDIS{VERSION_STREAM_5:04}")

@@ -12,7 +12,7 @@
 //! A master also refuses the commands that would cost it a replica in this way. `update` lists the replicas for that
 //! purpose; the rules above do not depend on the list.
 
-use russet_data::internal::VERSION_NEWEST;
+use russet_data::internal::VERSION_REDIS_8_12;
 use russet_protocols::internal::{Feature, FeatureSet};
 
 use super::master::name_of;
@@ -186,7 +186,7 @@ fn is_within_repl_timeout(server: &Server, then: MonoTime) -> bool {
 }
 
 fn assumes_redis_8_12(server: &Server) -> bool {
-    server.settings().replica_assumed_rdb_version >= VERSION_NEWEST.into()
+    server.settings().replica_assumed_rdb_version >= VERSION_REDIS_8_12.into()
 }
 
 /// The features that a replica needs in order to load a snapshot of the keyspace. `VectorOptions` is never among them,
@@ -202,7 +202,7 @@ fn stored_features(keyspace: &Keyspace) -> FeatureSet {
     if keyspace.has_sized_cells() {
         features.insert(Feature::CountMinCellSize);
     }
-    if keyspace.has_new_types() {
+    if keyspace.has_series_or_suggestions() {
         features.insert(Feature::TimeSeriesOrSuggestions);
     }
     if search_extension(keyspace).is_some() {

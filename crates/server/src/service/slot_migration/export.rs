@@ -307,7 +307,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         Some(export) if is_understood => export.requests = requests,
         // The target may already own the slots, so the migration is not aborted.
         Some(export) if export.about.state == MoveState::Granted => {}
-        Some(_) if !server.keyspace.stored_features().is_empty() => abort(
+        Some(_) if !server.keyspace.redis_8_12_features().is_empty() => abort(
             server,
             number,
             "The target rejected the data. Upgrade it if it lacks member expiry, blessed keys or count-min cell sizes",

@@ -98,7 +98,7 @@ pub fn begin_snapshot(server: &mut Server) {
     }
     let has_newer = server.keyspace.has_stream_extras
         || server.keyspace.has_arrays
-        || !server.keyspace.stored_features().is_empty()
+        || !server.keyspace.redis_8_12_features().is_empty()
         || (0..server.keyspace.databases()).any(|db| server.keyspace.keys_with_field_expiry(DbIndex(db as u16)) > 0);
     let form = form_for(all[0], has_newer);
     let by_length = !config.repl_diskless_sync;

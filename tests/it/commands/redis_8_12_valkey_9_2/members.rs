@@ -101,7 +101,7 @@ fn a_server_that_may_not_delete_hides_expired_members() {
 }
 
 #[test]
-fn new_data_features_are_refused_only_while_an_older_replica_may_be_promoted() {
+fn redis_8_12_features_are_refused_only_while_an_older_replica_may_be_promoted() {
     let writes = [
         "SEXPIRE s 9 MEMBERS 1 a",
         "SADDEX s EX 9 MEMBERS 1 b",

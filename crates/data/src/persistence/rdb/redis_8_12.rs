@@ -8,7 +8,7 @@ use crate::prelude::*;
 use crate::storage::EntryRef;
 
 /// The RDB version of Redis 8.12, which added expiring set members and blessed keys.
-pub const VERSION_NEWEST: u16 = 17;
+pub const VERSION_REDIS_8_12: u16 = 17;
 /// The AUX field that lists the features of that version in a file of Russet. The layouts of blessed keys and of
 /// count-min sketches were not checked against a file of Redis, so a later release may need it to tell the two apart.
 pub const FEATURES_FIELD: &str = "russet-features";
@@ -17,7 +17,7 @@ pub const COMMANDS_IN_RDB: &str = "(RDB)";
 
 /// The AUX field for a snapshot that begins now, if it needs one.
 pub fn features_field(keyspace: &Keyspace) -> Option<(&'static str, Vec<u8>)> {
-    let features = keyspace.stored_features();
+    let features = keyspace.redis_8_12_features();
     (!features.is_empty()).then(|| (FEATURES_FIELD, features.join(" ").into_bytes()))
 }
 
@@ -27,7 +27,7 @@ pub fn dump_with_blessing(entry: EntryRef<'_>) -> Option<Vec<u8>> {
         let kind = encode::kind_of(entry, Form::Redis);
         let mut out = vec![opcode::BLESSED, kind];
         encode::value(&mut out, entry, kind, encode::Compression::Lzf);
-        encode::with_footer(out, VERSION_NEWEST)
+        encode::with_footer(out, VERSION_REDIS_8_12)
     })
 }
 
