@@ -31,7 +31,7 @@ use russet::storage::alloc;
 
 use crate::network::{End, Network, Rule, Segment, SocketId, Verdict};
 use crate::node::uncounted::uncounted;
-use crate::node::{self, EPOCH_US, TestHost};
+use crate::node::{self, EPOCH_US, TestHost, file_trace};
 
 /// The port of clients; that of the bus is 10,000 more.
 pub const PORT: u16 = 6379;
@@ -157,7 +157,7 @@ pub struct World {
     pub network: Network,
     /// Microseconds that resolving a name takes. Machine N is called `node-N`.
     pub dns_us: u64,
-    /// Every event with its time, and every byte that was delivered.
+    /// Every event with its time, every byte that was delivered, and every file operation.
     trace: DefaultHasher,
     /// The bytes received by external clients, and the clients that were disconnected.
     pub inboxes: BTreeMap<u64, Vec<u8>>,
@@ -187,6 +187,7 @@ impl World {
     pub fn of(seed: u64, files: &[(Role, String)]) -> World {
         listen_to_logs();
         SAID.take();
+        file_trace::take();
         let mut world = World {
             now_us: 1_000_000,
             rng: Rng::new(seed),
@@ -700,6 +701,7 @@ impl World {
         machine.memory = alloc::counted();
         self.network.due.extend(std::mem::take(&mut machine.unread).into_iter().map(|socket| (self.now_us, socket)));
         self.said.extend(SAID.take().into_iter().map(|text| (self.now_us, index, text)));
+        file_trace::take().hash(&mut self.trace);
         machine.wakes += 1;
         machine.busy_until = self.now_us + machine.turn_us;
         let wake = Event::Wake(index, machine.wakes);
@@ -739,6 +741,15 @@ impl World {
                 self.machines[index].connecting.remove(&link);
                 self.network.close(self.now_us, End::Link(index, link));
             }
+        }
+    }
+}
+
+impl Drop for World {
+    /// Prints the trace if `RUSSET_SIM_TRACE` is set, so that the runs of two commits can be compared.
+    fn drop(&mut self) {
+        if crate::environment::flag("RUSSET_SIM_TRACE") {
+            println!("trace of seed {}: {:016x}", self.seed, self.trace());
         }
     }
 }

@@ -16,6 +16,9 @@ use russet::config::{Config, Directive, Origin};
 use russet::node::Node;
 use russet::server::Identity;
 
+#[path = "file_trace.rs"]
+#[allow(dead_code)] // Only the simulator reads the trace.
+pub mod file_trace;
 #[path = "uncounted.rs"]
 pub mod uncounted;
 
@@ -67,6 +70,7 @@ impl Host for TestHost {
     }
 
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()> {
+        file_trace::record("replace", (path, content));
         uncounted::uncounted(|| self.disk.put(path, content));
         Ok(())
     }

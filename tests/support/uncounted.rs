@@ -7,6 +7,8 @@ use std::sync::Arc;
 use russet::base::disk::{Disk, DiskFile, FileLock, MemoryDisk, Unlinked};
 use russet::storage::alloc;
 
+use super::file_trace;
+
 /// Runs `work`. What it allocates or frees does not count for the current node.
 pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     let (result, bytes) = alloc::measure(work);
@@ -31,18 +33,22 @@ impl Uncounted<Arc<dyn DiskFile>> {
 
 impl DiskFile for Uncounted<Arc<dyn DiskFile>> {
     fn append(&self, bytes: &[u8]) -> io::Result<usize> {
+        file_trace::record("append", bytes);
         uncounted(|| self.file().append(bytes))
     }
 
     fn sync(&self) -> io::Result<()> {
+        file_trace::record("sync", ());
         uncounted(|| self.file().sync())
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
+        file_trace::record("truncate", len);
         uncounted(|| self.file().truncate(len))
     }
 
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        file_trace::record("read_at", (offset, len));
         self.file().read_at(offset, len)
     }
 }
@@ -61,54 +67,67 @@ impl Disk for UncountedDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        file_trace::record("create", path);
         Ok(Arc::new(Uncounted(Some(uncounted(|| self.0.create(path))?))))
     }
 
     fn open_append(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        file_trace::record("open_append", path);
         Ok(Arc::new(Uncounted(Some(uncounted(|| self.0.open_append(path))?))))
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
+        file_trace::record("open", path);
         Ok(Box::new(Uncounted(Some(uncounted(|| self.0.open(path))?))))
     }
 
     fn open_at(&self, path: &Path, offset: u64) -> io::Result<Box<dyn Read + Send>> {
+        file_trace::record("open_at", (path, offset));
         Ok(Box::new(Uncounted(Some(uncounted(|| self.0.open_at(path, offset))?))))
     }
 
     fn sync(&self, path: &Path) -> io::Result<()> {
+        file_trace::record("sync", path);
         uncounted(|| self.0.sync(path))
     }
 
     fn size(&self, path: &Path) -> io::Result<u64> {
+        file_trace::record("size", path);
         self.0.size(path)
     }
 
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
+        file_trace::record("truncate", (path, len));
         uncounted(|| self.0.truncate(path, len))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        file_trace::record("rename", (from, to));
         uncounted(|| self.0.rename(from, to))
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        file_trace::record("link", (from, to));
         uncounted(|| self.0.link(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        file_trace::record("remove", path);
         uncounted(|| self.0.remove(path))
     }
 
     fn unlink(&self, path: &Path) -> io::Result<Unlinked> {
+        file_trace::record("unlink", path);
         Ok(Box::new(Uncounted(Some(uncounted(|| self.0.unlink(path))?))))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<bool> {
+        file_trace::record("create_dir", path);
         uncounted(|| self.0.create_dir(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        file_trace::record("sync_dir", path);
         uncounted(|| self.0.sync_dir(path))
     }
 
@@ -130,6 +149,7 @@ impl Disk for UncountedDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        file_trace::record("list", dir);
         self.0.list(dir)
     }
 }
