@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustls::RootCertStore;
-use rustls::client::WebPkiServerVerifier;
+use russet_reactor::internal::public_server_client;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -32,16 +31,12 @@ impl TlsClient {
     pub(super) fn new(config: Config, sni: Option<&str>, seed_host: Option<&str>) -> Result<TlsClient> {
         let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
         let system = if has_ca { Vec::new() } else { system_certificates()? };
-        let mut client = Arc::unwrap_or_clone(TlsSettings::read(&config)?.trusting(&system).client()?);
-        client.enable_sni = true;
+        let settings = TlsSettings::read(&config)?.trusting(&system);
         // Anyone can obtain a certificate from a public CA, so its name must be verified.
-        if !has_ca && config.tls_expected_peer_name.trim_ascii().is_empty() {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(system);
-            let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), client.crypto_provider().clone());
-            let verifier = verifier.build().map_err(|error| format!("the system's CA certificates: {error}"))?;
-            client.dangerous().set_certificate_verifier(verifier);
-        }
+        let verifies_dialed_name = !has_ca && config.tls_expected_peer_name.trim_ascii().is_empty();
+        let client = if verifies_dialed_name { public_server_client(&settings)? } else { settings.client()? };
+        let mut client = Arc::unwrap_or_clone(client);
+        client.enable_sni = true;
         let name = sni.map(|name| name.to_owned().try_into().map_err(|_| format!("--sni: {name} is not a hostname")));
         Ok(TlsClient {
             connector: Arc::new(client).into(),

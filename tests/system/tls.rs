@@ -1,5 +1,6 @@
 //! Encrypted connections: real handshakes with the program, by clients of rustls.
 
+mod chains;
 mod legacy;
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -73,6 +74,11 @@ impl Authority {
 
     /// A TLS-only server with a certificate of this authority.
     fn start(&self, options: &[&str]) -> Server {
+        let own = ["--max-new-tls-connections-per-cycle", "100"];
+        self.start_program(env!("CARGO_BIN_EXE_russet"), &[&own, options].concat())
+    }
+
+    fn start_program(&self, program: &str, options: &[&str]) -> Server {
         self.sign("server", "server");
         let files = [self.path("server.crt"), self.path("server.key"), self.path("ca.crt")];
         let own = [
@@ -81,9 +87,8 @@ impl Authority {
             ["--tls-cert-file", &files[0]],
             ["--tls-key-file", &files[1]],
             ["--tls-ca-cert-file", &files[2]],
-            ["--max-new-tls-connections-per-cycle", "100"],
         ];
-        Server::start(env!("CARGO_BIN_EXE_russet"), &[own.as_flattened(), options].concat())
+        Server::start(program, &[own.as_flattened(), options].concat())
     }
 
     fn client(&self) -> Client<'_> {
@@ -100,12 +105,21 @@ impl Drop for Authority {
 /// How a client connects.
 struct Client<'a> {
     authority: &'a Authority,
-    identity: Option<&'a str>,
+    identity: Option<CertifiedKey>,
     version: Option<&'static SupportedProtocolVersion>,
 }
 
 impl<'a> Client<'a> {
-    fn with(self, identity: &'a str) -> Client<'a> {
+    fn with(self, file: &str) -> Client<'a> {
+        let path = |end: &str| self.authority.path(&format!("{file}.{end}"));
+        let chain = CertificateDer::pem_file_iter(path("crt")).expect("a file").flatten().collect();
+        let key = PrivateKeyDer::from_pem_file(Path::new(&path("key"))).expect("a key");
+        // Unlike `with_client_auth_cert`, this presents any certificate with any key.
+        let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a supported key");
+        self.presenting(CertifiedKey::new(chain, key))
+    }
+
+    fn presenting(self, identity: CertifiedKey) -> Client<'a> {
         Client { identity: Some(identity), ..self }
     }
 
@@ -124,16 +138,9 @@ impl<'a> Client<'a> {
         let versions = self.version.map_or_else(|| vec![&version::TLS12, &version::TLS13], |only| vec![only]);
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
         let builder = builder.expect("versions").with_root_certificates(roots);
-        let config = match self.identity {
+        let config = match &self.identity {
             None => builder.with_no_client_auth(),
-            Some(file) => {
-                let path = |end: &str| self.authority.path(&format!("{file}.{end}"));
-                let chain = CertificateDer::pem_file_iter(path("crt")).expect("a file").flatten().collect();
-                let key = PrivateKeyDer::from_pem_file(Path::new(&path("key"))).expect("a key");
-                // Unlike `with_client_auth_cert`, this presents any certificate with any key.
-                let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a supported key");
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))))
-            }
+            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone()))),
         };
         let name = ServerName::try_from("localhost").expect("a name");
         let session = ClientConnection::new(Arc::new(config), name).expect("a session");
@@ -251,7 +258,10 @@ fn clients_show_a_certificate_where_they_must() {
     std::fs::copy(stranger.path("client.key"), authority.path("stranger.key")).expect("a copy");
     let mut conn = authority.client().with("client").connect(&server);
     assert_eq!(conn.ask("PING"), "+PONG");
-    let asks = |identity: Option<&str>| Client { identity, ..authority.client() }.connect(&server).try_ask("PING").ok();
+    let asks = |identity: Option<&str>| {
+        let client = identity.map_or(authority.client(), |file| authority.client().with(file));
+        client.connect(&server).try_ask("PING").ok()
+    };
     assert_eq!(asks(None), None);
     assert_eq!(asks(Some("stranger")), None);
     assert_eq!(conn.ask("CONFIG SET tls-auth-clients optional"), "+OK");
@@ -826,6 +836,7 @@ fn is_admitted_to_bus(server: &Server, client: &Client<'_>) -> bool {
     let mut ping = [b"RCmb", &(HEADER_BYTES as u32).to_be_bytes()[..], &[0, 1]].concat();
     ping.resize(HEADER_BYTES, 0);
     let stream = TcpStream::connect(("127.0.0.1", server.port() + 10_000)).expect("the bus port");
+    stream.set_nodelay(true).expect("TCP_NODELAY");
     let Connection(mut link) = client.connect_on(stream);
     link.get_mut().write_all(&ping).and_then(|()| link.read_exact(&mut [0; HEADER_BYTES])).is_ok()
 }

@@ -10,6 +10,7 @@
 
 pub mod admin;
 mod http;
+pub mod internal;
 pub mod reactor;
 
 use russet_core::{base, config, resp, spec, storage};

@@ -36,7 +36,7 @@ fn elements(sequence: &[u8]) -> Vec<&[u8]> {
     .collect()
 }
 
-fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+pub(super) fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     let header = match (content.len() as u16).to_be_bytes() {
         [0, low @ ..0x80] => vec![tag, low],
         [0, low] => vec![tag, 0x81, low],

@@ -21,7 +21,7 @@ mod supervisor;
 pub mod sys;
 mod threads;
 mod title;
-mod tls;
+pub(crate) mod tls;
 
 pub use tls::TlsSettings;
 pub use tls::stream::TlsStream;

@@ -1,16 +1,15 @@
-//! Reads the fields of an X.509 certificate that rustls does not expose: names, serial number, validity, and whether it
-//! is a CA. The `x509-cert` and `der` crates decode them. A malformed field never grants any permission.
+//! Reads the fields of an X.509 certificate that rustls does not expose: names, serial number, validity and public
+//! key. The `x509-cert` and `der` crates decode them. A malformed field never grants any permission.
 
-use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, Ia5String, OctetStringRef, UintRef, UtcTime};
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UtcTime};
 use der::oid::db::rfc4519::COMMON_NAME;
-use der::oid::db::rfc5280::{ID_CE_BASIC_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME};
 use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1, SECP_384_R_1};
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::{Decode, Encode, Sequence, Tag, Tagged};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::SubjectPublicKeyInfoDer;
 use x509_cert::Version;
+use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{KeyUsage, SubjectAltName};
 use x509_cert::name::Name;
 
 /// The ASN.1 string types whose encoded bytes are the text itself.
@@ -27,49 +26,6 @@ const UNSUPPORTED_CURVES: [(&str, &str); 8] = [
     ("1.3.36.3.3.2.8.1.1.13", "brainpoolP512r1"),
     ("1.3.101.113", "Ed448"),
 ];
-
-/// A certificate of version 3 that is no CA, in place of one that `webpki` would refuse as a client's (see `legacy`).
-#[derive(Debug)]
-pub(super) struct StandIn {
-    pub(super) certificate: CertificateDer<'static>,
-    pub(super) signed_part: Vec<u8>,
-    pub(super) original_signed_part: Vec<u8>,
-    /// Whether the key usage, if any, allows signing a handshake.
-    pub(super) may_sign: bool,
-}
-
-/// The stand-in for a certificate of version 1, or with `CA:TRUE`. None for any other certificate.
-pub(super) fn stand_in(certificate: &[u8]) -> Option<StandIn> {
-    // Name constraints apply to a common name that looks like a hostname, as in OpenSSL. `webpki` checks only
-    // alternative names.
-    let is_hostname_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._".contains(byte);
-    let hostname = common_name(certificate).filter(|name| name.contains(&b'.') && name.iter().all(is_hostname_byte));
-    let mut names = alternative_names(certificate)?;
-    let hostname = hostname.filter(|_| !has_dns_names(certificate)).and_then(|name| Ia5String::new(&name).ok());
-    let adds_name = hostname.is_some();
-    names.extend(hostname.map(GeneralName::DnsName));
-    let names = SubjectAltName(names).to_der().ok()?;
-    let mut parts = Certificate::from_der(certificate).ok()?;
-    let fields = &mut parts.signed;
-    let is_ca = fields.extension::<BasicConstraints<'_>>().ok()?.is_some_and(|found| found.ca == Some(true));
-    if !matches!((fields.version, &fields.extensions, is_ca), (None, None, _) | (Some(Version::V3), _, true)) {
-        return None;
-    }
-    let may_sign =
-        fields.extension::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|usage| usage.digital_signature()));
-    let original_signed_part = fields.to_der().ok()?;
-    let mut extensions = fields.extensions.take().unwrap_or_default();
-    let is_named = |extension: &Extension<'_>, id: ObjectIdentifier| extension.id.value() == id.as_bytes();
-    extensions
-        .retain(|old| !(is_named(old, ID_CE_BASIC_CONSTRAINTS) || adds_name && is_named(old, ID_CE_SUBJECT_ALT_NAME)));
-    let names_id = ID_CE_SUBJECT_ALT_NAME;
-    if adds_name {
-        extensions.push(Extension { id: (&names_id).into(), critical: None, value: OctetStringRef::new(&names).ok()? });
-    }
-    (fields.version, fields.extensions) = (Some(Version::V3), Some(extensions).filter(|all| !all.is_empty()));
-    let signed_part = fields.to_der().ok()?;
-    Some(StandIn { certificate: parts.to_der().ok()?.into(), signed_part, original_signed_part, may_sign })
-}
 
 /// If the certificate's key is on an unsupported curve, a message that names the curve and the remedy.
 pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
@@ -108,28 +64,10 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<GeneralName>> {
     Some(parse(certificate)?.extension::<SubjectAltName>().ok()?.unwrap_or_default().0)
 }
 
-/// Whether the certificate is a CA certificate, which may sign other certificates. A version 1 certificate has no field
-/// for that, and counts as a CA if it is self-issued.
-pub(crate) fn is_authority(certificate: &[u8]) -> bool {
-    let Some(fields) = parse(certificate) else { return false };
-    if !fields.extension::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|usage| usage.key_cert_sign())) {
-        return false;
-    }
-    match fields.extension::<BasicConstraints<'_>>() {
-        Ok(Some(constraints)) => constraints.ca == Some(true),
-        Ok(None) => fields.version.is_none() && fields.issuer == fields.subject,
-        Err(_) => false,
-    }
-}
-
-/// Are the subject and the issuer of the certificate the same?
-pub(crate) fn is_self_issued(certificate: &[u8]) -> bool {
-    parse(certificate).is_some_and(|fields| fields.issuer == fields.subject)
-}
-
-/// The public key (SubjectPublicKeyInfo) without its outermost tag and length.
-pub(crate) fn public_key(certificate: &[u8]) -> Option<&[u8]> {
-    parse(certificate).map(|fields| fields.public_key.value())
+/// The public key, with its algorithm.
+pub(super) fn public_key(certificate: &[u8]) -> Option<SubjectPublicKeyInfoDer<'static>> {
+    let encoded = parse(certificate)?.public_key.to_der().ok()?;
+    Some(encoded.into())
 }
 
 /// The serial number, in hexadecimal digits.
@@ -140,31 +78,21 @@ pub fn serial(certificate: &[u8]) -> Option<String> {
     Some(digits.iter().map(|byte| format!("{byte:02X}")).collect())
 }
 
-/// The first second in which the certificate is valid, in seconds since 1970.
-pub(crate) fn not_before(certificate: &[u8]) -> Option<i64> {
-    seconds(parse(certificate)?.validity.not_before)
-}
-
 /// The last second in which the certificate is valid, in seconds since 1970.
 pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
-    seconds(parse(certificate)?.validity.not_after)
+    seconds(parse(certificate)?.validity.not_after)?.try_into().ok()
 }
 
 /// Converts a certificate's time to seconds since 1970. Earlier times, such as the year 1 that Go writes by default,
 /// count as zero, because `der` rejects them.
-fn seconds(time: AnyRef<'_>) -> Option<i64> {
+pub(super) fn seconds(time: AnyRef<'_>) -> Option<u64> {
     let since_1970 = match (time.tag(), time.value()) {
         (Tag::UtcTime, [b'5' | b'6', ..]) => return Some(0),
         (Tag::GeneralizedTime, text) if text < b"1970".as_slice() => return Some(0),
         (Tag::UtcTime, _) => time.decode_as::<UtcTime>().ok()?.to_unix_duration(),
         _ => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
     };
-    since_1970.as_secs().try_into().ok()
-}
-
-/// The content of the outermost element of DER-encoded data.
-pub(crate) fn content(der: &[u8]) -> Option<&[u8]> {
-    AnyRef::from_der(der).ok().map(AnyRef::value)
+    Some(since_1970.as_secs())
 }
 
 fn parse(certificate: &[u8]) -> Option<TbsCertificate<'_>> {
@@ -182,21 +110,21 @@ struct Certificate<'a> {
 /// rejects a whole certificate for one field that it cannot represent, such as a long serial number, although OpenSSL
 /// and rustls accept it.
 #[derive(Sequence)]
-struct TbsCertificate<'a> {
+pub(super) struct TbsCertificate<'a> {
     #[asn1(context_specific = "0", optional = "true")]
-    version: Option<Version>,
+    pub(super) version: Option<Version>,
     serial: AnyRef<'a>,
-    algorithm: AnyRef<'a>,
-    issuer: AnyRef<'a>,
-    validity: Validity<'a>,
-    subject: AnyRef<'a>,
-    public_key: AnyRef<'a>,
+    pub(super) algorithm: AnyRef<'a>,
+    pub(super) issuer: AnyRef<'a>,
+    pub(super) validity: Validity<'a>,
+    pub(super) subject: AnyRef<'a>,
+    pub(super) public_key: AnyRef<'a>,
     #[asn1(context_specific = "1", tag_mode = "IMPLICIT", optional = "true")]
     issuer_id: Option<BitStringRef<'a>>,
     #[asn1(context_specific = "2", tag_mode = "IMPLICIT", optional = "true")]
     subject_id: Option<BitStringRef<'a>>,
     #[asn1(context_specific = "3", optional = "true")]
-    extensions: Option<Vec<Extension<'a>>>,
+    pub(super) extensions: Option<Vec<Extension<'a>>>,
 }
 
 #[derive(Sequence)]
@@ -212,32 +140,20 @@ struct Algorithm<'a> {
 }
 
 #[derive(Sequence)]
-struct Validity<'a> {
-    not_before: AnyRef<'a>,
-    not_after: AnyRef<'a>,
+pub(super) struct Validity<'a> {
+    pub(super) not_before: AnyRef<'a>,
+    pub(super) not_after: AnyRef<'a>,
 }
 
 #[derive(Sequence)]
-struct Extension<'a> {
-    id: AnyRef<'a>,
-    critical: Option<bool>,
-    value: &'a OctetStringRef,
-}
-
-/// The basic constraints extension. It is defined here because the type in `x509-cert` rejects path lengths above 255,
-/// which some tools write to mean unlimited.
-#[derive(Sequence)]
-struct BasicConstraints<'a> {
-    ca: Option<bool>,
-    path_length: Option<UintRef<'a>>,
-}
-
-impl AssociatedOid for BasicConstraints<'_> {
-    const OID: ObjectIdentifier = ID_CE_BASIC_CONSTRAINTS;
+pub(super) struct Extension<'a> {
+    pub(super) id: AnyRef<'a>,
+    pub(super) critical: Option<bool>,
+    pub(super) value: &'a OctetStringRef,
 }
 
 impl<'a> TbsCertificate<'a> {
-    fn extension<T: Decode<'a> + AssociatedOid>(&self) -> Result<Option<T>, T::Error> {
+    pub(super) fn extension<T: Decode<'a> + AssociatedOid>(&self) -> Result<Option<T>, T::Error> {
         let found = self.extensions.iter().flatten().find(|extension| extension.id.value() == T::OID.as_bytes());
         found.map(|extension| T::from_der(extension.value.as_bytes())).transpose()
     }
@@ -263,7 +179,7 @@ mod tests {
         let (certificate, key) = made();
         assert_eq!(common_name(&certificate).as_deref(), Some(b"an-user".as_slice()));
         assert_eq!(uris(&certificate), [b"urn:one".to_vec(), b"urn:two".to_vec()]);
-        assert_eq!(public_key(&certificate), content(&key));
+        assert_eq!(public_key(&certificate), Some(key.into()));
     }
 
     #[test]
@@ -286,24 +202,6 @@ mod tests {
     }
 
     #[test]
-    fn unusual_fields_do_not_invalidate_an_authority() {
-        let mut params = rcgen::CertificateParams::default();
-        // The DER encoding of the basic constraints `CA:TRUE, pathlen:2147483647`.
-        let constraints = vec![0x30, 9, 1, 1, 0xff, 2, 4, 0x7f, 0xff, 0xff, 0xff];
-        params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 19], constraints));
-        params.serial_number = Some(vec![0x11; 32].into());
-        params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]));
-        let key = rcgen::KeyPair::generate().expect("a key");
-        for year in [1, 1969] {
-            params.not_before = rcgen::date_time_ymd(year, 1, 1);
-            let certificate = params.self_signed(&key).expect("a certificate");
-            assert!(is_authority(certificate.der()));
-            assert_eq!(not_before(certificate.der()), Some(0));
-            assert_eq!(serial(certificate.der()), Some("11".repeat(32)));
-        }
-    }
-
-    #[test]
     fn a_torn_or_changed_certificate_is_no_danger() {
         let (certificate, _) = made();
         for end in 0..certificate.len() {
@@ -317,7 +215,7 @@ mod tests {
                 changed[at] = byte;
                 // Malformed certificates may give any result, but no panic.
                 let _ = (common_name(&changed), uris(&changed), public_key(&changed));
-                let _ = (serial(&changed), not_after(&changed), is_authority(&changed), is_self_issued(&changed));
+                let _ = (serial(&changed), not_after(&changed));
             }
         }
     }

@@ -1,14 +1,23 @@
 //! TLS: builds the rustls configurations from the directives, for connections from clients and to other servers.
 //! Sockets are in `stream`, key formats in `private_key`, and certificate logins in `server/permission.rs`.
+//! Every peer's certificate passes through `verifier`.
 //!
 //! All files are read again whenever a `tls-*` directive is set, even to its current value; that is how a certificate
 //! is renewed. Existing connections keep the configuration that they started with.
 
 pub(super) mod certificate;
-pub(super) mod legacy;
+mod chain_certificate;
+mod extensions;
+mod name_constraints;
+mod names;
+mod own_chain;
+mod path;
 mod private_key;
+mod refusal;
+mod restrictions;
 pub(super) mod stream;
-pub(super) mod trust;
+mod trust;
+mod verifier;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -16,17 +25,12 @@ use std::io::Read;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, StoresServerSessions};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{NoServerSessionStorage, StoresServerSessions};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion,
-    version,
-};
+use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, version};
 
 use crate::base::disk::reason;
 use crate::base::log;
@@ -34,7 +38,8 @@ use crate::base::text::without_mark;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::server::certificates::{Certificate, Certificates};
 
-use trust::{ClientVerifier, Trusted, node_remedy, verify_peer_name, with_remedy};
+use trust::{Source, Trusted};
+use verifier::{Peer, Verifier};
 
 /// The maximum number of cached TLS sessions if `tls-session-cache-size` sets no limit.
 const SESSIONS_MAX: usize = 1 << 20;
@@ -83,7 +88,9 @@ impl<'a> TlsSettings<'a> {
     /// Also trusts the certificates of the system's store. Those that cannot be parsed are skipped.
     pub fn trusting(mut self, certificates: &[CertificateDer<'static>]) -> TlsSettings<'a> {
         if let Some(trusted) = Arc::get_mut(&mut self.trusted) {
-            certificates.iter().for_each(|certificate| _ = trusted.add("the system's store", certificate.clone()));
+            for certificate in certificates {
+                let _ = trusted.add(Source::SystemStore, certificate);
+            }
         }
         self
     }
@@ -102,7 +109,7 @@ impl<'a> TlsSettings<'a> {
     /// # Errors
     /// A description of the problem, for the log.
     pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
-        self.client_with(self.client_identity()?)
+        self.client_with(self.client_identity()?, Peer::Server)
     }
 
     /// Builds the inbound and outbound TLS configurations, and the certificates for INFO.
@@ -115,6 +122,7 @@ impl<'a> TlsSettings<'a> {
             server: of_server,
             ca: self.trusted.authorities().filter_map(|trusted| facts(trusted)).min_by_key(|facts| facts.not_after),
         };
+        own_chain::warn_if_refused(self, &server, client.as_ref());
         let bus = self.bus_with(server.clone())?;
         // A client certificate is optional for HTTPS, because health probes have none. The console itself checks for
         // one if clients need it.
@@ -128,7 +136,7 @@ impl<'a> TlsSettings<'a> {
         Ok(Configured {
             http: self.server_with(server.clone(), http_auth)?,
             server: self.server_with(server, self.config.tls_auth_clients)?,
-            client: self.client_with(client)?,
+            client: self.client_with(client, Peer::Server)?,
             bus,
             certificates,
             times,
@@ -169,12 +177,14 @@ impl<'a> TlsSettings<'a> {
         read_identity(certificate, key, pass, &self.provider).map(Some)
     }
 
-    fn client_with(&self, identity: Option<CertifiedKey>) -> Result<Arc<ClientConfig>, String> {
-        let verifier = PeerVerifier {
-            trusted: self.trusted.clone(),
-            names: expected_names(&self.config.tls_expected_peer_name.display())?,
-            algorithms: self.provider.signature_verification_algorithms,
-        };
+    fn verifier(&self, peer: Peer, expected_names: Vec<ServerName<'static>>) -> Verifier {
+        let algorithms = self.provider.signature_verification_algorithms;
+        Verifier { trusted: self.trusted.clone(), algorithms, peer, expected_names }
+    }
+
+    fn client_with(&self, identity: Option<CertifiedKey>, peer: Peer) -> Result<Arc<ClientConfig>, String> {
+        let names = expected_names(&self.config.tls_expected_peer_name.display())?;
+        let verifier = self.verifier(peer, names);
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("Failed to configure ciphers: {error}"))?
@@ -193,7 +203,7 @@ impl<'a> TlsSettings<'a> {
     /// Sessions are not resumed, so that the certificate of every link is verified.
     fn bus_with(&self, identity: CertifiedKey) -> Result<Arc<ServerConfig>, String> {
         let names = expected_names(&self.config.tls_expected_peer_name.display())?;
-        let verifier = ClientVerifier::for_bus(self.trusted.clone(), self.provider.clone(), names);
+        let verifier = self.verifier(Peer::BusNode, names);
         let mut bus = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("Failed to configure ciphers: {error}"))?
@@ -217,8 +227,8 @@ impl<'a> TlsSettings<'a> {
                     let why = "it contains no CA certificate";
                     return Err(format!("Failed to configure CA certificate(s) file/directory: {why}"));
                 }
-                let is_mandatory = asked != TlsAuthClients::Optional;
-                let verifier = ClientVerifier::new(self.trusted.clone(), self.provider.clone(), is_mandatory);
+                let peer = if asked == TlsAuthClients::Optional { Peer::OptionalClient } else { Peer::Client };
+                let verifier = self.verifier(peer, Vec::new());
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
@@ -235,6 +245,14 @@ impl<'a> TlsSettings<'a> {
         }
         Ok(Arc::new(server))
     }
+}
+
+/// Like [`TlsSettings::client`], but the server's certificate must have the name that was dialed.
+///
+/// # Errors
+/// A description of the problem, for the log.
+pub fn public_server_client(settings: &TlsSettings<'_>) -> Result<Arc<ClientConfig>, String> {
+    settings.client_with(settings.client_identity()?, Peer::PublicServer)
 }
 
 /// Whether any directive enables TLS.
@@ -264,58 +282,6 @@ pub(super) fn configure(config: &Config) -> Result<Option<Configured>, ()> {
     // The times are read before the files: a file that changes while it is read will then show as changed.
     let times = file_times(config);
     TlsSettings::read(config).and_then(|settings| settings.sides(times)).map(Some).map_err(|why| log::warning(&why))
-}
-
-/// Checks the certificates of servers that this server connects to. A trusted authority must have signed them. Names
-/// are only checked if `tls-expected-peer-name` lists some, because nodes know each other by address and certificates
-/// seldom contain addresses; one matching name is enough.
-#[derive(Debug)]
-struct PeerVerifier {
-    trusted: Arc<Trusted>,
-    names: Vec<ServerName<'static>>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for PeerVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let explain = |error| with_remedy(error, node_remedy(end_entity, intermediates), now);
-        let shown = ParsedCertificate::try_from(end_entity).map_err(explain)?;
-        if !self.trusted.is_root(end_entity, now) {
-            let signers = self.trusted.signers(end_entity, now);
-            verify_server_cert_signed_by_trust_anchor(&shown, &signers, intermediates, now, self.algorithms.all)
-                .map_err(explain)?;
-        }
-        verify_peer_name(end_entity, &self.names).map(|()| ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }
 
 /// Parses a space-separated list of names and addresses.
@@ -480,7 +446,7 @@ fn read_identity(
     let key = provider.key_provider.load_private_key(key).map_err(|error| failed(&error.to_string()))?;
     let of_certificate = chain.first().and_then(|first| certificate::public_key(first));
     let of_key = key.public_key();
-    if of_key.as_ref().is_some_and(|of_key| certificate::content(of_key) != of_certificate) {
+    if of_key.as_ref().is_some_and(|of_key| Some(of_key) != of_certificate.as_ref()) {
         return Err(failed("it does not match the certificate"));
     }
     Ok(CertifiedKey::new(chain, key))

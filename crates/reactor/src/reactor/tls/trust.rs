@@ -1,56 +1,53 @@
-//! The trust anchors for client and server certificates: the valid CA certificates in `tls-ca-cert-file` and
-//! `tls-ca-cert-dir`.
+//! The trusted certificates: those in `tls-ca-cert-file` and `tls-ca-cert-dir`, or in the system's store.
 //!
-//! rustls accepts any certificate as a trust anchor and does not check its dates. If an ordinary client certificate
-//! were in these files, that client's key could sign certificates for any name. A self-signed certificate that is not a
-//! CA is therefore trusted only for its owner, as in OpenSSL.
+//! Only a CA among them is trusted to sign for others. A self-signed certificate is also *pinned*: its owner may present
+//! it. Any other certificate grants nothing, but is kept because its restrictions apply to the CAs that it has issued.
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::OnceLock;
 
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::client::verify_server_name;
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use rustls::pki_types::CertificateDer;
+use rustls::{DistinguishedName, RootCertStore};
 
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
 
-use super::certificate::{self, StandIn};
-use super::{FILE_BYTES_MAX, certificates, legacy};
+use super::chain_certificate::{Algorithms, ChainCertificate};
+use super::names::DirectoryName;
+use super::{FILE_BYTES_MAX, certificate, certificates};
 
 /// The most bytes read from all files of `tls-ca-cert-dir` together.
 const DIRECTORY_BYTES_MAX: u64 = 8 << 20;
 
-/// The minimum interval between two warnings about peers' certificates, in seconds.
-const WARNING_INTERVAL_SECONDS: u64 = 60;
-
-/// The certificates that the configuration trusts.
 #[derive(Debug, Default)]
-pub(crate) struct Trusted {
-    authorities: Vec<Authority>,
-    /// Self-signed certificates that are not CAs. Each is trusted only for its owner.
-    alone: Vec<(CertificateDer<'static>, TrustAnchor<'static>)>,
+pub(super) struct Trusted {
+    certificates: Vec<TrustedCertificate>,
+    /// The subjects of the CAs and the pinned certificates.
+    subjects: Vec<DistinguishedName>,
 }
 
 #[derive(Debug)]
-struct Authority {
-    certificate: CertificateDer<'static>,
-    anchor: TrustAnchor<'static>,
+pub(super) struct TrustedCertificate {
+    pub(super) certificate: ChainCertificate,
+    /// Whether it is trusted to sign the certificates that peers send.
+    pub(super) is_authority: bool,
+    /// Computed at the first use, because it takes signature checks, and a store may have hundreds of unused CAs.
+    issuers: OnceLock<Issuers>,
 }
 
-impl Authority {
-    fn is_valid(&self, now: UnixTime) -> bool {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let (from, until) = (certificate::not_before(&self.certificate), certificate::not_after(&self.certificate));
-        from.is_some_and(|from| from <= now) && until.is_some_and(|until| now <= until)
-    }
+#[derive(Debug)]
+enum Issuers {
+    SelfSigned,
+    /// Indexes into `Trusted::certificates`. A lone intermediate has none, and one below a renewed CA has several.
+    Others(Vec<usize>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source<'a> {
+    File(&'a str),
+    SystemStore,
 }
 
 impl Trusted {
@@ -58,240 +55,148 @@ impl Trusted {
     ///
     /// # Errors
     /// A description of the problem, for the log.
-    pub(crate) fn read(config: &Config) -> Result<Trusted, String> {
-        let failed = |why: String| format!("Failed to configure CA certificate(s) file/directory: {why}");
+    pub(super) fn read(config: &Config) -> Result<Trusted, String> {
+        let failed =
+            |path: &str, why: String| format!("Failed to configure CA certificate(s) file/directory: {path}: {why}");
         let mut trusted = Trusted::default();
         if !config.tls_ca_cert_file.is_empty() {
             let path = config.tls_ca_cert_file.display();
-            let found = certificates(&path).map_err(|why| failed(format!("{path}: {why}")))?;
-            for certificate in found {
-                trusted.add(&path, certificate).map_err(|error| failed(format!("{path}: {error}")))?;
-            }
+            trusted.read_file(&path).map_err(|why| failed(&path, why))?;
         }
         if !config.tls_ca_cert_dir.is_empty() {
             let path = config.tls_ca_cert_dir.display();
-            let entries = fs::read_dir(path.as_ref()).map_err(|error| failed(format!("{path}: {}", reason(&error))))?;
-            let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-            files.sort();
-            let mut bytes = 0;
-            for file in &files {
-                let Ok(facts) = fs::metadata(file) else { continue };
-                if !facts.is_file() || facts.len() > FILE_BYTES_MAX {
-                    continue;
-                }
-                bytes += facts.len();
-                if bytes > DIRECTORY_BYTES_MAX {
-                    return Err(failed(format!("{path}: the certificate directory is too large")));
-                }
-                // Such directories also contain keys and certificate revocation lists, which are skipped.
-                let name = file.display().to_string();
-                for certificate in certificates(&name).unwrap_or_default() {
-                    let _ = trusted.add(&name, certificate);
-                }
-            }
+            trusted.read_directory(&path).map_err(|why| failed(&path, why))?;
         }
         Ok(trusted)
     }
 
-    pub(super) fn add(&mut self, path: &str, certificate: CertificateDer<'static>) -> Result<(), rustls::Error> {
-        let mut store = RootCertStore::empty();
-        store.add(certificate.clone())?;
-        let Some(anchor) = store.roots.pop() else { return Ok(()) };
-        if let Some(why) = certificate::unsupported_curve(&certificate) {
-            log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
-        }
-        if certificate::is_authority(&certificate) {
-            self.authorities.push(Authority { certificate, anchor });
-        } else if certificate::is_self_issued(&certificate) {
-            self.alone.push((certificate, anchor));
-        } else {
-            log::warning(&format!("Ignoring a certificate in {path} that is not a CA certificate."));
+    fn read_file(&mut self, path: &str) -> Result<(), String> {
+        for certificate in certificates(path)? {
+            self.add(Source::File(path), &certificate).map_err(|error| error.to_string())?;
         }
         Ok(())
     }
 
+    fn read_directory(&mut self, path: &str) -> Result<(), String> {
+        let entries = fs::read_dir(path).map_err(|error| reason(&error))?;
+        let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        files.sort();
+        let mut bytes = 0;
+        for file in &files {
+            let Ok(metadata) = fs::metadata(file) else { continue };
+            if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+                continue;
+            }
+            bytes += metadata.len();
+            if bytes > DIRECTORY_BYTES_MAX {
+                return Err("the certificate directory is too large".to_owned());
+            }
+            // Such directories also contain keys and certificate revocation lists, which are skipped.
+            let name = file.display().to_string();
+            for certificate in certificates(&name).unwrap_or_default() {
+                let _ = self.add(Source::File(&name), &certificate);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, source: Source<'_>, der: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+        // A hashed directory has each certificate under two names.
+        if self.find(der).is_some() {
+            return Ok(());
+        }
+        let path = match source {
+            Source::File(path) => path,
+            Source::SystemStore => "the system's store",
+        };
+        let mut store = RootCertStore::empty();
+        store.add(der.clone())?;
+        if let Some(why) = certificate::unsupported_curve(der) {
+            log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
+        }
+        let Some(certificate) = ChainCertificate::parse(der) else {
+            log::warning(&format!("Ignoring a malformed certificate in {path}."));
+            return Ok(());
+        };
+        // In a file, a certificate without `CA:TRUE` may be pinned for one client, which must not sign for others.
+        let is_old_system_root = source == Source::SystemStore && certificate.is_implicit_authority();
+        let is_authority = certificate.is_authority() || is_old_system_root;
+        if is_authority || certificate.is_self_issued() {
+            self.subjects.extend(store.subjects());
+        } else {
+            log::warning(&format!("Ignoring a certificate in {path} that is not a CA certificate."));
+        }
+        self.certificates.push(TrustedCertificate { certificate, is_authority, issuers: OnceLock::new() });
+        Ok(())
+    }
+
     /// Is no certificate trusted?
-    pub(crate) fn is_empty(&self) -> bool {
-        self.authorities.is_empty() && self.alone.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        self.subjects.is_empty()
     }
 
-    /// The certificates of the authorities.
-    pub fn authorities(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
-        self.authorities.iter().map(|authority| &authority.certificate)
+    /// The names that are sent to clients, so that they can choose a fitting certificate.
+    pub(super) fn subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
     }
 
-    /// Is `shown` itself a trusted, self-signed and valid CA certificate? `openssl req -x509` makes one that serves as both CA and
-    /// identity, which rustls would reject as an end entity. The handshake still proves that the peer holds its key.
-    pub(crate) fn is_root(&self, shown: &CertificateDer<'_>, now: UnixTime) -> bool {
-        self.authorities.iter().any(|authority| authority.certificate == *shown && authority.is_valid(now))
-            && certificate::is_self_issued(shown)
+    /// The certificates of the CAs.
+    pub(super) fn authorities(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.certificates.iter().filter(|trusted| trusted.is_authority).map(|trusted| &trusted.certificate.der)
     }
 
-    /// The trust anchors that may have signed the certificate `shown`, at the time `now`.
-    pub(crate) fn signers(&self, shown: &CertificateDer<'_>, now: UnixTime) -> RootCertStore {
-        if let Some((_, anchor)) = self.alone.iter().find(|(certificate, _)| certificate == shown) {
-            return RootCertStore { roots: vec![anchor.clone()] };
-        }
-        let valid = self.authorities.iter().filter(|authority| authority.is_valid(now));
-        RootCertStore { roots: valid.map(|authority| authority.anchor.clone()).collect() }
+    pub(super) fn named(&self, subject: &DirectoryName) -> impl Iterator<Item = &TrustedCertificate> {
+        self.certificates.iter().filter(move |trusted| trusted.certificate.subject == *subject)
     }
-}
 
-/// Checks that a certificate carries one of the expected names, if there are any. The common name counts only in a certificate
-/// without DNS names (RFC 6125, 6.4.4).
-pub(crate) fn verify_peer_name(shown: &CertificateDer<'_>, expected: &[ServerName<'_>]) -> Result<(), rustls::Error> {
-    let parsed = ParsedCertificate::try_from(shown)?;
-    let common_name = certificate::common_name(shown).filter(|_| !certificate::has_dns_names(shown));
-    let mut result = Ok(());
-    for name in expected {
-        result = verify_server_name(&parsed, name);
-        if result.is_ok() || common_name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name.to_str().as_bytes()))
-        {
-            return Ok(());
+    /// Whether `leaf` is itself trusted and self-signed. It may be a CA: `openssl req -x509` makes one certificate that serves
+    /// as both CA and identity.
+    pub(super) fn is_pinned(&self, leaf: &ChainCertificate, algorithms: Algorithms) -> bool {
+        self.find(&leaf.der).is_some_and(|trusted| matches!(self.issuers(trusted, algorithms), Issuers::SelfSigned))
+    }
+
+    /// The trusted certificates that issued `trusted`. A root and a lone intermediate have none.
+    pub(super) fn issuers_of(&self, trusted: &TrustedCertificate, algorithms: Algorithms) -> Vec<&TrustedCertificate> {
+        match self.issuers(trusted, algorithms) {
+            Issuers::SelfSigned => Vec::new(),
+            Issuers::Others(indexes) => indexes.iter().map(|index| &self.certificates[*index]).collect(),
         }
     }
-    result
-}
 
-/// Replaces the error for a peer's chain with the remedy, if the chain has a form that is not supported.
-pub(super) fn with_remedy(error: rustls::Error, remedy: Option<String>, now: UnixTime) -> rustls::Error {
-    static WARNED_AT: AtomicU64 = AtomicU64::new(0);
-    let Some(remedy) = remedy else { return error };
-    if now.as_secs().abs_diff(WARNED_AT.load(Ordering::Relaxed)) >= WARNING_INTERVAL_SECONDS {
-        WARNED_AT.store(now.as_secs(), Ordering::Relaxed);
-        log::warning(&format!("Refusing the TLS certificate of a peer: {remedy}"));
-    }
-    rustls::Error::General(remedy)
-}
-
-/// The remedy for a chain with a key on an unsupported curve.
-fn curve_remedy(leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Option<String> {
-    [leaf].into_iter().chain(intermediates).find_map(|shown| certificate::unsupported_curve(shown))
-}
-
-/// The remedy for a server's or a cluster node's chain that has a form that is not supported.
-pub(super) fn node_remedy(leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Option<String> {
-    const LEGACY: &str = "servers and cluster nodes need a certificate of X.509 version 3 without CA:TRUE; reissue it \
-                          with the extension basicConstraints=CA:FALSE";
-    curve_remedy(leaf, intermediates).or_else(|| certificate::stand_in(leaf).map(|_| LEGACY.to_owned()))
-}
-
-/// Checks the certificates of clients.
-#[derive(Debug)]
-pub(crate) struct ClientVerifier {
-    trusted: Arc<Trusted>,
-    provider: Arc<CryptoProvider>,
-    is_mandatory: bool,
-    /// The names of the trusted authorities, sent to clients so that they can choose a fitting certificate.
-    names: Vec<DistinguishedName>,
-    /// The names from `tls-expected-peer-name` for the cluster bus. Empty for the client port.
-    expected_names: Vec<ServerName<'static>>,
-    /// The bus refuses the certificates that `legacy` accepts.
-    is_bus: bool,
-}
-
-impl ClientVerifier {
-    pub(crate) fn new(trusted: Arc<Trusted>, provider: Arc<CryptoProvider>, is_mandatory: bool) -> ClientVerifier {
-        let anchors = trusted.authorities.iter().map(|authority| &authority.anchor);
-        let roots = anchors.chain(trusted.alone.iter().map(|(_, anchor)| anchor)).cloned().collect();
-        let names = RootCertStore { roots }.subjects();
-        ClientVerifier { trusted, provider, is_mandatory, names, expected_names: Vec::new(), is_bus: false }
+    fn find(&self, der: &[u8]) -> Option<&TrustedCertificate> {
+        self.certificates.iter().find(|trusted| trusted.certificate.der.as_ref() == der)
     }
 
-    pub fn for_bus(
-        trusted: Arc<Trusted>,
-        provider: Arc<CryptoProvider>,
-        expected_names: Vec<ServerName<'static>>,
-    ) -> ClientVerifier {
-        ClientVerifier { expected_names, is_bus: true, ..ClientVerifier::new(trusted, provider, true) }
+    fn issuers<'a>(&self, trusted: &'a TrustedCertificate, algorithms: Algorithms) -> &'a Issuers {
+        trusted.issuers.get_or_init(|| self.find_issuers(&trusted.certificate, algorithms))
     }
 
-    fn stand_in(&self, shown: &CertificateDer<'_>) -> Option<StandIn> {
-        if self.is_bus { None } else { certificate::stand_in(shown) }
+    fn find_issuers(&self, certificate: &ChainCertificate, algorithms: Algorithms) -> Issuers {
+        let by_signature = self.issuers_where(certificate, |issuer| certificate.is_signed_by(issuer, algorithms));
+        if let Some(issuers) = by_signature {
+            return issuers;
+        }
+        // The signature may use an unsupported algorithm or key. The certificate is trusted anyway, so the name and key
+        // identifier suffice to find the issuer, which can only add restrictions.
+        let by_key_id = self.issuers_where(certificate, |issuer| !certificate.names_other_key_than(issuer));
+        by_key_id.unwrap_or(Issuers::Others(Vec::new()))
     }
 
-    /// The certificate from which rustls reads the key of `shown`.
-    fn readable<'a>(&self, shown: &CertificateDer<'a>) -> CertificateDer<'a> {
-        self.stand_in(shown).map_or_else(|| shown.clone(), |stand_in| stand_in.certificate)
-    }
-
-    fn verify(
+    /// The certificates that have the name of the issuer of `certificate`, and satisfy `is_issuer`. None if there are none.
+    fn issuers_where(
         &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        let stand_in = self.stand_in(end_entity);
-        verify_peer_name(stand_in.as_ref().map_or(end_entity, |stand_in| &stand_in.certificate), &self.expected_names)?;
-        if self.trusted.is_root(end_entity, now) {
-            return Ok(());
+        certificate: &ChainCertificate,
+        is_issuer: impl Fn(&ChainCertificate) -> bool,
+    ) -> Option<Issuers> {
+        if certificate.is_self_issued() && is_issuer(certificate) {
+            return Some(Issuers::SelfSigned);
         }
-        let signers = Arc::new(self.trusted.signers(end_entity, now));
-        if let Some(stand_in) = &stand_in {
-            let algorithms = &self.provider.signature_verification_algorithms;
-            return Ok(legacy::verify(stand_in, intermediates, &signers.roots, algorithms, now)?);
+        let mut indexes = Vec::new();
+        for (index, candidate) in self.certificates.iter().enumerate() {
+            if candidate.certificate.subject == certificate.issuer && is_issuer(&candidate.certificate) {
+                indexes.push(index);
+            }
         }
-        // Building the verifier fails if no CA certificate is currently valid, which is reported as an unknown issuer.
-        let verifier = WebPkiClientVerifier::builder_with_provider(signers, self.provider.clone())
-            .build()
-            .map_err(|_| CertificateError::UnknownIssuer)?;
-        verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
-    }
-}
-
-impl ClientCertVerifier for ClientVerifier {
-    fn client_auth_mandatory(&self) -> bool {
-        self.is_mandatory
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.names
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        if let Some(remedy) = certificate::unsupported_curve(end_entity) {
-            return Err(with_remedy(CertificateError::BadEncoding.into(), Some(remedy), now));
-        }
-        self.verify(end_entity, intermediates, now).map(|()| ClientCertVerified::assertion()).map_err(|error| {
-            let remedy = if self.is_bus { node_remedy } else { curve_remedy };
-            with_remedy(error, remedy(end_entity, intermediates), now)
-        })
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            &self.readable(certificate),
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            &self.readable(certificate),
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        if indexes.is_empty() { None } else { Some(Issuers::Others(indexes)) }
     }
 }

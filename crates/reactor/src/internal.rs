@@ -1,0 +1,3 @@
+//! Items that the `russet` program needs, and that are not part of the library.
+
+pub use crate::reactor::tls::public_server_client;
