@@ -31,10 +31,15 @@ const UNSUPPORTED_CURVES: [(&str, &str); 8] = [
 pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
     let key: PublicKey<'_> = parse(certificate)?.public_key.decode_as().ok()?;
     let is_ec = key.algorithm.id == ID_EC_PUBLIC_KEY;
+    // An ECDSA key names its curve in the parameters. For EdDSA, the algorithm itself is the curve.
     let id = if is_ec { key.algorithm.parameters?.decode_as().ok()? } else { key.algorithm.id };
     let number = id.to_string();
-    let name = UNSUPPORTED_CURVES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
-    let name = name.or((is_ec && id != SECP_256_R_1 && id != SECP_384_R_1).then_some(&number))?;
+    let is_unsupported_ec = is_ec && id != SECP_256_R_1 && id != SECP_384_R_1;
+    let name = match UNSUPPORTED_CURVES.iter().find(|(known, _)| *known == number) {
+        Some((_, name)) => *name,
+        None if is_unsupported_ec => &number,
+        None => return None,
+    };
     Some(format!("the curve {name} is not supported; use P-256, P-384, Ed25519 or RSA"))
 }
 
@@ -60,8 +65,11 @@ pub(crate) fn has_dns_names(certificate: &[u8]) -> bool {
     alternative_names(certificate).is_none_or(|names| names.iter().any(|name| matches!(name, GeneralName::DnsName(_))))
 }
 
+/// Empty if the certificate has no alternative names, and None if they are malformed.
 fn alternative_names(certificate: &[u8]) -> Option<Vec<GeneralName>> {
-    Some(parse(certificate)?.extension::<SubjectAltName>().ok()?.unwrap_or_default().0)
+    let extension = parse(certificate)?.extension::<SubjectAltName>().ok()?;
+    let SubjectAltName(names) = extension.unwrap_or_default();
+    Some(names)
 }
 
 /// The public key, with its algorithm.
@@ -87,6 +95,7 @@ pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
 /// count as zero, because `der` rejects them.
 pub(super) fn seconds(time: AnyRef<'_>) -> Option<u64> {
     let since_1970 = match (time.tag(), time.value()) {
+        // The two-digit years 50 to 69 stand for 1950 to 1969.
         (Tag::UtcTime, [b'5' | b'6', ..]) => return Some(0),
         (Tag::GeneralizedTime, text) if text < b"1970".as_slice() => return Some(0),
         (Tag::UtcTime, _) => time.decode_as::<UtcTime>().ok()?.to_unix_duration(),

@@ -48,29 +48,39 @@ fn words_of(list: &str) -> impl Iterator<Item = &str> {
 /// The suites of TLS 1.2 that a list in OpenSSL's format selects: plain words add suites, `-` and `!` remove them, `+`
 /// moves them to the end. Unknown suites are ignored.
 pub(super) fn tls12_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
-    let mut chosen: Vec<(&str, SupportedCipherSuite)> = Vec::new();
     let list_or_default = if words_of(list).next().is_none() { "DEFAULT" } else { list };
-    for word in words_of(list_or_default).filter(|word| !word.starts_with('@')) {
-        let (sign, word) = match word.split_at_checked(1) {
-            Some((sign @ ("-" | "!" | "+"), rest)) => (sign, rest),
-            _ => ("", word),
-        };
-        let is_meant = |name: &str| word.split('+').all(|part| is_of_group(name, part));
-        let (meant, others): (Vec<_>, Vec<_>) = chosen.iter().partition(|(name, _)| is_meant(name));
-        match sign {
-            "-" | "!" => chosen = others,
-            "+" => chosen = others.into_iter().chain(meant).collect(),
-            _ => {
-                let added = TLS12_SUITES.into_iter().filter(|(name, _)| is_meant(name));
-                let added: Vec<_> = added.filter(|(name, _)| !chosen.iter().any(|(known, _)| known == name)).collect();
-                chosen.extend(added);
+    let mut chosen: Vec<&str> = Vec::new();
+    for word in words_of(list_or_default) {
+        // Commands such as `@STRENGTH` select no suites.
+        if word.starts_with('@') {
+            continue;
+        }
+        if let Some(selector) = word.strip_prefix(['-', '!']) {
+            chosen.retain(|name| !is_selected(name, selector));
+        } else if let Some(selector) = word.strip_prefix('+') {
+            let moved: Vec<&str> = chosen.extract_if(.., |name| is_selected(name, selector)).collect();
+            chosen.extend(moved);
+        } else {
+            for (name, _) in TLS12_SUITES {
+                if is_selected(name, word) && !chosen.contains(&name) {
+                    chosen.push(name);
+                }
             }
         }
     }
     if chosen.is_empty() {
         return Err(format!("Failed to configure ciphers: {list}"));
     }
-    Ok(chosen.into_iter().map(|(_, suite)| suite).collect())
+    Ok(chosen.into_iter().filter_map(|name| find_suite(&TLS12_SUITES, name)).collect())
+}
+
+fn find_suite(table: &[(&str, SupportedCipherSuite)], name: &str) -> Option<SupportedCipherSuite> {
+    table.iter().find(|(known, _)| *known == name).map(|(_, suite)| *suite)
+}
+
+/// A selector such as `ECDHE+AESGCM` selects the suites that belong to all of its groups.
+fn is_selected(name: &str, selector: &str) -> bool {
+    selector.split('+').all(|group| is_of_group(name, group))
 }
 
 /// Is `word` the name of this suite, or of a group that contains it?
@@ -89,14 +99,13 @@ fn is_of_group(name: &str, word: &str) -> bool {
     name == part || name.split('-').any(|of_name| of_name == part)
 }
 
-/// The suites of TLS 1.3 that a list names.
+/// The suites of TLS 1.3 that a list names. An empty list selects all of them.
 pub(super) fn tls13_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
     let all = TLS13_SUITES.into_iter();
     if words_of(list).all(|word| word == "DEFAULT") {
         return Ok(all.map(|(_, suite)| suite).collect());
     }
-    let find = |word: &str| TLS13_SUITES.iter().find(|(name, _)| *name == word).map(|(_, suite)| *suite);
-    let chosen: Vec<SupportedCipherSuite> = words_of(list).filter_map(find).collect();
+    let chosen: Vec<SupportedCipherSuite> = words_of(list).filter_map(|name| find_suite(&TLS13_SUITES, name)).collect();
     if chosen.is_empty() {
         return Err(format!("Failed to configure ciphersuites: {list}"));
     }

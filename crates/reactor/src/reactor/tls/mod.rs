@@ -97,15 +97,10 @@ impl<'a> TlsSettings<'a> {
     }
 
     /// Builds the inbound and outbound TLS configurations, and the certificates for INFO.
-    fn sides(&self, times: Vec<Option<SystemTime>>) -> Result<Configured, String> {
-        let (server, client) = (self.server_identity()?, self.client_identity()?);
-        let shown = |identity: &CertifiedKey| identity.cert.first().and_then(|first| facts(first));
-        let of_server = shown(&server);
-        let certificates = Certificates {
-            client: client.as_ref().map_or_else(|| of_server.clone(), shown),
-            server: of_server,
-            ca: self.trusted.authorities().filter_map(|trusted| facts(trusted)).min_by_key(|facts| facts.not_after),
-        };
+    fn build_all(&self, times: Vec<Option<SystemTime>>) -> Result<Configured, String> {
+        let server = self.server_identity()?;
+        let client = self.client_identity()?;
+        let certificates = self.summarize_certificates(&server, client.as_ref());
         own_chain::warn_if_refused(self, &server, client.as_ref());
         let bus = self.bus_with(server.clone())?;
         // A client certificate is optional for HTTPS, because health probes have none. The console itself checks for
@@ -127,6 +122,17 @@ impl<'a> TlsSettings<'a> {
         })
     }
 
+    /// The certificates that INFO shows. Of the CAs, that is the one that expires first.
+    fn summarize_certificates(&self, server: &CertifiedKey, client: Option<&CertifiedKey>) -> Certificates {
+        let client = client.unwrap_or(server);
+        let authorities = self.trusted.authorities().filter_map(summarize);
+        Certificates {
+            server: server.cert.first().and_then(summarize),
+            client: client.cert.first().and_then(summarize),
+            ca: authorities.min_by_key(|authority| authority.not_after),
+        }
+    }
+
     fn server_identity(&self) -> Result<CertifiedKey, String> {
         let config = self.config;
         if config.tls_cert_file.is_empty() {
@@ -135,30 +141,27 @@ impl<'a> TlsSettings<'a> {
         if config.tls_key_file.is_empty() {
             return Err("No tls-key-file configured!".to_owned());
         }
-        let verifies = config.tls_auth_clients != TlsAuthClients::No || config.tls_replication || config.tls_cluster;
-        if verifies && config.tls_ca_cert_file.is_empty() && config.tls_ca_cert_dir.is_empty() {
+        let verifies_peers =
+            config.tls_auth_clients != TlsAuthClients::No || config.tls_replication || config.tls_cluster;
+        let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
+        if verifies_peers && !has_ca {
             return Err(
                 "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication \
                         or tls-auth-clients are enabled!"
                     .to_owned(),
             );
         }
-        read_identity(&config.tls_cert_file, &config.tls_key_file, &config.tls_key_file_pass, &self.provider)
+        IdentityFiles::of_server(config).read(&self.provider)
     }
 
     /// The certificate for connections to other servers: the client certificate if one is configured, or else the
     /// server's. None if the key is missing.
     fn client_identity(&self) -> Result<Option<CertifiedKey>, String> {
-        let config = self.config;
-        let files = match config.tls_client_cert_file.is_empty() {
-            true => [&config.tls_cert_file, &config.tls_key_file, &config.tls_key_file_pass],
-            false => [&config.tls_client_cert_file, &config.tls_client_key_file, &config.tls_client_key_file_pass],
-        };
-        let [certificate, key, pass] = files;
-        if certificate.is_empty() || key.is_empty() {
+        let files = IdentityFiles::of_client(self.config);
+        if files.certificate.is_empty() || files.key.is_empty() {
             return Ok(None);
         }
-        read_identity(certificate, key, pass, &self.provider).map(Some)
+        files.read(&self.provider).map(Some)
     }
 
     fn verifier(&self, peer: Peer, expected_names: Vec<ServerName<'static>>) -> Verifier {
@@ -219,10 +222,9 @@ impl<'a> TlsSettings<'a> {
         let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         server.ignore_client_order = config.tls_prefer_server_ciphers;
         if config.tls_session_caching {
-            server.session_storage = Arc::new(SessionCache::new(
-                usize::try_from(config.tls_session_cache_size).unwrap_or(0),
-                Duration::from_secs(u64::try_from(config.tls_session_cache_timeout).unwrap_or(0)),
-            ));
+            let count_max = usize::try_from(config.tls_session_cache_size).unwrap_or(0);
+            let timeout_seconds = u64::try_from(config.tls_session_cache_timeout).unwrap_or(0);
+            server.session_storage = Arc::new(SessionCache::new(count_max, Duration::from_secs(timeout_seconds)));
         } else {
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
@@ -265,7 +267,14 @@ pub(super) fn configure(config: &Config) -> Result<Option<Configured>, ()> {
     }
     // The times are read before the files: a file that changes while it is read will then show as changed.
     let times = file_times(config);
-    TlsSettings::read(config).and_then(|settings| settings.sides(times)).map(Some).map_err(|why| log::warning(&why))
+    let built = TlsSettings::read(config).and_then(|settings| settings.build_all(times));
+    match built {
+        Ok(configured) => Ok(Some(configured)),
+        Err(why) => {
+            log::warning(&why);
+            Err(())
+        }
+    }
 }
 
 /// Parses a space-separated list of names and addresses.
@@ -279,8 +288,8 @@ fn expected_names(list: &str) -> Result<Vec<ServerName<'static>>, String> {
 }
 
 /// The fields of a certificate that INFO shows.
-fn facts(of: &CertificateDer<'_>) -> Option<Certificate> {
-    Some(Certificate { serial: certificate::serial(of)?, not_after: certificate::not_after(of)? })
+fn summarize(der: &CertificateDer<'_>) -> Option<Certificate> {
+    Some(Certificate { serial: certificate::serial(der)?, not_after: certificate::not_after(der)? })
 }
 
 /// The user names in a client's certificate, taken from the field that `tls-auth-clients-user` selects. None if that
@@ -303,7 +312,7 @@ pub(super) fn file_times(config: &Config) -> Vec<Option<SystemTime>> {
         &config.tls_ca_cert_file,
         &config.tls_ca_cert_dir,
     ];
-    let time = |file: &&Text| fs::metadata(file.display().as_ref()).and_then(|facts| facts.modified()).ok();
+    let time = |file: &&Text| fs::metadata(file.display().as_ref()).and_then(|metadata| metadata.modified()).ok();
     files.iter().map(time).collect()
 }
 
@@ -329,26 +338,56 @@ pub(super) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, S
     }
 }
 
-fn read_identity(
-    certificate_file: &Text,
-    key_file: &Text,
-    pass: &Text,
-    provider: &CryptoProvider,
-) -> Result<CertifiedKey, String> {
-    let path = certificate_file.display();
-    let chain = certificates(&path).map_err(|why| format!("Failed to load certificate: {path}: {why}"))?;
-    if let Some(why) = chain.first().and_then(|first| certificate::unsupported_curve(first)) {
-        return Err(format!("Failed to load certificate: {path}: {why}"));
+/// The directives that name a certificate chain and its private key.
+struct IdentityFiles<'a> {
+    certificate: &'a Text,
+    key: &'a Text,
+    pass_phrase: &'a Text,
+}
+
+impl<'a> IdentityFiles<'a> {
+    fn of_server(config: &'a Config) -> IdentityFiles<'a> {
+        IdentityFiles {
+            certificate: &config.tls_cert_file,
+            key: &config.tls_key_file,
+            pass_phrase: &config.tls_key_file_pass,
+        }
     }
-    let path = key_file.display();
-    let failed = |why: &str| format!("Failed to load private key: {path}: {why}");
-    let content = content_of(&path).map_err(|why| failed(&why))?;
-    let key = private_key::parse(&content, pass).map_err(|why| failed(&why))?;
-    let key = provider.key_provider.load_private_key(key).map_err(|error| failed(&error.to_string()))?;
-    let of_certificate = chain.first().and_then(|first| certificate::public_key(first));
-    let of_key = key.public_key();
-    if of_key.as_ref().is_some_and(|of_key| Some(of_key) != of_certificate.as_ref()) {
-        return Err(failed("it does not match the certificate"));
+
+    fn of_client(config: &'a Config) -> IdentityFiles<'a> {
+        if config.tls_client_cert_file.is_empty() {
+            return IdentityFiles::of_server(config);
+        }
+        IdentityFiles {
+            certificate: &config.tls_client_cert_file,
+            key: &config.tls_client_key_file,
+            pass_phrase: &config.tls_client_key_file_pass,
+        }
     }
-    Ok(CertifiedKey::new(chain, key))
+
+    fn read(&self, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+        let chain = self.read_chain()?;
+        let path = self.key.display();
+        let failed = |why: &str| format!("Failed to load private key: {path}: {why}");
+        let content = content_of(&path).map_err(|why| failed(&why))?;
+        let encoded_key = private_key::parse(&content, self.pass_phrase).map_err(|why| failed(&why))?;
+        let key = provider.key_provider.load_private_key(encoded_key).map_err(|error| failed(&error.to_string()))?;
+        let certified_public_key = chain.first().and_then(|leaf| certificate::public_key(leaf));
+        if let Some(public_key) = key.public_key()
+            && certified_public_key.as_ref() != Some(&public_key)
+        {
+            return Err(failed("it does not match the certificate"));
+        }
+        Ok(CertifiedKey::new(chain, key))
+    }
+
+    fn read_chain(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+        let path = self.certificate.display();
+        let failed = |why: String| format!("Failed to load certificate: {path}: {why}");
+        let chain = certificates(&path).map_err(failed)?;
+        if let Some(why) = chain.first().and_then(|leaf| certificate::unsupported_curve(leaf)) {
+            return Err(failed(why));
+        }
+        Ok(chain)
+    }
 }

@@ -81,9 +81,15 @@ fn stretch(pass: &[u8], salt: &[u8; 8]) -> [u8; 32] {
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let pairs = digits.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok().filter(|_| pair.len() == 2);
-    pairs.map(byte).collect()
+    let mut bytes = Vec::new();
+    for pair in digits.as_bytes().chunks(2) {
+        if pair.len() != 2 {
+            return None;
+        }
+        let pair = std::str::from_utf8(pair).ok()?;
+        bytes.push(u8::from_str_radix(pair, 16).ok()?);
+    }
+    Some(bytes)
 }
 
 #[cfg(test)]

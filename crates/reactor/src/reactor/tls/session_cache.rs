@@ -19,9 +19,15 @@ pub(super) struct SessionCache {
 
 #[derive(Debug, Default)]
 struct Sessions {
-    by_id: BTreeMap<Vec<u8>, (Instant, Vec<u8>)>,
+    by_id: BTreeMap<Vec<u8>, Session>,
     /// The session IDs in insertion order. Some of the sessions may have been removed since.
     order: VecDeque<Vec<u8>>,
+}
+
+#[derive(Debug)]
+struct Session {
+    stored_at: Instant,
+    value: Vec<u8>,
 }
 
 impl SessionCache {
@@ -30,8 +36,8 @@ impl SessionCache {
         SessionCache { sessions: Mutex::default(), count_max, timeout }
     }
 
-    fn fresh(&self, (since, value): (Instant, Vec<u8>)) -> Option<Vec<u8>> {
-        (since.elapsed() < self.timeout).then_some(value)
+    fn is_expired(&self, session: &Session) -> bool {
+        session.stored_at.elapsed() >= self.timeout
     }
 }
 
@@ -42,7 +48,8 @@ impl StoresServerSessions for SessionCache {
             let Some(oldest) = sessions.order.pop_front() else { break };
             sessions.by_id.remove(&oldest);
         }
-        if sessions.by_id.insert(id.clone(), (Instant::now(), value)).is_none() {
+        let replaced = sessions.by_id.insert(id.clone(), Session { stored_at: Instant::now(), value });
+        if replaced.is_none() {
             sessions.order.push_back(id);
         }
         true
@@ -50,12 +57,14 @@ impl StoresServerSessions for SessionCache {
 
     fn get(&self, id: &[u8]) -> Option<Vec<u8>> {
         let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        sessions.by_id.get(id).cloned().and_then(|found| self.fresh(found))
+        let session = sessions.by_id.get(id)?;
+        if self.is_expired(session) { None } else { Some(session.value.clone()) }
     }
 
     fn take(&self, id: &[u8]) -> Option<Vec<u8>> {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        sessions.by_id.remove(id).and_then(|found| self.fresh(found))
+        let session = sessions.by_id.remove(id)?;
+        if self.is_expired(&session) { None } else { Some(session.value) }
     }
 
     fn can_cache(&self) -> bool {

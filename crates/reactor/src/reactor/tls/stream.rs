@@ -20,11 +20,20 @@ const TAKEN_MAX: usize = 128 * 1024;
 pub struct TlsStream {
     stream: TcpStream,
     session: Connection,
-    /// Whether the last read drained the socket. The next field is whether the last write filled it.
+    /// Whether the last read drained the socket.
     is_drained: bool,
+    /// Whether the last write filled the socket.
     is_blocked: bool,
     /// Whether the peer does not use TLS, and would misread a TLS close notification as a reply.
     is_foreign: bool,
+}
+
+/// The result of one read from the socket.
+struct SocketRead {
+    /// Zero if the peer has closed the connection.
+    byte_count: usize,
+    /// Whether the socket had fewer bytes than the session asked for.
+    is_short: bool,
 }
 
 impl TlsStream {
@@ -92,7 +101,7 @@ impl TlsStream {
     pub fn handshake(&mut self) -> io::Result<()> {
         self.flush()?;
         while self.session.is_handshaking() {
-            if self.read_encrypted()?.0 == 0 {
+            if self.read_encrypted()?.byte_count == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
         }
@@ -106,7 +115,9 @@ impl TlsStream {
     /// (`Interrupted`).
     pub fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.is_drained = false;
-        let (mut filled, mut taken, mut was_short) = (0, 0, false);
+        let mut filled = 0;
+        let mut taken = 0;
+        let mut was_short = false;
         while filled < buf.len() {
             match self.session.reader().read(&mut buf[filled..]) {
                 Ok(0) => break,
@@ -115,8 +126,9 @@ impl TlsStream {
                     continue;
                 }
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
-                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
-                Err(_) => {}
+                // The session has no decrypted bytes left, and needs more from the socket.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
             }
             // A short read has emptied the socket. Reading until `WouldBlock` would cost every request a system call.
             if was_short && filled > 0 {
@@ -127,8 +139,11 @@ impl TlsStream {
                 return if filled > 0 { Ok(filled) } else { Err(ErrorKind::Interrupted.into()) };
             }
             match self.read_encrypted() {
-                Ok((0, _)) => break,
-                Ok((count, offered)) => (taken, was_short) = (taken + count, count < offered),
+                Ok(read) if read.byte_count == 0 => break,
+                Ok(read) => {
+                    taken += read.byte_count;
+                    was_short = read.is_short;
+                }
                 Err(error) if filled == 0 => return Err(error),
                 // The error is dropped here, because the next read reports a fatal error again.
                 Err(_) => break,
@@ -137,12 +152,11 @@ impl TlsStream {
         Ok(filled)
     }
 
-    /// Reads encrypted bytes from the socket into the session, and sends the session's answers to them. Returns the number
-    /// of bytes, and the size of the buffer that was offered for them.
-    fn read_encrypted(&mut self) -> io::Result<(usize, usize)> {
+    /// Reads encrypted bytes from the socket into the session, and sends the session's answers to them.
+    fn read_encrypted(&mut self) -> io::Result<SocketRead> {
         let mut reader = MeasuringReader { stream: &mut self.stream, offered: 0 };
-        let counts = match self.session.read_tls(&mut reader) {
-            Ok(count) => (count, reader.offered),
+        let read = match self.session.read_tls(&mut reader) {
+            Ok(byte_count) => SocketRead { byte_count, is_short: byte_count < reader.offered },
             Err(error) => {
                 self.is_drained = error.kind() == ErrorKind::WouldBlock;
                 return Err(error);
@@ -158,14 +172,8 @@ impl TlsStream {
         // Send the session's responses or, after an error, the alert that reports the reason to the peer. A failure
         // here is ignored: it recurs at the next write, and must not discard the requests that have arrived.
         let _ = self.flush();
-        result.map(|_| counts).map_err(|error| match error {
-            // A client withholds a certificate whose key none of the offered signature schemes fits.
-            Error::NoCertificatesPresented => io::Error::new(
-                ErrorKind::InvalidData,
-                format!("{error}, or only one with an unsupported curve such as P-521 (secp521r1), secp256k1 or Ed448"),
-            ),
-            _ => io::Error::new(ErrorKind::InvalidData, error),
-        })
+        result.map_err(to_io_error)?;
+        Ok(read)
     }
 
     /// Encrypts bytes and sends as many as the socket accepts. Returns the number of bytes that the session has
@@ -206,6 +214,17 @@ impl TlsStream {
         }
         self.session.send_close_notify();
         let _ = self.flush();
+    }
+}
+
+fn to_io_error(error: Error) -> io::Error {
+    match error {
+        // A client withholds a certificate whose key none of the offered signature schemes fits.
+        Error::NoCertificatesPresented => io::Error::new(
+            ErrorKind::InvalidData,
+            format!("{error}, or only one with an unsupported curve such as P-521 (secp521r1), secp256k1 or Ed448"),
+        ),
+        _ => io::Error::new(ErrorKind::InvalidData, error),
     }
 }
 
