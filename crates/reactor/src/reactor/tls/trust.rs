@@ -115,8 +115,9 @@ impl Trusted {
             log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
         }
         let Some(certificate) = ChainCertificate::parse(der) else {
-            log::warning(&format!("Ignoring a malformed certificate in {path}."));
-            return Ok(());
+            // Without a root, its intermediates would be trusted without its restrictions.
+            log::warning(&format!("A certificate in {path} is malformed."));
+            return Err(rustls::CertificateError::BadEncoding.into());
         };
         // In a file, a certificate without `CA:TRUE` may be pinned for one client, which must not sign for others.
         let is_old_system_root = source == Source::SystemStore && certificate.is_implicit_authority();
