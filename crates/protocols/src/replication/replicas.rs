@@ -240,6 +240,9 @@ impl Replica {
     /// unless this set is empty.
     pub(crate) fn blocking_features(&self, log: &Log) -> FeatureSet {
         let Some(missing) = self.missing_features else { return FeatureSet::EMPTY };
+        if missing.is_empty() {
+            return FeatureSet::EMPTY;
+        }
         let Some(unsent_from) = self.lacks_from() else { return FeatureSet::EMPTY };
         missing.intersection(log.features_after(unsent_from))
     }
