@@ -13,6 +13,8 @@ use crate::{each_of_seeds, request};
 const PAUSE_MS: u64 = 11_000;
 /// The masters of the other two shards.
 const VOTERS: [usize; 2] = [1, 2];
+/// The second replica of A.
+const SIBLING: usize = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trigger {
@@ -199,6 +201,61 @@ fn a_master_that_wakes_after_its_pause_accepts_no_write_beside_its_successor() {
     });
     scene.run(11_000);
     assert!(scene.ask(A, "SET {b}key 1").starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
+fn a_paused_write_is_answered_after_its_master_was_frozen() {
+    let mut scene = Scene::new(Files::Aof);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    silence_winner(&mut scene, B, Silence::Partition);
+    let client = scene.world.connect(A).expect("the master runs");
+    scene.world.send(client, &request(&["SET", "{b}key", "1"]));
+    scene.run(100);
+    scene.world.pause(A, 12_000);
+    scene.wait(13_000, |world| world.inboxes.contains_key(&client));
+}
+
+#[test]
+fn a_second_replicas_request_revokes_the_first_failover() {
+    let mut scene = Scene::of(Setup { replicas: 2, ..Setup::of(Files::Aof) }, 1);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    silence_winner(&mut scene, B, Silence::StalledDisk);
+    send(&mut scene, SIBLING, "CLUSTER FAILOVER");
+    silence_winner(&mut scene, SIBLING, Silence::StalledDisk);
+    end_silence(&mut scene, B);
+    scene.run(3000);
+    end_silence(&mut scene, SIBLING);
+    scene.assert_nothing_lost_and_master_is(SIBLING);
+}
+
+#[test]
+fn a_vote_for_a_siblings_forced_failover_does_not_end_the_dispute() {
+    let mut scene = Scene::of(Setup { replicas: 2, ..Setup::of(Files::Aof) }, 1);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    run_until_won(&mut scene, B, |world| partition(world, &[A, SIBLING]));
+    scene.run(PAUSE_MS);
+    send(&mut scene, SIBLING, "CLUSTER FAILOVER FORCE");
+    scene.run(500);
+    assert!(scene.ask(A, "SET {b}key 1").starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
+fn two_unsettled_winners_do_not_confirm_each_other() {
+    let mut scene = Scene::new(Files::Aof);
+    let winners = [B, VOTERS[0] + 3];
+    for winner in winners {
+        send(&mut scene, winner, "CLUSTER FAILOVER");
+        silence_winner(&mut scene, winner, Silence::StalledDisk);
+    }
+    for winner in winners {
+        end_silence(&mut scene, winner);
+    }
+    partition(&mut scene.world, &[A, VOTERS[0]]);
+    scene.run(PAUSE_MS);
+    scene.settle();
+    for shard in 0..2 {
+        assert_eq!(scene.history.check_writes(&mut scene.world, shard, |_| true), Ok(()));
+    }
 }
 
 #[test]

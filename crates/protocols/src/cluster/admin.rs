@@ -356,6 +356,11 @@ impl Cluster {
             self.finish_call();
             return Ok(());
         }
+        if self.is_arbitration_overdue() {
+            return Err(CommandError::err(
+                "The last failover is undecided until a majority of masters answers. CLUSTER FAILOVER TAKEOVER decides it",
+            ));
+        }
         let myself = self.nodes.myself();
         if myself.is_master() {
             // With Redis, an operator can stop a master and then force its replica's promotion. Russet may already have

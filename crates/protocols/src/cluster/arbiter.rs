@@ -56,7 +56,9 @@ impl Cluster {
             self.handle_arbiter_answer(sender, message);
             return;
         }
-        if !self.nodes.myself().is_voter() || header.master.is_some() {
+        // A shard's vote stays with its former master until its own dispute is settled.
+        let is_arbiter = self.nodes.myself().is_voter() && !self.is_unsettled_winner();
+        if !is_arbiter || header.master.is_some() {
             return;
         }
         if let Some(owner) = self.newer_owner(header) {

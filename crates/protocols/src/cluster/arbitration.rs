@@ -77,7 +77,7 @@ pub(super) struct Arbitration {
 
 impl Arbitration {
     /// An arbitration during which requests fail, as after a restart.
-    pub(super) fn new(dispute: Dispute) -> Arbitration {
+    fn new(dispute: Dispute) -> Arbitration {
         Arbitration {
             dispute,
             phase: Phase::Pending,
@@ -131,6 +131,16 @@ impl Cluster {
         self.arbitration.as_ref().is_some_and(|arbitration| arbitration.paused_until.is_none())
     }
 
+    /// Continues the dispute that nodes.conf records.
+    pub(super) fn restore_dispute(&mut self, dispute: Dispute) {
+        // A master may have followed the winner just before its crash. Without other voters, nothing would keep it
+        // from displacing that winner.
+        let lacks_witness = dispute.party == Party::FormerMaster && self.nodes.size() == 1;
+        if !lacks_witness {
+            self.arbitration = Some(Arbitration::new(dispute));
+        }
+    }
+
     /// Starts an arbitration, during which writes wait until `pause_end` at the latest.
     pub(super) fn begin_arbitration(&mut self, dispute: Dispute, pause_end: MonoTime) {
         debug_assert!(self.nodes.myself().is_master(), "only a master has a claim to defend");
@@ -156,6 +166,13 @@ impl Cluster {
         self.expire_arbitration_pause();
         // A restarted master may have to yield to a replica with more data, so it must not outbid that replica yet.
         if self.confirmation.is_some() {
+            return;
+        }
+        if self.has_irrevocable_vote_in(self.nodes.myself().shard_id) {
+            // This node has voted for its own replacement. If that election fails, it starts over.
+            if let Some(arbitration) = &mut self.arbitration {
+                arbitration.enter(Phase::Pending, self.now.mono);
+            }
             return;
         }
         self.start_due_phase();
@@ -322,6 +339,8 @@ impl Cluster {
         if self.arbitration.take().is_some() {
             self.emit_event(Event::ResumeWrites);
             self.touch(SaveNeed::Lazy);
+            // A failover request or a shutdown may be waiting for this.
+            self.wake_at(self.now.mono);
         }
     }
 }

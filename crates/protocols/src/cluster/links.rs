@@ -478,6 +478,13 @@ impl Cluster {
         {
             self.address_status(&mut header.status, receiver);
         }
+        // Only the replica of a revocable failover may take the offset as final, and start an election.
+        if let Some(dispute) = self.manual.dispute()
+            && let Some(header) = &mut packet.header
+            && self.links.get(number).and_then(|link| link.node) != Some(dispute.rival)
+        {
+            header.message_flags = header.message_flags.without(MessageFlags::PAUSED);
+        }
         self.sent.count(packet.body.kind());
         self.send_bytes(number, packet.emit(), after_save);
     }
@@ -505,8 +512,11 @@ impl Cluster {
     pub fn publish(&mut self, now: Now, channel: &[u8], message: &[u8], is_sharded: bool) {
         self.now = now;
         let shard = self.nodes.my_master();
+        // `PAUSED` is meant for one replica, and this header goes to all nodes.
+        let mut header = self.header();
+        header.message_flags = header.message_flags.without(MessageFlags::PAUSED);
         let mut packet = Packet {
-            header: Some(Box::new(self.header())),
+            header: Some(Box::new(header)),
             body: Body::Publish { is_sharded, channel: channel.to_vec(), message: message.to_vec() },
         };
         let full = packet.emit();

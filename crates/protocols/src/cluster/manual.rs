@@ -73,12 +73,19 @@ struct Master {
     /// The latest end of the pause: twice the replica's timeout.
     pause_end: MonoTime,
     is_revocable: bool,
-    /// Whether another replica has requested a failover during the same pause, and may have won.
-    has_other_candidate: bool,
     replica: NodeKey,
     /// The link on which the replica requested the failover.
     link: u64,
     has_sent_offset: bool,
+}
+
+/// A replica's request for a failover, which waits until the dispute about an earlier failover is settled.
+#[derive(Clone, Copy, Debug)]
+struct DeferredRequest {
+    replica: NodeKey,
+    link: u64,
+    /// When the replica stops waiting.
+    until: MonoTime,
 }
 
 /// The state of a master that is shutting down and looking for a replica to fail over to.
@@ -100,6 +107,7 @@ struct ShutdownFailover {
 pub(super) struct ManualFailover {
     as_replica: Option<Replica>,
     as_master: Option<Master>,
+    deferred_request: Option<DeferredRequest>,
     shutdown_failover: Option<ShutdownFailover>,
     /// The former master, if this node had its complete replication stream when it was last promoted.
     pub(super) predecessor: Option<NodeId>,
@@ -139,8 +147,7 @@ impl ManualFailover {
     /// The dispute that the voters must decide if this master aborts its failover now.
     pub(super) fn dispute(&self) -> Option<Dispute> {
         let master = self.as_master?;
-        let may_have_winner = master.has_sent_offset || master.has_other_candidate;
-        (master.is_revocable && may_have_winner)
+        (master.is_revocable && master.has_sent_offset)
             .then_some(Dispute { party: Party::FormerMaster, rival: master.replica })
     }
 
@@ -318,27 +325,21 @@ impl Cluster {
         if !self.nodes.myself().is_master() || node.master != Some(super::MYSELF) {
             return;
         }
-        if self.arbitration.is_some() {
-            log::warning(&format!("Ignoring the failover request of {}: the last one is undecided", node.shown_at()));
+        let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
+        // Two candidates could both win. The later request therefore revokes the earlier one first.
+        let has_other_candidate = self.manual.dispute().is_some_and(|dispute| dispute.rival != sender);
+        if has_other_candidate || self.arbitration.is_some() {
+            let until = self.now.mono.plus_us(timeout_us);
+            self.manual.deferred_request = Some(DeferredRequest { replica: sender, link, until });
+            self.abort_pause();
             return;
         }
         log::warning(&format!("Manual failover requested by replica {}.", node.shown_at()));
-        let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
         let pause_end = self.now.mono.plus_us(timeout_us.saturating_mul(2));
         let is_revocable = node.process.is_heard && self.can_arbitrate_with(sender);
         let until = if is_revocable { self.now.mono.plus_us(self.revocation_delay_us()) } else { pause_end };
-        let has_other_candidate = self.manual.as_master.is_some_and(|earlier| {
-            earlier.has_other_candidate || (earlier.has_sent_offset && earlier.replica != sender)
-        });
-        self.manual.as_master = Some(Master {
-            until,
-            pause_end,
-            is_revocable,
-            has_other_candidate,
-            replica: sender,
-            link,
-            has_sent_offset: false,
-        });
+        self.manual.as_master =
+            Some(Master { until, pause_end, is_revocable, replica: sender, link, has_sent_offset: false });
         self.emit_event(Event::PauseWrites { until: pause_end });
     }
 
@@ -350,15 +351,14 @@ impl Cluster {
 
     /// Handles `GAVE_UP`. Only the link of the request orders it with a further request.
     pub(super) fn handle_gave_up(&mut self, link: u64, sender: NodeKey) {
+        self.manual.deferred_request.take_if(|request| request.replica == sender && request.link == link);
         let Some(master) = &mut self.manual.as_master else { return };
         if master.replica != sender || master.link != link {
             return;
         }
         master.until = self.now.mono;
-        if !master.has_other_candidate {
-            // No replica has won, so there is nothing to arbitrate.
-            self.waive_arbitration();
-        }
+        // The replica has not won, so there is nothing to arbitrate.
+        self.waive_arbitration();
         self.wake_at(self.now.mono);
     }
 
@@ -368,9 +368,7 @@ impl Cluster {
             master.is_revocable = false;
             self.save_later(SaveNeed::Lazy);
         }
-        if !self.is_unsettled_winner() {
-            self.end_arbitration();
-        }
+        self.end_arbitration();
     }
 
     /// Records the offset at which this replica's master has paused.
@@ -423,6 +421,12 @@ impl Cluster {
                 self.wake_at(now.plus_us(POLL_US));
             }
         }
+        if self.arbitration.is_none()
+            && let Some(request) = self.manual.deferred_request.take()
+            && now < request.until
+        {
+            self.handle_mfstart(request.link, request.replica);
+        }
         if let Some(master) = self.manual.as_master {
             if now >= master.until {
                 log::warning("Manual failover timed out.");
@@ -458,6 +462,7 @@ impl Cluster {
     /// Ends a manual failover, whatever its outcome.
     pub(super) fn end_manual_failover(&mut self) {
         self.end_arbitration();
+        self.manual.deferred_request = None;
         self.manual.as_replica = None;
         if self.manual.as_master.take().is_some() {
             self.emit_event(Event::ResumeWrites);

@@ -299,7 +299,9 @@ impl Cluster {
         cluster.reported_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
         cluster.confirmation = Some(confirmation::Confirmation::after_restart());
-        cluster.arbitration = file.dispute.map(arbitration::Arbitration::new);
+        if let Some(dispute) = file.dispute {
+            cluster.restore_dispute(dispute);
+        }
         // The server loads its files next, so this node must already count as loading when its initial state is
         // computed.
         cluster.readiness.is_loading_files = true;

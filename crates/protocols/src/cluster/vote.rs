@@ -46,7 +46,9 @@ impl Cluster {
         if let Some(candidate) = self.nodes.get_mut(sender) {
             candidate.open_vote = Some(OpenVote { master, epoch, until, is_revocable });
         }
-        if master == MYSELF && !is_revocable {
+        // A rival that asks for votes has not won. If it wins this election, it must not be outbid.
+        let is_rival = self.open_dispute().is_some_and(|dispute| dispute.rival == sender);
+        if master == MYSELF && is_rival && !is_revocable {
             self.waive_arbitration();
         }
         if let Some(Node { process, .. }) = self.nodes.get_mut(master).filter(|master| !master.is_suspect())

@@ -80,7 +80,12 @@ impl Server {
             Some((before, before_writes_only)) => (before.max(until), writes_only && before_writes_only),
             None => (until, writes_only),
         });
+        let was_paused = self.pause.until.is_some();
         self.pause.follow(now);
+        if was_paused && self.pause.until.is_none() {
+            // All pauses have expired, this one included. Only `follow_pause` resumes the clients that wait.
+            self.pause.until = Some(now);
+        }
         self.update_write_restrictions();
     }
 
