@@ -1,25 +1,15 @@
-//! One interface for all commands that read an index, so that the scheduler and the cluster treat them alike.
+//! Items that exist only for programs written against earlier releases. The server uses the types of the same names in
+//! `evaluation`, which cover every command.
 
 use std::rc::Rc;
 
-use serde::{Deserialize, Serialize};
-
+use super::{Kind, Partial};
 use crate::resp::{CommandError, Reply};
-
-use super::arguments::take_value;
-use super::index::{Index, tag_values};
-use super::schema::info::{self, Summary};
-use super::schema::{Definition, FieldId, Schema};
-use super::{Budget, Progress, Scope, Shards, aggregate, results};
-
-/// The command that reads an index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    Search,
-    Aggregate,
-    Info,
-    TagValues,
-}
+use crate::search::arguments::take_value;
+use crate::search::index::{Index, tag_values};
+use crate::search::schema::info::{self, Summary};
+use crate::search::schema::{Definition, FieldId, Schema};
+use crate::search::{Budget, Progress, Scope, Shards, aggregate, results};
 
 /// A parsed request.
 #[derive(Clone)]
@@ -35,15 +25,6 @@ pub enum Collector {
     Search(Box<results::Collector>),
     Aggregate(Box<aggregate::Collector>),
     TagValues(tag_values::Collector),
-}
-
-/// The result of one shard.
-#[derive(Serialize, Deserialize)]
-pub enum Partial {
-    Search(results::Partial),
-    Aggregate(aggregate::Partial),
-    Info(Summary),
-    TagValues(tag_values::Partial),
 }
 
 /// Combines the results of all shards and writes the reply.
