@@ -1,19 +1,18 @@
 //! Search: the parsers of definitions and requests, and the decoders of RDB records and of the results of other shards.
 
-use std::sync::Arc;
-
 use russet_core::base::hash::HashSeed;
 use russet_core::base::time::UnixMillis;
 use russet_core::resp::{Output, Proto, Reply};
 use russet_data::persistence::convert;
 use russet_data::persistence::rdb::load::{Item, RdbLoader};
 use russet_data::persistence::rdb::reader::Reader;
-use russet_search::internal::{Dump, WordChange, evaluation, explain};
+use russet_search::internal::evaluation::{Plan, ShardResult};
+use russet_search::internal::{Dump, WordChange, explain};
 use russet_search::prelude::*;
 use russet_search::search::catalog::{Catalog, Change};
 use russet_search::search::index::Index;
-use russet_search::search::plan::{Kind, Partial, Plan};
-use russet_search::search::schema::{Definition, Schema};
+use russet_search::search::plan::{Kind, Partial};
+use russet_search::search::schema::Definition;
 use russet_search::search::{Budget, Progress, Scope, Shards};
 
 const SCHEMA: &[u8] =
@@ -48,24 +47,9 @@ pub fn record(data: &[u8]) {
 /// The arguments of FT.SEARCH and FT.AGGREGATE after the index name, one per line. After a zero byte, the result of a shard.
 pub fn request(data: &[u8]) {
     let (text, remote) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
-    let definition =
-        Definition { schema: Arc::new(Schema::parse(&lines(SCHEMA)).expect("a schema")), aliases: Vec::new() };
-    let index = Index::new(definition.schema.clone(), 1);
-    for kind in [Kind::Search, Kind::Aggregate] {
-        let Ok(plan) = Plan::parse(kind, &definition.schema, &lines(text)) else { continue };
-        let Ok(Some(mut collector)) = plan.collector(&index, Shards::Several) else { continue };
-        let scope = Scope { now_ms: 0, read: &|_| None, allows: None };
-        let local =
-            std::iter::repeat_with(|| collector.step(&index, scope, &mut Budget::step())).find_map(Result::transpose);
-        let remote = remote.get(1..).and_then(|bytes| postcard::from_bytes::<Partial>(bytes).ok());
-        let partials = local.and_then(Result::ok).into_iter().chain(remote).collect();
-        let Ok(mut merger) = plan.merger(&definition, partials) else { continue };
-        let mut steps = std::iter::repeat_with(|| merger.step(&mut Budget::step()));
-        if steps.find(|step| !matches!(step, Ok(Progress::More))).is_some_and(|step| step.is_ok()) {
-            let mut out = Output::default();
-            while merger.write(&mut Reply::new(&mut out, Proto::Resp3), &mut Budget::step()) == Progress::More {}
-            assert!(!out.is_empty());
-        }
+    let catalog = example_catalog();
+    for (command, kind) in [("ft.search", Kind::Search), ("ft.aggregate", Kind::Aggregate)] {
+        run_query(&catalog, command, kind, &lines(text), remote.get(1..));
     }
 }
 
@@ -73,25 +57,46 @@ pub fn request(data: &[u8]) {
 /// `Partial` carries.
 pub fn evaluation(data: &[u8]) {
     let (text, remote) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
-    let (mut catalog, args) = (Catalog::default(), lines(text));
-    let schema = catalog.apply(Change::Create, &lines(SCHEMA)).expect("a schema");
-    catalog.change_words(WordChange::Add, &[b"d", b"word"]).expect("a dictionary");
-    let (index, scope) = (Index::new(schema.clone(), 1), Scope { now_ms: 0, read: &|_| None, allows: None });
-    drop(explain(&catalog, &schema, &args));
+    let catalog = example_catalog();
+    let args = lines(text);
+    drop(explain(&catalog, &catalog.definitions()[0].schema, &args));
+    let carrier = remote.get(1..).and_then(|message| postcard::to_stdvec(&([1_u8, 0, 0, 1], message)).ok());
     for command in ["ft.hybrid", "ft.profile", "ft.spellcheck"] {
-        let Ok(plan) = evaluation::Plan::parse(command, Kind::Aggregate, &catalog, &schema, &args) else { continue };
-        let Ok(Some(mut collector)) = plan.collector(&index, Shards::Several) else { continue };
-        let local = std::iter::repeat_with(|| collector.step(&index, scope, &|| 0, &mut Budget::step()))
-            .find_map(Result::transpose);
-        let carrier = remote.get(1..).and_then(|message| postcard::to_stdvec(&([1_u8, 0, 0, 1], message)).ok());
-        let remote = carrier.and_then(|bytes| postcard::from_bytes::<Partial>(&bytes).ok());
-        let partials = local.and_then(Result::ok).into_iter().chain(remote).collect();
-        let Ok(mut merger) = plan.merger(&catalog.definitions()[0], partials) else { continue };
-        let mut steps = std::iter::repeat_with(|| merger.step(&mut Budget::step()));
-        if steps.find(|step| !matches!(step, Ok(Progress::More))).is_some_and(|step| step.is_ok()) {
-            let mut out = Output::default();
-            while merger.write(&mut Reply::new(&mut out, Proto::Resp3), &|| 0, &mut Budget::step()) == Progress::More {}
-        }
+        run_query(&catalog, command, Kind::Aggregate, &args, carrier.as_deref());
+    }
+}
+
+fn example_catalog() -> Catalog {
+    let mut catalog = Catalog::default();
+    catalog.apply(Change::Create, &lines(SCHEMA)).expect("a schema");
+    catalog.change_words(WordChange::Add, &[b"d", b"word"]).expect("a dictionary");
+    catalog
+}
+
+/// Runs a query on an empty index, and merges its result with `remote`, the serialized `Partial` of another shard.
+fn run_query(catalog: &Catalog, command: &str, kind: Kind, args: &[&[u8]], remote: Option<&[u8]>) {
+    let definition = &catalog.definitions()[0];
+    let index = Index::new(definition.schema.clone(), 1);
+    let Ok(plan) = Plan::parse(command, kind, catalog, &definition.schema, args) else { return };
+    let Ok(Some(mut collector)) = plan.collector(&index, Shards::Several) else { return };
+    let scope = Scope { now_ms: 0, read: &|_| None, allows: None };
+
+    let mut results = Vec::new();
+    let mut steps = std::iter::repeat_with(|| collector.step(&index, scope, &|| 0, &mut Budget::step()));
+    if let Some(Ok(local)) = steps.find_map(Result::transpose) {
+        results.push(ShardResult::decode(&plan, local.encode()).expect("an encoded result can be decoded"));
+    }
+    if let Some(Ok(partial)) = remote.map(postcard::from_bytes::<Partial>) {
+        let Ok(result) = ShardResult::decode(&plan, partial) else { return };
+        results.push(result);
+    }
+
+    let Ok(mut merger) = plan.merger(definition, results) else { return };
+    let mut steps = std::iter::repeat_with(|| merger.step(&mut Budget::step()));
+    if steps.find(|step| !matches!(step, Ok(Progress::More))).is_some_and(|step| step.is_ok()) {
+        let mut out = Output::default();
+        while merger.write(&mut Reply::new(&mut out, Proto::Resp3), &|| 0, &mut Budget::step()) == Progress::More {}
+        assert!(!out.is_empty());
     }
 }
 

@@ -24,5 +24,5 @@ pub fn load_indexes(
 
 /// Every command that reads an index.
 pub mod evaluation {
-    pub use crate::search::evaluation::{Collector, Merger, Plan, is_released, with_defaults};
+    pub use crate::search::evaluation::{Collector, Merger, Plan, ShardResult, is_released, with_defaults};
 }

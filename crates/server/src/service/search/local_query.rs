@@ -1,6 +1,6 @@
 //! Runs a query on this server's index.
 
-use russet_search::internal::evaluation::{Collector, Plan};
+use russet_search::internal::evaluation::{Collector, Plan, ShardResult};
 
 use crate::base::time::MonoTime;
 use crate::cluster::slots::SlotSet;
@@ -9,7 +9,6 @@ use crate::keyspace::db::is_due;
 use crate::keyspace::indexes::{INDEXED_DB, LiveIndex};
 use crate::resp::CommandError;
 use crate::search::catalog::not_found;
-use crate::search::plan::Partial;
 use crate::search::schema::info::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
 use crate::service::search::SearchContext;
@@ -77,7 +76,7 @@ impl LocalQuery {
         cx: &mut SearchContext<'_>,
         coverage: Option<Coverage<'_>>,
         deadline: MonoTime,
-    ) -> Result<Option<Partial>, CommandError> {
+    ) -> Result<Option<ShardResult>, CommandError> {
         let coverage = coverage.filter(|coverage| {
             !coverage.except.is_empty() || cx.keyspace.has_documents_outside(coverage.slots.as_bytes())
         });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use russet_search::internal::evaluation::{self, Merger, Plan};
+use russet_search::internal::evaluation::{self, Merger, Plan, ShardResult};
 
 use crate::acl::Acl;
 use crate::base::time::MonoTime;
@@ -10,7 +10,7 @@ use crate::cluster::node::NodeId;
 use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Stamp};
-use crate::search::plan::{Kind, Partial};
+use crate::search::plan::Kind;
 use crate::search::schema::Definition;
 use crate::search::{Budget, Progress, Shards};
 use crate::server::search::{Step, Task};
@@ -140,10 +140,10 @@ impl QueryTask {
                     if local.prepare(&mut SearchContext::of(server), deadline)? {
                         return Ok(Step::More);
                     }
-                    let Some(partial) = local.step(&mut SearchContext::of(server), None, deadline)? else {
+                    let Some(result) = local.step(&mut SearchContext::of(server), None, deadline)? else {
                         return Ok(Step::More);
                     };
-                    merge(parsed, vec![partial])?
+                    merge(parsed, vec![result])?
                 }
                 Stage::Start => {
                     let (catalog, stamp) = (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp());
@@ -163,7 +163,8 @@ impl QueryTask {
                 }
                 Stage::Gather(parsed, gather) => {
                     let partials = ready!(gather.step(server, MonoTime(deadline.0.saturating_add(GRACE_US)))?);
-                    merge(parsed, partials)?
+                    let results = partials.into_iter().map(|partial| ShardResult::decode(&parsed.plan, partial));
+                    merge(parsed, results.collect::<Result<_, _>>()?)?
                 }
                 Stage::Merge(_, merger) => {
                     if merger.step(&mut budget)? == Progress::More {
@@ -221,6 +222,6 @@ impl Task for QueryTask {
     }
 }
 
-fn merge(parsed: &Parsed, partials: Vec<Partial>) -> Result<Stage, CommandError> {
-    Ok(Stage::Merge(parsed.clone(), parsed.plan.merger(&parsed.definition, partials)?))
+fn merge(parsed: &Parsed, results: Vec<ShardResult>) -> Result<Stage, CommandError> {
+    Ok(Stage::Merge(parsed.clone(), parsed.plan.merger(&parsed.definition, results)?))
 }

@@ -198,13 +198,13 @@ impl ShardQuery {
             return Ok(None);
         }
         let except = query.moved.as_ref().map_or(&[][..], |moved| &moved.except);
-        let Some(partial) = self.local.step(cx, Some(Coverage { slots: &view.slots, except }), deadline)? else {
+        let Some(result) = self.local.step(cx, Some(Coverage { slots: &view.slots, except }), deadline)? else {
             self.view = Some(view);
             return Ok(None);
         };
         let is_complete = query.kind == Kind::Info || query.moved.is_some();
         let moved = if is_complete { Vec::new() } else { self.moved(cx, &view, &query.index)? };
-        Ok(Some(Response::Rows { partial, slots: self.slots.ranges(), moved }))
+        Ok(Some(Response::Rows { partial: result.encode(), slots: self.slots.ranges(), moved }))
     }
 
     fn current_view(&self, cx: &SearchContext<'_>, query: &Query) -> Result<View, Failure> {
