@@ -69,6 +69,12 @@ pub mod search {
     pub const PROTOCOL_VERSIONS: [&[u8]; 2] = [VERSION, VERSION_BY_CALLER];
 }
 
+/// Commands that continue as tasks, and their links to other shards.
+pub mod task {
+    pub use crate::service::task::shards::is_alone;
+    pub use crate::service::task::{SearchContext, access, links, scheduler};
+}
+
 /// The commands of time series.
 pub mod timeseries {
     pub use crate::service::timeseries::*;

@@ -1,5 +1,7 @@
 //! Background work: deleting expired keys, closing idle clients, sampling rates and enforcing memory limits.
 
+use russet_server::internal::task;
+
 use crate::base::time::{MonoTime, Now};
 use crate::dispatch::{backpressure, memory};
 use crate::keyspace::OnDue;
@@ -82,7 +84,7 @@ impl Node {
         if let Some(at) = sync_replication::wakes_at(server) {
             wait = wait.min(at.since(now));
         }
-        if let Some(at) = search::scheduler::wakes_at(server) {
+        if let Some(at) = task::scheduler::wakes_at(server) {
             wait = wait.min(at.since(now));
         }
         if let Some((deadline, _)) = server.blocking.next_deadline() {

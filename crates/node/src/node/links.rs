@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use russet_server::internal::proxy;
+use russet_server::internal::task::{self, SearchContext};
 
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
@@ -11,8 +12,6 @@ use crate::cluster::Cluster;
 use crate::server::proxy::{Proxy, View};
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
-use crate::service::search;
-use crate::service::search::SearchContext;
 use crate::service::slot_migration::{MigrationContext, export, import_redis};
 
 use super::Node;
@@ -38,7 +37,7 @@ impl Node {
             LinkOwner::Migration => migrate::link_opened(&mut self.server, link.number),
             LinkOwner::Slots => export::link_opened(&mut MigrationContext::of(&mut self.server), link.number),
             LinkOwner::Proxy => self.server.proxy.handle_opened(link.number),
-            LinkOwner::Search => search::links::opened(&mut self.server.search, &mut self.server.actions, link.number),
+            LinkOwner::Search => task::links::opened(&mut self.server.search, &mut self.server.actions, link.number),
         }
     }
 
@@ -71,7 +70,7 @@ impl Node {
             LinkOwner::Migration => migrate::link_received(&mut self.server, link.number, bytes),
             LinkOwner::Slots => export::link_received(&mut self.server, link.number, bytes),
             LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy.handle_received(view, link.number, bytes)),
-            LinkOwner::Search => search::links::received(&mut SearchContext::of(&mut self.server), link.number, bytes),
+            LinkOwner::Search => task::links::received(&mut SearchContext::of(&mut self.server), link.number, bytes),
         }
     }
 
@@ -84,7 +83,7 @@ impl Node {
             LinkOwner::Migration => migrate::link_closed(&mut self.server, link.number, end),
             LinkOwner::Slots => export::link_closed(&mut self.server, link.number, end),
             LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy::handle_link_end(proxy, view, link.number, end)),
-            LinkOwner::Search => search::links::closed(&mut self.server.search, link.number),
+            LinkOwner::Search => task::links::closed(&mut self.server.search, link.number),
         }
     }
 

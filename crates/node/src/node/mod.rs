@@ -23,7 +23,7 @@ pub use turn::{Turn, TurnStep};
 
 use std::net::SocketAddr;
 
-use russet_server::internal::proxy;
+use russet_server::internal::{proxy, task};
 
 use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::hash::KeyOrder;
@@ -52,9 +52,9 @@ use crate::server::{
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, replica};
 use crate::service::slot_migration::export;
-use crate::service::{PersistenceContext, search};
 use crate::service::{
-    commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue, sync_replication,
+    PersistenceContext, commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue,
+    sync_replication,
 };
 use crate::time_share;
 use crate::tracking::Tracking;
@@ -358,8 +358,8 @@ impl Node {
             compression::run(&mut self.server);
             ended("compression");
         }
-        if search::scheduler::wakes_at(&self.server).is_some_and(|at| at <= now) {
-            search::scheduler::run(&mut self.server);
+        if task::scheduler::wakes_at(&self.server).is_some_and(|at| at <= now) {
+            task::scheduler::run(&mut self.server);
             ended("search");
         }
         if crate::service::memory::is_due(&self.server) {

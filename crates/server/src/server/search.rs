@@ -1,5 +1,5 @@
 //! The state of search commands that take more than one turn: tasks, cursors, and links to the other shards.
-//! `service::search` runs them; the indexes are in the keyspace.
+//! `service::task` and `service::search` run them; the indexes are in the keyspace.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -11,11 +11,10 @@ use crate::resp::{CommandError, Reply};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandResult, Outcome, Server, ServerContext};
 
-use super::search::calls::{self, Calls, Results};
+use super::search::calls::{Calls, Results};
 use super::search::protocol::{Failure, Request, Response};
-use super::search::{SearchContext, ready, scheduler};
 use super::sweep::{self, Prefix, Sweep, SweepRequest};
-use super::task::writes;
+use super::task::{SearchContext, ready, scheduler, shards, writes};
 
 /// A purge is refused while this many tasks run without a client. The other tasks are bounded by `maxclients`.
 const DETACHED_TASKS_MAX: usize = 256;
@@ -135,10 +134,10 @@ impl Rounds {
                     self.deleted = self.deleted.saturating_add(swept.deleted);
                     self.left = self.left.without(&sweep::slot_set(&swept.slots));
                     for (target, slots) in swept.migrating {
-                        self.ask(cx, NodeId::parse(&target).ok_or_else(calls::unexpected)?, slots, Some(node));
+                        self.ask(cx, NodeId::parse(&target).ok_or_else(shards::unexpected)?, slots, Some(node));
                     }
                 }
-                Ok(_) => return Err(calls::unexpected().into()),
+                Ok(_) => return Err(shards::unexpected().into()),
                 Err(Failure::Unavailable(why)) => cause = Some(why),
                 Err(failure) => return Err(failure.into()),
             }

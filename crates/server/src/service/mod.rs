@@ -30,7 +30,7 @@ pub mod snapshot;
 pub mod snapshot_queue;
 mod sweep;
 pub mod sync_replication;
-mod task;
+pub(crate) mod task;
 pub(crate) mod timeseries;
 mod workers;
 

@@ -1,10 +1,11 @@
 //! CACHE.PURGE. It names no key, so any master of a cluster accepts it. `service::cache_purge` runs it.
 
+use russet_server::internal::task::access::Caller;
+
 use crate::acl::{Context, Denied};
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, ServerContext, permission};
 use crate::service::cache_purge;
-use crate::service::search::access::Caller;
 use crate::service::search::protocol::Prefix;
 use crate::spec::*;
 

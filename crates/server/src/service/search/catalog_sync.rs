@@ -16,9 +16,11 @@ use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Change, Stamp};
 use crate::server::Server;
 use crate::server::search::{Step, Task};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
+use crate::service::task::attempts::Attempts;
+use crate::service::task::shards::{self, cluster_of};
 
-use super::calls::{self, Attempts, Calls, Results, cluster_of};
+use super::calls::{Calls, Results};
 use super::definitions::{Edit, Listing};
 use super::protocol::{Failure, Request, Response, Rule};
 use super::vocabulary::WordEdit;
@@ -41,7 +43,7 @@ pub(super) struct Repair {
 
 impl Repair {
     pub(super) fn new(cx: &mut SearchContext<'_>, mut spares: Vec<NodeId>) -> Result<Repair, Failure> {
-        let owners = calls::owners(cx.cluster)?;
+        let owners = shards::owners(cx.cluster)?;
         spares.retain(|node| !owners.contains(node));
         // A node without slots ignores its own catalog, which may come from another cluster.
         let (newest, stamp) = match owners.contains(&cluster_of(cx.cluster)?.nodes().myself().id) {
@@ -175,10 +177,10 @@ impl CatalogTask {
                 let mut ranges = Vec::new();
                 // The duration of this stage depends on the number of documents, so it has no timeout.
                 for (_, result) in ready!(calls.step(server, MonoTime(u64::MAX))) {
-                    let Response::Purged(slots) = result? else { return Err(calls::unexpected()) };
+                    let Response::Purged(slots) = result? else { return Err(shards::unexpected()) };
                     ranges.extend(slots);
                 }
-                calls::check_partition(ranges)?;
+                shards::check_partition(ranges)?;
                 self.attempts.restart_timeout(server);
                 commit(&mut SearchContext::of(server), std::mem::take(catalog))?
             }
@@ -190,7 +192,7 @@ impl CatalogTask {
                 let request =
                     Request::Install { catalog: catalog.encode(), rule: Rule::Stamp, origin: Origin::Command };
                 let owners =
-                    calls::owners(server.cluster.as_deref()).map_err(|failure| uncertain(failure, NOT_PUSHED))?;
+                    shards::owners(server.cluster.as_deref()).map_err(|failure| uncertain(failure, NOT_PUSHED))?;
                 Stage::Push(Calls::to(&mut SearchContext::of(server), &owners, &request), stamp)
             }
             Stage::Push(calls, stamp) => {
@@ -275,7 +277,7 @@ fn begin_edit(cx: &mut SearchContext<'_>, edit: &Edit, newest: &Catalog) -> Resu
         return validate(cx, catalog);
     }
     let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(cx, catalog) };
-    let owners = calls::owners(cx.cluster)?;
+    let owners = shards::owners(cx.cluster)?;
     Ok(Stage::Purge(Calls::to(cx, &owners, &Request::Purge { caller, index }), catalog))
 }
 
@@ -285,7 +287,7 @@ fn validate(cx: &mut SearchContext<'_>, catalog: Catalog) -> Result<Stage, Failu
     let mut trial = catalog.clone();
     trial.version = 0;
     let request = Request::Install { catalog: trial.encode(), rule: Rule::Version, origin: Origin::Command };
-    let owners = calls::owners(cx.cluster)?;
+    let owners = shards::owners(cx.cluster)?;
     Ok(Stage::Validate(Calls::to(cx, &owners, &request), catalog))
 }
 
@@ -303,7 +305,7 @@ fn kept_stamps(results: Results, outcome: &str) -> Result<Vec<Stamp>, Failure> {
     let stamp = |(_, result)| match result {
         Ok(Response::Installed) => None,
         Ok(Response::Kept(stamp)) => Some(Ok(stamp)),
-        Ok(_) => Some(Err(calls::unexpected())),
+        Ok(_) => Some(Err(shards::unexpected())),
         Err(failure) => Some(Err(uncertain(failure, outcome))),
     };
     results.into_iter().filter_map(stamp).collect()

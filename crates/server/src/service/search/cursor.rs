@@ -9,7 +9,7 @@ use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};
 use crate::server::Server;
 use crate::server::search::{Cursor, Search, Step, Task};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
 
 use super::access::{self, Caller};
 use super::scheduler;

@@ -13,7 +13,7 @@ use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};
 use crate::server::{CommandTable, Propagation, Server};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
 
 use super::access::{self, Caller};
 

@@ -10,9 +10,9 @@ use crate::cluster::node::NodeId;
 use crate::search::plan::Partial;
 use crate::server::Server;
 use crate::server::search::Step;
-use crate::service::search::SearchContext;
+use crate::service::task::{SearchContext, shards};
 
-use super::calls::{self, Calls};
+use super::calls::Calls;
 use super::protocol::{Failure, Query, Request, Response};
 use super::ready;
 
@@ -29,7 +29,7 @@ pub(super) struct Gather {
 
 impl Gather {
     pub(super) fn new(cx: &mut SearchContext<'_>, query: Query) -> Result<Gather, Failure> {
-        let owners = calls::owners(cx.cluster)?;
+        let owners = shards::owners(cx.cluster)?;
         Ok(Gather {
             calls: Calls::to(cx, &owners, &Request::Query(query.clone())),
             expires_at: MonoTime(cx.now.mono.0.saturating_add(query.timeout_us)),
@@ -43,20 +43,20 @@ impl Gather {
         let is_first_round = self.partials.is_empty();
         let (mut ranges, mut all_moved) = (Vec::new(), Vec::new());
         for (_, result) in ready!(self.calls.step(server, deadline)) {
-            let Response::Rows { partial, slots, moved } = result? else { return Err(calls::unexpected()) };
+            let Response::Rows { partial, slots, moved } = result? else { return Err(shards::unexpected()) };
             self.partials.push(partial);
             ranges.extend(slots);
             all_moved.extend(moved);
         }
         if is_first_round {
-            calls::check_partition(ranges)?;
+            shards::check_partition(ranges)?;
         }
         if !is_first_round || all_moved.is_empty() {
             return Ok(Step::Done(std::mem::take(&mut self.partials)));
         }
         self.query.timeout_us = self.expires_at.since(server.now.mono);
         for moved in all_moved {
-            let target = NodeId::parse(&moved.target).ok_or_else(calls::unexpected)?;
+            let target = NodeId::parse(&moved.target).ok_or_else(shards::unexpected)?;
             self.targets.push(target);
             self.calls.add(
                 &mut SearchContext::of(server),

@@ -11,7 +11,7 @@ use crate::resp::CommandError;
 use crate::search::catalog::not_found;
 use crate::search::schema::info::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
 use crate::storage::alloc;
 
 /// How many microseconds a query spends helping to backfill a new index before it is answered from the partial index.

@@ -8,12 +8,13 @@ use russet_search::internal::evaluation;
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::indexes::Origin;
-use crate::resp::CommandError;
 use crate::search::catalog::{Encoded, Stamp};
 use crate::search::plan::{Kind, Partial};
 
 use super::access::Caller;
 pub use crate::service::sweep::{Prefix, SweepRequest, Swept};
+pub(crate) use crate::service::task::message::Failure;
+pub use crate::service::task::message::{decode, encode};
 
 pub const VERSION: &[u8] = b"1";
 /// The version of a `Query` whose command is not named by its `Kind`, but by its `Caller`. An older node refuses it.
@@ -90,16 +91,6 @@ pub enum Response {
     Swept(Swept),
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Failure {
-    /// The shard's catalog differs from the coordinator's.
-    Outdated,
-    /// The topology is changing or a node is unavailable; the string gives the reason. The command can be retried.
-    Unavailable(String),
-    /// This error line is the command's reply.
-    Error(String),
-}
-
 impl Request {
     /// The protocol version that a node needs for this request.
     pub(crate) fn version(&self) -> &'static [u8] {
@@ -113,28 +104,4 @@ impl Request {
     pub fn writes(&self) -> bool {
         matches!(self, Request::Install { .. } | Request::Purge { .. } | Request::Sweep(_))
     }
-}
-
-impl From<CommandError> for Failure {
-    fn from(error: CommandError) -> Failure {
-        Failure::Error(error.to_string())
-    }
-}
-
-impl From<Failure> for CommandError {
-    fn from(failure: Failure) -> CommandError {
-        match failure {
-            Failure::Outdated => CommandError::coded("TRYAGAIN The index definitions are changing"),
-            Failure::Unavailable(why) => CommandError::coded(format!("CLUSTERDOWN Search needs every shard: {why}")),
-            Failure::Error(line) => CommandError::coded(line),
-        }
-    }
-}
-
-pub fn encode(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(message).expect("the messages have only sequences of known length")
-}
-
-pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CommandError> {
-    postcard::from_bytes(bytes).map_err(|error| CommandError::err(format!("Malformed search message: {error}")))
 }

@@ -12,7 +12,7 @@ use crate::search::index::{DocId, Index};
 use crate::search::{Budget, Progress};
 use crate::server::Server;
 use crate::server::search::{Step, Task};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
 
 use super::definitions::{self, Edit, Framing};
 use super::{is_alone, writes};

@@ -15,10 +15,10 @@ use crate::search::schema::Definition;
 use crate::search::{Budget, Progress, Shards};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandTable, Server};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
+use crate::service::task::attempts::Attempts;
 
 use super::access::{self, Caller};
-use super::calls::Attempts;
 use super::catalog_sync::Repair;
 use super::cursor::Page;
 use super::gather::Gather;

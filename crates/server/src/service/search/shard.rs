@@ -16,9 +16,9 @@ use crate::search::plan::Kind;
 use crate::search::{Progress, Shards};
 use crate::server::Server;
 use crate::server::search::{MigrationHold, Step, Task};
-use crate::service::search::SearchContext;
+use crate::service::task::SearchContext;
+use crate::service::task::shards::cluster_of;
 
-use super::calls::cluster_of;
 use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};
 use super::purge::Purge;

@@ -1,5 +1,26 @@
-//! The rules for commands that continue as tasks: their permissions and their writes. Deliberately absent: scheduling
-//! (`search::scheduler`). Called by `search`, `sweep` and `cache_purge`.
+//! Commands that continue as tasks across turns: their scheduling, permissions and writes, and their calls to other
+//! shards. Deliberately absent: what a task computes, and the contents of its requests. Called by `search`,
+//! `timeseries`, `sweep` and `cache_purge` and, for scheduling and links, by `node`.
 
 pub mod access;
+pub(super) mod attempts;
+mod context;
+pub mod links;
+pub(super) mod message;
+pub mod scheduler;
+pub(crate) mod shards;
 pub(super) mod writes;
+
+pub use context::SearchContext;
+
+/// Evaluates to the result of a finished step. If the step is not finished, returns it from the enclosing function.
+macro_rules! ready {
+    ($step:expr) => {
+        match $step {
+            Step::Done(result) => result,
+            Step::More => return Ok(Step::More),
+            Step::Wait(until) => return Ok(Step::Wait(until)),
+        }
+    };
+}
+pub(super) use ready;

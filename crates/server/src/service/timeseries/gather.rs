@@ -16,10 +16,11 @@ use crate::cluster::node::NodeId;
 use crate::resp::{CommandError, Reply};
 use crate::server::search::{Inbox, Step, Task};
 use crate::server::{Server, ServerContext};
-use crate::service::search::calls::{self, Attempts};
-use crate::service::search::protocol::{self, Failure};
-use crate::service::search::{SearchContext, is_alone, links};
 use crate::service::task::access::Caller;
+use crate::service::task::attempts::Attempts;
+use crate::service::task::message::{self, Failure};
+use crate::service::task::shards::{self, is_alone};
+use crate::service::task::{SearchContext, links};
 
 /// The version of `Request` and `Partial`, which are in the postcard format.
 const VERSION: &[u8] = b"1";
@@ -97,9 +98,9 @@ impl LabelQuery {
             let inbox = links::send(
                 &mut SearchContext::of(server),
                 node,
-                &[b"_TS.SELECT", VERSION, &protocol::encode(&self.request)],
+                &[b"_TS.SELECT", VERSION, &message::encode(&self.request)],
             );
-            let unknown = || calls::unavailable(server.cluster.as_deref(), node, "its address is unknown");
+            let unknown = || shards::unavailable(server.cluster.as_deref(), node, "its address is unknown");
             gather.remote.push((node, inbox.ok_or_else(unknown)?));
         }
         Ok(())
@@ -114,7 +115,7 @@ impl LabelQuery {
             }
             None => {
                 let mut gather = Gather { slots: Some(Vec::new()), ..Gather::default() };
-                let owners = calls::owners(server.cluster.as_deref())?;
+                let owners = shards::owners(server.cluster.as_deref())?;
                 self.ask(server, &mut gather, &owners)?;
                 gather
             }
@@ -130,17 +131,17 @@ impl LabelQuery {
             match inbox.take() {
                 Some(Ok(payload)) => {
                     gather.remote.pop();
-                    gather.add(protocol::decode::<Result<_, Failure>>(&payload)??)?;
+                    gather.add(message::decode::<Result<_, Failure>>(&payload)??)?;
                 }
                 Some(Err(line)) if line.starts_with("ERR unknown command") => {
                     return Err(CommandError::err("A master lacks Russet's time series; upgrade every master").into());
                 }
-                Some(Err(line)) => return Err(calls::refusal(server, *node, &line)),
-                None if !calls::is_healthy(cluster, *node) => {
-                    return Err(calls::unavailable(cluster, *node, "it is failing"));
+                Some(Err(line)) => return Err(shards::refusal(server, *node, &line)),
+                None if !shards::is_healthy(cluster, *node) => {
+                    return Err(shards::unavailable(cluster, *node, "it is failing"));
                 }
                 None if now >= self.attempts.deadline => {
-                    return Err(calls::unavailable(cluster, *node, "no reply in time"));
+                    return Err(shards::unavailable(cluster, *node, "no reply in time"));
                 }
                 None => step = Step::Wait(self.attempts.deadline.min(now.plus_us(CHECK_US))),
             }
@@ -150,9 +151,9 @@ impl LabelQuery {
                 self.report = Some(Report::new(gather.found));
                 return Ok(Step::More);
             };
-            calls::check_partition(slots)?;
+            shards::check_partition(slots)?;
             let targets: Option<Vec<_>> = gather.targets.iter().map(|id| NodeId::parse(id)).collect();
-            self.ask(server, &mut gather, &targets.ok_or_else(calls::unexpected)?)?;
+            self.ask(server, &mut gather, &targets.ok_or_else(shards::unexpected)?)?;
         }
         self.gather = Some(gather);
         Ok(step)
@@ -162,7 +163,7 @@ impl LabelQuery {
 impl Gather {
     fn add(&mut self, mut partial: Partial) -> Result<(), Failure> {
         if !partial.found.values().all(|found| found.rows.is_valid()) {
-            return Err(calls::unexpected());
+            return Err(shards::unexpected());
         }
         self.found.append(&mut partial.found);
         self.slots.iter_mut().for_each(|slots| slots.append(&mut partial.slots));
@@ -196,7 +197,7 @@ impl ShardRequest {
         if version != VERSION {
             return Err(CommandError::err("Unsupported version of the time series protocol"));
         }
-        let request: Request = protocol::decode(payload)?;
+        let request: Request = message::decode(payload)?;
         Ok(ShardRequest { scan: request.scan(server, request.parse()?)?, has_left_command: false })
     }
 }
@@ -211,7 +212,7 @@ impl Task for ShardRequest {
             return Ok(Step::Wait(server.now.mono));
         }
         let Some(result) = self.scan.step(server).transpose() else { return Ok(Step::More) };
-        reply.bulk(&protocol::encode(&result));
+        reply.bulk(&message::encode(&result));
         Ok(Step::Done(()))
     }
 }

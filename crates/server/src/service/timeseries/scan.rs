@@ -15,8 +15,8 @@ use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::Server;
 use crate::server::search::MigrationHold;
-use crate::service::search::protocol::Failure;
 use crate::service::task::access::Caller;
+use crate::service::task::message::Failure;
 
 /// The work of one step, in the units of `Range::run`.
 pub const STEP_BUDGET: usize = 32 * 1024;

@@ -11,7 +11,8 @@ use crate::resp::reply::write_command;
 use crate::server::Action;
 use crate::server::peer::{self, frame};
 use crate::server::search::{Inbox, Link, Search};
-use crate::service::search::SearchContext;
+
+use super::SearchContext;
 
 /// The maximum number of links to one node. A long query delays the requests behind it, so each query gets its own link
 /// until this limit is reached.
@@ -104,7 +105,7 @@ pub fn closed(search: &mut Search, number: u64) {
 }
 
 /// Closes idle links, and those whose requests have all been abandoned, as on a link to a node that hangs.
-pub(super) fn close_unused(cx: &mut SearchContext<'_>) {
+pub(crate) fn close_unused(cx: &mut SearchContext<'_>) {
     let is_unused = |link: &Link| match link.awaited.is_empty() {
         true => cx.now.mono.since(link.active_at) > IDLE_US,
         false => link.awaited.iter().flatten().all(|(_, inbox)| Rc::strong_count(inbox) == 1),

@@ -1,4 +1,4 @@
-//! The subset of the server's state that search tasks use.
+//! The subset of the server's state that tasks use.
 
 use crate::acl::Acl;
 use crate::base::host::Host;
@@ -14,17 +14,17 @@ use crate::server::{Action, CommandTable, Propagation, Server};
 
 /// The state for index definitions, cursors and calls to other shards. Functions that take it cannot access `Clients`.
 pub struct SearchContext<'a> {
-    pub(super) search: &'a mut Search,
-    pub(super) keyspace: &'a mut Keyspace,
-    pub(super) propagation: &'a mut Propagation,
-    pub(super) actions: &'a mut Vec<Action>,
+    pub(in crate::service) search: &'a mut Search,
+    pub(in crate::service) keyspace: &'a mut Keyspace,
+    pub(in crate::service) propagation: &'a mut Propagation,
+    pub(in crate::service) actions: &'a mut Vec<Action>,
     pub(crate) cluster: Option<&'a Cluster>,
-    pub(super) persistence: &'a Persistence,
-    pub(super) acl: &'a Acl,
-    pub(super) commands: &'a CommandTable,
-    pub(super) migrations: &'a Migrations,
-    pub(super) older_replicas: &'a OlderReplicas,
-    pub(super) host: &'a dyn Host,
+    pub(in crate::service) persistence: &'a Persistence,
+    pub(in crate::service) acl: &'a Acl,
+    pub(in crate::service) commands: &'a CommandTable,
+    pub(in crate::service) migrations: &'a Migrations,
+    pub(in crate::service) older_replicas: &'a OlderReplicas,
+    pub(in crate::service) host: &'a dyn Host,
     pub(crate) config: &'a Config,
     pub(crate) now: Now,
 }

@@ -1,4 +1,4 @@
-//! Runs search tasks and backfills within a time budget per turn, and delivers the replies.
+//! Runs tasks and index backfills within a time budget per turn, and delivers the replies.
 
 use crate::base::account::{Account, Charge};
 use crate::base::time::MonoTime;
@@ -63,7 +63,7 @@ pub fn cannot_wait() -> CommandError {
 }
 
 /// The error for a query or cursor that does not fit into the working memory.
-pub(super) fn out_of_memory() -> CommandError {
+pub(crate) fn out_of_memory() -> CommandError {
     CommandError::coded("OOM The query needs more than 'working-memory'; request fewer rows or close cursors")
 }
 
@@ -124,7 +124,7 @@ pub fn run(server: &mut Server) {
 }
 
 /// Resumes backfills that have paused, if there is memory again.
-pub(super) fn check_memory(server: &mut Server) {
+pub(crate) fn check_memory(server: &mut Server) {
     server.search.lacks_memory = server.search.lacks_memory && memory::make_room(server) == Room::None;
 }
 
