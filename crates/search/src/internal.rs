@@ -4,6 +4,7 @@ use crate::search::catalog::Catalog;
 use crate::search::schema::rdb;
 use crate::storage::module::{FieldReader, FieldWriter};
 
+pub use crate::search::error::{is_duplicate_field, is_unsupported_feature};
 pub use crate::search::explain::explain;
 pub use crate::search::schema::extension::Extension;
 pub use crate::search::vocabulary::{Dump, WordChange, load_dictionaries, save_dictionaries};

@@ -1,5 +1,6 @@
 //! Consumes the arguments of search commands, and builds their errors. RediSearch's errors have no `ERR` code.
 
+pub use super::error::unsupported;
 use crate::base::number::{parse_f64, parse_u64};
 use crate::base::shown::shown;
 use crate::resp::CommandError;
@@ -63,11 +64,6 @@ pub fn parse_count(text: &[u8]) -> Option<usize> {
 /// Fails if the argument is one of these options, which RediSearch has and Russet lacks.
 pub fn refuse_unsupported(argument: &[u8], options: &[&str]) -> Result<(), CommandError> {
     options.iter().find(|option| is_keyword(argument, option)).map_or(Ok(()), |option| Err(unsupported(option)))
-}
-
-/// The error for a feature that RediSearch has and Russet lacks.
-pub fn unsupported(feature: &str) -> CommandError {
-    CommandError::err(format!("{feature} is not supported"))
 }
 
 /// Fails if a count exceeds its limit. `noun` is the plural noun for the error message.

@@ -7,6 +7,7 @@
 pub mod aggregate;
 mod arguments;
 pub mod catalog;
+pub(crate) mod error;
 pub(crate) mod evaluation;
 pub(crate) mod explain;
 pub mod index;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use russet_search::internal::is_duplicate_field;
+
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::prelude::*;
 use crate::resp::CommandError;
@@ -229,7 +231,7 @@ fn create_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
 
 fn alter_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     match edit(cx, Change::Alter) {
-        Err(error) if error.to_string().contains("Duplicate field") => succeed(cx),
+        Err(error) if is_duplicate_field(&error) => succeed(cx),
         result => result,
     }
 }

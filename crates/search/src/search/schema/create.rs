@@ -9,6 +9,7 @@ use crate::search::arguments::{
     Arguments, check_limit, excerpt, is_keyword, keyword_of, lookup, refuse_unsupported, take_keyword, take_list,
     take_number, take_value, unsupported,
 };
+use crate::search::error::duplicate_field;
 use crate::search::text::lowercase;
 
 const UNSUPPORTED_OPTIONS: [&str; 5] = ["FILTER", "TEMPORARY", "NOOFFSETS", "NOFIELDS", "NOFREQS"];
@@ -125,7 +126,7 @@ impl Schema {
         while !args.is_empty() {
             let (field, vector_options) = Field::parse(&mut args, self.key_type)?;
             if self.field(&field.name).is_some() {
-                return Err(CommandError::coded(format!("Duplicate field in schema - {}", excerpt(&field.name))));
+                return Err(duplicate_field(excerpt(&field.name)));
             }
             extension.set_vector(self.fields.len(), vector_options);
             self.fields.push(field);

@@ -2,26 +2,28 @@
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
-use crate::resp::CommandError;
 use crate::server::Server;
-use crate::server::search::{Inbox, Step};
+use crate::server::search::Step;
 use crate::service::task::SearchContext;
-use crate::service::task::shards::{MALFORMED, OLDER_VERSION, is_healthy, name_of, refusal, unavailable};
+use crate::service::task::call::{CHECK_US, RemoteCall, check_wait};
+use crate::service::task::refusal::Protocol;
 
 use super::protocol::{self, Failure, Request, Response};
 use super::shard::Execution;
-use super::{links, writes};
-
-/// How often a waiting task checks its deadline and the health of the nodes, in microseconds.
-const CHECK_US: u64 = 100_000;
+use super::writes;
 
 /// Requests in flight.
 #[derive(Default)]
-pub(crate) struct Calls(Vec<(NodeId, Call)>);
+pub(crate) struct Calls(Vec<Call>);
 
-enum Call {
+struct Call {
+    node: NodeId,
+    state: State,
+}
+
+enum State {
     Local(Box<Execution>),
-    Remote(Inbox),
+    Remote(RemoteCall),
     Done(Result<Response, Failure>),
 }
 
@@ -38,71 +40,66 @@ impl Calls {
 
     pub(crate) fn add(&mut self, cx: &mut SearchContext<'_>, nodes: &[NodeId], request: &Request) {
         let myself = cx.cluster.map(|cluster| cluster.nodes().myself().id);
-        let (name, payload) = (if request.writes() { "_FT.WRITE" } else { "_FT.READ" }, protocol::encode(request));
+        let name = if request.writes() { "_FT.WRITE" } else { "_FT.READ" };
+        let payload = protocol::encode(request);
+        let command = [name.as_bytes(), request.version(), &payload];
         for &node in nodes {
-            let call = if Some(node) == myself {
-                Call::Local(Box::new(Execution::new(cx.now.mono, request.clone())))
+            let state = if Some(node) == myself {
+                State::Local(Box::new(Execution::new(cx.now.mono, request.clone())))
             } else {
-                let inbox = links::send(cx, node, &[name.as_bytes(), request.version(), &payload]);
-                inbox.map_or_else(
-                    || Call::Done(Err(unavailable(cx.cluster, node, "its address is unknown"))),
-                    Call::Remote,
-                )
+                match RemoteCall::send(cx, node, Protocol::Search, &command) {
+                    Ok(remote) => State::Remote(remote),
+                    Err(failure) => State::Done(Err(failure)),
+                }
             };
-            self.0.push((node, call));
+            self.0.push(Call { node, state });
         }
     }
 
     /// Completes when every request has a result. After `deadline`, the missing ones fail.
     pub(crate) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
-        let (now, mut state) = (server.now.mono, Step::Done(()));
         // Poll more often during a local call, because no reply wakes the task when a postponed local write can
         // continue.
-        let has_local = self.0.iter().any(|(_, call)| matches!(call, Call::Local(_)));
-        let check_at = deadline.min(now.plus_us(if has_local { writes::RETRY_US } else { CHECK_US }));
-        for (node, call) in &mut self.0 {
-            let result = match call {
-                Call::Done(_) => continue,
-                Call::Local(execution) if execution.must_wait(server) => None,
-                Call::Local(execution) => {
-                    let Some(result) = execution.step_locally(server).transpose() else {
-                        state = Step::More;
-                        continue;
-                    };
-                    Some(result)
+        let has_local = self.0.iter().any(|call| matches!(call.state, State::Local(_)));
+        let interval_us = if has_local { writes::RETRY_US } else { CHECK_US };
+        let check_at = deadline.min(server.now.mono.plus_us(interval_us));
+
+        let mut has_local_work = false;
+        let mut is_complete = true;
+        for call in &mut self.0 {
+            let polled = match &mut call.state {
+                State::Done(_) => continue,
+                State::Remote(remote) => remote.poll(server, deadline),
+                State::Local(execution) if execution.must_wait(server) => {
+                    check_wait(server, call.node, deadline).map(|()| None)
                 }
-                Call::Remote(inbox) => inbox.take().map(|reply| match reply {
-                    Ok(payload) => match protocol::decode(&payload).unwrap_or_else(|error| Err(error.into())) {
-                        // This node has parsed the same definition or query, so the other node must run an older
-                        // version.
-                        Err(Failure::Error(line)) if line.ends_with(" is not supported") => Err(Failure::Error(
-                            format!("{line} by {}{OLDER_VERSION}", name_of(server.cluster.as_deref(), *node)),
-                        )),
-                        Err(Failure::Error(line)) if line == CommandError::Syntax.to_string() => {
-                            Err(refusal(server, *node, MALFORMED))
-                        }
-                        result => result,
-                    },
-                    Err(line) => Err(refusal(server, *node, &line)),
-                }),
+                State::Local(execution) => {
+                    let stepped = execution.step_locally(server);
+                    has_local_work |= matches!(stepped, Ok(None));
+                    stepped
+                }
             };
-            match result {
-                Some(result) => *call = Call::Done(result),
-                None if !is_healthy(server.cluster.as_deref(), *node) => {
-                    *call = Call::Done(Err(unavailable(server.cluster.as_deref(), *node, "it is failing")))
-                }
-                None if now >= deadline => {
-                    *call = Call::Done(Err(unavailable(server.cluster.as_deref(), *node, "no reply in time")))
-                }
-                None if matches!(state, Step::Done(())) => state = Step::Wait(check_at),
-                None => {}
+            match polled.transpose() {
+                Some(result) => call.state = State::Done(result),
+                None => is_complete = false,
             }
         }
-        let result = |(node, call)| if let Call::Done(result) = call { Some((node, result)) } else { None };
-        match state {
-            Step::Done(()) => Step::Done(self.0.drain(..).filter_map(result).collect()),
-            Step::More => Step::More,
-            Step::Wait(until) => Step::Wait(until),
+        if is_complete {
+            Step::Done(self.take_results())
+        } else if has_local_work {
+            Step::More
+        } else {
+            Step::Wait(check_at)
         }
+    }
+
+    fn take_results(&mut self) -> Results {
+        let mut results = Vec::new();
+        for call in self.0.drain(..) {
+            if let State::Done(result) = call.state {
+                results.push((call.node, result));
+            }
+        }
+        results
     }
 }

@@ -26,7 +26,7 @@ const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Sends a request to `node` for the current task. Returns the inbox that will receive the reply, or None if the node's
 /// address is unknown.
-pub(crate) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
+pub(super) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
     let config = cx.config;
     let is_current = |link: &Link| *link.masteruser == *config.masteruser && *link.masterauth == *config.masterauth;
     let links = || cx.search.links.iter().filter(|(_, link)| link.node == node && is_current(link));

@@ -4,9 +4,11 @@
 
 pub mod access;
 pub(super) mod attempts;
+pub(super) mod call;
 mod context;
 pub mod links;
 pub(super) mod message;
+pub(super) mod refusal;
 pub mod scheduler;
 pub(crate) mod shards;
 pub(super) mod writes;

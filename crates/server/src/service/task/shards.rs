@@ -6,15 +6,9 @@ use crate::base::slot::SLOTS;
 use crate::cluster::Cluster;
 use crate::cluster::node::{Node, NodeId};
 use crate::resp::CommandError;
-use crate::server::{Server, peer};
+use crate::server::Server;
 
 use super::message::Failure;
-
-/// The error text that follows the name of a node that lacks a feature.
-pub(crate) const OLDER_VERSION: &str = ", which runs an older version; upgrade every master";
-
-/// The error of a node that cannot decode a request.
-pub(crate) const MALFORMED: &str = "ERR Malformed search message";
 
 /// Whether this server answers queries without consulting other nodes.
 pub fn is_alone(server: &Server) -> bool {
@@ -64,34 +58,15 @@ fn node_of(cluster: Option<&Cluster>, id: NodeId) -> Option<&Node> {
     nodes.get(nodes.find(&id)?)
 }
 
-pub(crate) fn is_healthy(cluster: Option<&Cluster>, id: NodeId) -> bool {
+pub(super) fn is_healthy(cluster: Option<&Cluster>, id: NodeId) -> bool {
     node_of(cluster, id).is_some_and(|node| !node.is_suspect())
 }
 
-pub(crate) fn name_of(cluster: Option<&Cluster>, id: NodeId) -> String {
+pub(super) fn name_of(cluster: Option<&Cluster>, id: NodeId) -> String {
     node_of(cluster, id)
         .map_or_else(|| id.as_str().to_owned(), |node| format!("{}:{}", node.address.ip, node.address.port))
 }
 
-pub(crate) fn unavailable(cluster: Option<&Cluster>, node: NodeId, why: &str) -> Failure {
+pub(super) fn unavailable(cluster: Option<&Cluster>, node: NodeId, why: &str) -> Failure {
     Failure::Unavailable(format!("{}: {why}", name_of(cluster, node)))
-}
-
-/// The failure for an error line of another node, or of the link to it.
-pub(crate) fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
-    let name = name_of(server.cluster.as_deref(), node);
-    let error = match line.split(' ').next() {
-        _ if peer::denies_access(line) => {
-            format!("ERR {name} refuses this node's search requests; check masteruser and masterauth ({line})")
-        }
-        Some("ERR") if line.starts_with("ERR unknown command") => {
-            format!("ERR {name} does not support Russet's search; upgrade every master")
-        }
-        Some("ERR") if line.starts_with(MALFORMED) || line.starts_with("ERR Unsupported version of the search") => {
-            format!("ERR This command is not supported by {name}{OLDER_VERSION}")
-        }
-        Some("ERR" | "MISCONF" | "NOREPLICAS") => format!("{line} (at {name})"),
-        _ => return unavailable(server.cluster.as_deref(), node, line),
-    };
-    Failure::Error(error)
 }

@@ -14,18 +14,18 @@ use super::report::Report;
 use super::scan::{Found, Partial, Scan, command_error};
 use crate::cluster::node::NodeId;
 use crate::resp::{CommandError, Reply};
-use crate::server::search::{Inbox, Step, Task};
+use crate::server::search::{Step, Task};
 use crate::server::{Server, ServerContext};
+use crate::service::task::SearchContext;
 use crate::service::task::access::Caller;
 use crate::service::task::attempts::Attempts;
+use crate::service::task::call::{CHECK_US, RemoteCall};
 use crate::service::task::message::{self, Failure};
+use crate::service::task::refusal::Protocol;
 use crate::service::task::shards::{self, is_alone};
-use crate::service::task::{SearchContext, links};
 
 /// The version of `Request` and `Partial`, which are in the postcard format.
 const VERSION: &[u8] = b"1";
-/// How often a waiting query checks its deadline and the health of the nodes, in microseconds.
-const CHECK_US: u64 = 100_000;
 
 /// The argument of `_TS.SELECT`.
 #[derive(Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub struct ShardRequest {
 #[derive(Default)]
 struct Gather {
     local: Option<Scan>,
-    remote: Vec<(NodeId, Inbox)>,
+    remote: Vec<RemoteCall>,
     found: BTreeMap<Vec<u8>, Found>,
     /// The slots that the first round has covered. None in the second round, and if no other node is asked.
     slots: Option<Vec<RangeInclusive<usize>>>,
@@ -95,13 +95,10 @@ impl LabelQuery {
                 gather.local = Some(self.request.scan(server, self.selection.clone())?);
                 continue;
             }
-            let inbox = links::send(
-                &mut SearchContext::of(server),
-                node,
-                &[b"_TS.SELECT", VERSION, &message::encode(&self.request)],
-            );
-            let unknown = || shards::unavailable(server.cluster.as_deref(), node, "its address is unknown");
-            gather.remote.push((node, inbox.ok_or_else(unknown)?));
+            let payload = message::encode(&self.request);
+            let command = [b"_TS.SELECT", VERSION, &payload];
+            let call = RemoteCall::send(&mut SearchContext::of(server), node, Protocol::TimeSeries, &command)?;
+            gather.remote.push(call);
         }
         Ok(())
     }
@@ -126,24 +123,13 @@ impl LabelQuery {
                 gather.local = None;
                 gather.add(partial)?;
             }
-        } else if let Some((node, inbox)) = gather.remote.last() {
-            let (cluster, now) = (server.cluster.as_deref(), server.now.mono);
-            match inbox.take() {
-                Some(Ok(payload)) => {
-                    gather.remote.pop();
-                    gather.add(message::decode::<Result<_, Failure>>(&payload)??)?;
-                }
-                Some(Err(line)) if line.starts_with("ERR unknown command") => {
-                    return Err(CommandError::err("A master lacks Russet's time series; upgrade every master").into());
-                }
-                Some(Err(line)) => return Err(shards::refusal(server, *node, &line)),
-                None if !shards::is_healthy(cluster, *node) => {
-                    return Err(shards::unavailable(cluster, *node, "it is failing"));
-                }
-                None if now >= self.attempts.deadline => {
-                    return Err(shards::unavailable(cluster, *node, "no reply in time"));
-                }
-                None => step = Step::Wait(self.attempts.deadline.min(now.plus_us(CHECK_US))),
+        } else if let Some(call) = gather.remote.last() {
+            let deadline = self.attempts.deadline;
+            if let Some(partial) = call.poll(server, deadline)? {
+                gather.remote.pop();
+                gather.add(partial)?;
+            } else {
+                step = Step::Wait(deadline.min(server.now.mono.plus_us(CHECK_US)));
             }
         }
         if gather.local.is_none() && gather.remote.is_empty() {
