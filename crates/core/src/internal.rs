@@ -17,6 +17,7 @@ pub use crate::storage::adoption::with_large_entry;
 pub use crate::storage::arena::{
     Advice, advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
 };
+pub use crate::storage::headroom::Headroom;
 pub use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed, widened};
 pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;

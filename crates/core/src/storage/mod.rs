@@ -18,6 +18,7 @@ pub mod entry;
 pub mod expiry;
 pub mod frozen;
 pub(crate) mod growth;
+pub(crate) mod headroom;
 pub mod incoming;
 pub mod intset;
 pub mod large;

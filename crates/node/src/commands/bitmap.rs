@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use std::ops::Range;
 
-use russet_core::internal::change_ranges;
+use russet_core::internal::{Headroom, change_ranges};
 
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
@@ -14,7 +14,7 @@ use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::{EntryRef, Shared, Type, alloc};
+use crate::storage::{EntryRef, Shared, Type};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
 use crate::types::string;
 
@@ -280,7 +280,8 @@ fn check_growth(cx: &mut DataContext<'_>, bytes: usize) -> Result<(), CommandErr
     const CHECKED_BYTES_MIN: usize = 1 << 20;
     if bytes >= CHECKED_BYTES_MIN && cx.is_repeated() {
         let keyspace = cx.db.keyspace();
-        if keyspace.policy.replays_redis_8_json && (1..alloc::used_memory() + bytes).contains(&keyspace.process_limit) {
+        let headroom = Headroom::below_process_limit(keyspace.process_limit);
+        if keyspace.policy.replays_redis_8_json && !headroom.fits(bytes) {
             return Err(CommandError::coded(
                 "OOM a roaring bitmap, as a string, would exceed the process's memory limit",
             ));

@@ -1,6 +1,8 @@
 //! The event loop's part of `value-compression`: time budgets, the memory available for decompressed values, and inline
 //! compression when the background job falls behind. The compression queues are in `keyspace::compression`.
 
+use russet_core::internal::Headroom;
+
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -118,6 +120,6 @@ fn free_bytes(server: &Server) -> usize {
     let has_reserve = state.is_enabled() && can_evict(&server.keyspace, super::memory::eviction_policy(server));
     let reserve = if has_reserve { server.memory.data_limit / HOT_RESERVE_DIVISOR } else { 0 };
     let allocatable = server.memory.pressure.headroom_beside(0);
-    let in_process = (allocatable - allocatable / RESERVE_DIVISOR).saturating_sub(alloc::used_memory());
+    let in_process = Headroom::below(allocatable - allocatable / RESERVE_DIVISOR).bytes();
     below_limit.max(reserve.saturating_sub(state.hot_bytes())).min(in_process)
 }

@@ -1,9 +1,10 @@
 //! How close the process is to its memory limit. Every protection that depends on that limit asks `Pressure`; only
 //! `service::memory` computes it.
 
+use russet_core::internal::Headroom;
+
 use super::memory::UNLIMITED;
 use crate::base::host::Host;
-use crate::storage::alloc;
 
 /// The result of the last reading of the resident memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +49,7 @@ impl Pressure {
 
     /// Would allocating `bytes` more take the process into the margin?
     pub(crate) fn lacks_headroom_for(&self, bytes: usize) -> bool {
-        self.allocatable.is_some_and(|total| total < alloc::used_memory() + bytes)
+        self.allocatable.is_some_and(|total| !Headroom::below(total).fits(bytes))
     }
 
     /// Whether the kernel is about to kill the process at `limit`. It reads the resident memory itself, for work that

@@ -37,7 +37,7 @@ pub struct BuildLimits {
     idmp: (u32, u32),
     array: (u32, SliceLimits),
     seed: HashSeed,
-    /// The memory that the process may use, which bounds the strings that roaring bitmaps expand to.
+    /// The memory that the process may use, which bounds the strings that roaring bitmaps expand to. Zero if unknown.
     pub(super) process_limit: usize,
     /// The maximum memory of the arrays of one filter or sketch, in bytes.
     pub paged_bytes_max: usize,
@@ -66,14 +66,14 @@ impl BuildLimits {
             ),
             array: (array::slice_size(config), array::limits(config)),
             seed,
-            process_limit: usize::MAX,
+            process_limit: 0,
             paged_bytes_max: usize::MAX,
         }
     }
 
     /// Sets the process's memory limit. Zero means that it is unknown.
     pub(crate) fn with_process_limit(self, bytes: usize) -> BuildLimits {
-        BuildLimits { process_limit: if bytes == 0 { usize::MAX } else { bytes }, ..self }
+        BuildLimits { process_limit: bytes, ..self }
     }
 
     /// The number of indexes per array slice, and the thresholds between sparse and dense slices.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use russet_core::internal::with_large_entry;
+use russet_core::internal::{Headroom, with_large_entry};
 
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
 use crate::base::texts::Texts;
@@ -13,7 +13,7 @@ use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
 use crate::storage::listpack::{self, Element};
 use crate::storage::module::TOO_LARGE;
-use crate::storage::{Type, alloc, intset};
+use crate::storage::{Type, intset};
 use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
@@ -359,7 +359,8 @@ impl Decoder {
 
     fn bitmap(&mut self, reader: &mut Reader<'_>, head: Head<'_>) -> Result<OwnedEntry, BadFormat> {
         let len = reader.number()?;
-        let free = self.limits.process_limit.saturating_sub(alloc::used_memory()).min(self.limits.paged_bytes_max);
+        let headroom = Headroom::below_process_limit(self.limits.process_limit);
+        let free = headroom.bytes().min(self.limits.paged_bytes_max);
         if len > BITMAP_BYTES_MAX.min(free as u64) {
             return Err(reader.bad(TOO_LARGE));
         }

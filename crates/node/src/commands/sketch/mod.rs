@@ -7,6 +7,8 @@ pub mod cuckoo;
 pub mod tdigest;
 pub mod topk;
 
+use russet_core::internal::Headroom;
+
 use crate::base::number::parse_i64;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::Db;
@@ -75,14 +77,13 @@ impl MemoryLimit {
     /// The number of bytes that may still be allocated for a value whose current size is `value_bytes`.
     #[cold]
     pub(super) fn budget(self, value_bytes: usize) -> Budget {
-        let used = alloc::used_memory();
-        let system_memory = known_memory(self.system_memory);
-        let data = used.saturating_sub(self.working_memory);
+        let headroom = Headroom::below(known_memory(self.system_memory));
+        let data = alloc::used_memory().saturating_sub(self.working_memory);
         let allowed = match self.maxmemory {
             0 => usize::MAX,
             maxmemory => maxmemory.saturating_sub(if self.evicts { value_bytes } else { data }),
         };
-        Budget(allowed.min(system_memory.saturating_sub(used)))
+        Budget(allowed.min(headroom.bytes()))
     }
 }
 
