@@ -16,7 +16,7 @@ use super::{config_file, local, secrets};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
-use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::admin::{Error, ErrorKind, Fault, Result, bail};
 use crate::base::disk::reason;
 use crate::base::text::without_mark;
 use crate::config::file::Role;
@@ -226,11 +226,12 @@ impl Connector for Dialer {
             let stream = opened.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
                 let target = self.unix_socket.as_ref().map_or(address.to_string(), |path| path.display().to_string());
                 let transport = if self.tls.is_some() { " with TLS" } else { "" };
-                // rustls reports a rejected certificate as invalid data.
-                let kind = if error.kind() == std::io::ErrorKind::InvalidData {
-                    ErrorKind::Other
-                } else {
-                    ErrorKind::Connection
+                let kind = match error.kind() {
+                    // rustls reports a rejected certificate as invalid data.
+                    std::io::ErrorKind::InvalidData => ErrorKind::Other,
+                    std::io::ErrorKind::ConnectionRefused => ErrorKind::Connection(Fault::Refused),
+                    std::io::ErrorKind::TimedOut => ErrorKind::Connection(Fault::TimedOut),
+                    _ => ErrorKind::Connection(Fault::Other),
                 };
                 Error { kind, message: format!("cannot connect to {target}{transport}: {}", reason(&error)) }
             })?;

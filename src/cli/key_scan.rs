@@ -1,10 +1,10 @@
 //! Scans the keys of one node, and queries each page of keys in a pipeline. Called by `estimate`, `client` and
 //! `migrate`.
 
+use crate::admin::Result;
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::{ErrorKind, Result};
 use crate::resp::client::write_request;
 
 /// Prepares a connection for scanning, where the server supports it: enables reads on a cluster replica, and keeps the
@@ -14,7 +14,7 @@ pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Re
         connection.call(&["READONLY"]).await?;
     }
     match connection.call(&["CLIENT", "NO-TOUCH", "ON"]).await {
-        Err(error) if error.kind == ErrorKind::Connection => Err(error),
+        Err(error) if error.is_connection_failure() => Err(error),
         _ => Ok(()),
     }
 }
@@ -31,7 +31,7 @@ pub(super) async fn complete_databases(client: &Client, address: &Address, info:
     let mut connection = client.connect(address).await?;
     for db in 0..DATABASES_MAX {
         match connection.call(&["SELECT", &db.to_string()]).await {
-            Err(error) if error.kind == ErrorKind::Connection => return Err(error),
+            Err(error) if error.is_connection_failure() => return Err(error),
             Err(_) if db > 0 => break,
             _ => {}
         }

@@ -14,7 +14,7 @@ use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, FrameExt};
 use crate::admin::survey::{Node, Survey};
-use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::admin::{Error, ErrorKind, Fault, Result, bail};
 use crate::config::Config;
 
 const DEFAULT_WAIT_SECONDS: u32 = 60;
@@ -124,7 +124,7 @@ impl Session<'_> {
             let survey = match self.survey(seed).await {
                 // Retry after a timeout, because the node may be blocked while it frees its old data before a full
                 // sync.
-                Err(error) if error.message.contains("no reply within") => {
+                Err(error) if error.kind == ErrorKind::Connection(Fault::NoReply) => {
                     deadline.retry(error).await?;
                     continue;
                 }
@@ -161,7 +161,8 @@ impl Session<'_> {
                 let may_be_alias = |node: &Node| node.error.is_some() && [0, address.port].contains(&node.address.port);
                 match self.client.call(address, &["CLUSTER", "MYID"]).await {
                     Err(error)
-                        if error.message.ends_with("Connection refused") && !survey.nodes.iter().any(may_be_alias) =>
+                        if error.kind == ErrorKind::Connection(Fault::Refused)
+                            && !survey.nodes.iter().any(may_be_alias) =>
                     {
                         Ok(None)
                     }

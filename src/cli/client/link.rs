@@ -7,7 +7,7 @@ use super::format::{Format, Printer};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::Connection;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{ErrorKind, Fault, Result, bail};
 use crate::cli::dialer::Dialer;
 use crate::cli::output::note;
 use crate::cli::reply::{self, Aggregate, Reply};
@@ -84,11 +84,11 @@ impl Link {
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let name = String::from_utf8_lossy(words[0]).to_uppercase();
         match self.converse(printer, &name, &words).await {
-            Err(error) if error.kind == ErrorKind::Connection => {
+            Err(error) if error.is_connection_failure() => {
                 let was_in_transaction = self.is_in_transaction();
                 self.disconnect();
                 // A successful SHUTDOWN closes the connection without a reply, so that is not an error.
-                if name == "SHUTDOWN" && error.message.contains(" closed ") {
+                if name == "SHUTDOWN" && error.kind == ErrorKind::Connection(Fault::Closed) {
                     return Ok(());
                 }
                 Err(if was_in_transaction { error.with_hint("MULTI and WATCH no longer apply.") } else { error })

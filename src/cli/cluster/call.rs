@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{Seed, eviction};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{ErrorKind, Fault, Result, bail};
 use crate::cli::output::Outcome;
 use crate::cli::reply::{self, Reply, Token};
 use crate::cli::secrets::is_secret_command;
@@ -102,7 +102,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         reply::send(&mut connection, &request).await?;
         match Reply::read(&mut connection).await {
             // A successful SHUTDOWN closes the connection without a reply, so that is not an error.
-            Err(error) if name == "shutdown" && error.message.contains(" closed ") => {
+            Err(error) if name == "shutdown" && error.kind == ErrorKind::Connection(Fault::Closed) => {
                 Ok(Reply(vec![Token::Status("OK".into())]))
             }
             Ok(reply) if let Some(message) = reply.error() => Err(connection.error_reply(&message)),

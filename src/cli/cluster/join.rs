@@ -9,7 +9,7 @@ use crate::admin::client::Fields;
 use crate::admin::peer_access::{self, Purpose, shares_bus_secret};
 use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{Result, bail};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 
@@ -27,7 +27,7 @@ pub(in crate::cli) async fn inspect(session: &Session<'_>, addresses: &[Address]
                     deadline.pause(&format!("{address} is loading data")).await?
                 }
                 Ok(node) => break node,
-                Err(error) if error.kind == ErrorKind::Connection => deadline.retry(error).await?,
+                Err(error) if error.is_connection_failure() => deadline.retry(error).await?,
                 Err(error) => return Err(error),
             }
         };

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use crate::admin::address::Address;
 use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{ErrorKind, Fault, Result, bail};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 
@@ -58,7 +58,7 @@ pub(super) async fn require_stopped(session: &Session<'_>, lost: &[Node]) -> Res
         // another server.
         let is_silent = error
             .as_ref()
-            .is_some_and(|error| ["no reply within", "timed out"].iter().any(|cause| error.message.contains(cause)));
+            .is_some_and(|error| matches!(error.kind, ErrorKind::Connection(Fault::NoReply | Fault::TimedOut)));
         let connecting = TcpStream::connect((address.host.as_str(), address.port));
         if is_silent && matches!(timeout(session.dialer.timeout, connecting).await, Ok(Ok(_))) {
             bail!(

@@ -11,7 +11,7 @@ use super::migrate::{self, MigrationOptions, Scope};
 use super::{Seed, join, lost_shard};
 use crate::admin::address::Address;
 use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{Result, bail};
 use crate::cli::endpoint::parse_node;
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::Session;
@@ -83,7 +83,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     detach(session, &survey, &leaving, arguments.seed.address()).await?;
     for node in survey.reachable().filter(|node| arguments.shutdown && !stays(node)) {
         match session.client.call(&node.address, &["SHUTDOWN"]).await {
-            Err(error) if error.kind != ErrorKind::Connection => return Err(error.with_hint("The nodes were removed.")),
+            Err(error) if !error.is_connection_failure() => return Err(error.with_hint("The nodes were removed.")),
             _ => {}
         }
     }

@@ -10,7 +10,7 @@ use crate::admin::client::Fields;
 use crate::admin::connection::Connection;
 use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
-use crate::admin::{Error, ErrorKind, Result, bail, peer_access};
+use crate::admin::{Error, Result, bail, peer_access};
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::{Deadline, Session, require_rewritable_users};
 
@@ -161,7 +161,7 @@ impl<'a> Rollout<'a> {
             if is_rejected {
                 self.missed.push((address, format!("{address}: not attempted").into()));
             } else if let Err(error) = self.change(&settings, commands(&settings)).await {
-                is_rejected = error.kind != ErrorKind::Connection;
+                is_rejected = !error.is_connection_failure();
                 self.missed.push((address, error));
             } else {
                 self.nodes.push(settings);

@@ -1,8 +1,8 @@
 //! Reads a part of a large collection, as a DUMP payload from which the size of the whole can be extrapolated.
 
 use super::PIPELINE_BYTES_MAX;
+use crate::admin::Result;
 use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::{ErrorKind, Result};
 use crate::cli::key_scan::{Cursor, length_command};
 use crate::persistence::rdb::{code, encode};
 
@@ -14,7 +14,7 @@ const FOOTER: [u8; 10] = [0; 10];
 /// None for other types, for very large elements, and if the server refuses a command.
 pub(super) async fn read(connection: &mut Connection, name: &[u8], bytes: u64) -> Result<Option<(Vec<u8>, f64)>> {
     match read_elements(connection, name, bytes).await {
-        Err(error) if error.kind != ErrorKind::Connection => Ok(None),
+        Err(error) if !error.is_connection_failure() => Ok(None),
         result => result,
     }
 }

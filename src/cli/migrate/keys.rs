@@ -154,7 +154,7 @@ impl Link {
     async fn send(&mut self, session: &Session<'_>, node: &Node, db: u16) -> Result<()> {
         if let Some((connection, _, used_at)) = &mut self.open
             && used_at.elapsed() > IDLE_UNTESTED_MAX
-            && connection.call(&["PING"]).await.is_err_and(|error| error.kind == ErrorKind::Connection)
+            && connection.call(&["PING"]).await.is_err_and(|error| error.is_connection_failure())
         {
             self.open = None;
         }
@@ -228,7 +228,7 @@ pub(super) fn describe(db: u16, key: &[u8]) -> String {
 /// Did a failover, a restart, a slot migration or a slow script cause this error?
 pub(super) fn is_unavailable(error: &Error) -> bool {
     let code = error.message.split(' ').nth(1).unwrap_or_default();
-    error.kind == ErrorKind::Connection || error.kind == ErrorKind::Reply && UNAVAILABLE.contains(&code)
+    error.is_connection_failure() || error.kind == ErrorKind::Reply && UNAVAILABLE.contains(&code)
 }
 
 /// Converts the error for an unknown or forbidden command to None.

@@ -83,7 +83,7 @@ impl Client {
 }
 
 fn is_broken(reply: &Result<Frame>) -> bool {
-    matches!(reply, Err(Error { kind: ErrorKind::Connection, .. }))
+    matches!(reply, Err(Error { kind: ErrorKind::Connection(_), .. }))
 }
 
 /// Named values, from `name:value` lines or from an array of names and values.

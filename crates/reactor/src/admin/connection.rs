@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::address::Address;
-use super::{Error, ErrorKind, Result};
+use super::{Error, ErrorKind, Fault, Result};
 use crate::base::disk::reason;
 use crate::base::number::parse_i64;
 use crate::resp::client::write_request;
@@ -168,8 +168,10 @@ impl Connection {
             self.input.reserve(growth);
         }
         match timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
-            Ok(Ok(0)) if !self.has_received => Err(self.failure(&format!("closed without a reply{TLS_HINT}"))),
-            Ok(Ok(0)) => Err(self.failure("the node closed the connection")),
+            Ok(Ok(0)) if !self.has_received => {
+                Err(self.fault(Fault::Closed, &format!("closed without a reply{TLS_HINT}")))
+            }
+            Ok(Ok(0)) => Err(self.fault(Fault::Closed, "the node closed the connection")),
             Ok(Ok(_)) => {
                 self.has_received = true;
                 Ok(())
@@ -188,16 +190,26 @@ impl Connection {
     }
 
     pub fn failure(&self, cause: &str) -> Error {
-        Error { kind: ErrorKind::Connection, message: format!("{}: {cause}", self.address) }
+        self.fault(Fault::Other, cause)
+    }
+
+    fn fault(&self, fault: Fault, cause: &str) -> Error {
+        Error { kind: ErrorKind::Connection(fault), message: format!("{}: {cause}", self.address) }
     }
 
     fn io_error(&self, error: &io::Error) -> Error {
         let may_need_tls = !self.has_received && error.kind() == io::ErrorKind::ConnectionReset;
-        self.failure(&format!("{}{}", reason(error), if may_need_tls { TLS_HINT } else { "" }))
+        let fault = match error.kind() {
+            // This is how rustls reports a peer that has closed the socket without ending the TLS session.
+            io::ErrorKind::UnexpectedEof => Fault::Closed,
+            io::ErrorKind::TimedOut => Fault::TimedOut,
+            _ => Fault::Other,
+        };
+        self.fault(fault, &format!("{}{}", reason(error), if may_need_tls { TLS_HINT } else { "" }))
     }
 
     fn timed_out(&self) -> Error {
-        self.failure(&format!("no reply within {} s", self.timeout.as_secs_f64()))
+        self.fault(Fault::NoReply, &format!("no reply within {} s", self.timeout.as_secs_f64()))
     }
 }
 
@@ -245,6 +257,15 @@ mod tests {
         let reply = receive(bytes).expect("a reply");
         assert_eq!((reply.elements()[1].elements()[0].count(), reply.elements()[2].bytes()), (7, &b"\r\n"[..]));
         assert!((0..bytes.len()).all(|length| receive(&bytes[..length]).is_err()));
+    }
+
+    #[test]
+    fn only_the_end_of_the_stream_counts_as_a_closed_connection() {
+        let kind = |bytes: &[u8]| receive(bytes).expect_err("no valid reply").kind;
+        assert_eq!(kind(b""), ErrorKind::Connection(Fault::Closed));
+        assert_eq!(kind(b"+O"), ErrorKind::Connection(Fault::Closed));
+        assert_eq!(kind(b"?\r\n"), ErrorKind::Connection(Fault::Other));
+        assert_eq!(kind(b"-ERR the node closed the connection\r\n"), ErrorKind::Reply);
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub struct Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// The connection failed, timed out or carried an invalid reply.
-    Connection,
+    Connection(Fault),
     /// The credentials are missing, wrong or insufficient.
     Denied,
     /// The node sent any other error reply.
@@ -35,10 +35,29 @@ pub enum ErrorKind {
     Other,
 }
 
+/// How a connection has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// No process listens at the address.
+    Refused,
+    /// The node has closed an established connection.
+    Closed,
+    /// A request has made no progress within the connection's timeout.
+    NoReply,
+    /// The TCP or TLS handshake has timed out, or the kernel has abandoned the connection.
+    TimedOut,
+    Other,
+}
+
 impl Error {
+    /// Has the connection failed, so that it must be dropped?
+    pub fn is_connection_failure(&self) -> bool {
+        matches!(self.kind, ErrorKind::Connection(_))
+    }
+
     /// Can the same request succeed later, without action by the operator?
     pub fn is_transient(&self) -> bool {
-        matches!(self.kind, ErrorKind::Connection | ErrorKind::Reply)
+        matches!(self.kind, ErrorKind::Connection(_) | ErrorKind::Reply)
     }
 
     /// Appends a line with the consequence or the remedy.

@@ -7,7 +7,7 @@ use super::address::Address;
 use super::client::{Client, Fields};
 use super::migration::{Dialect, Migration};
 use super::topology::{Member, View, all_slots};
-use super::{Error, ErrorKind, Result, bail};
+use super::{Error, ErrorKind, Fault, Result, bail};
 use crate::base::slot::Slot;
 use crate::cluster::slots::SlotSet;
 
@@ -162,7 +162,10 @@ impl Node {
 
     async fn query_expecting(client: &Client, address: &Address, id: &str) -> Result<Node> {
         if address.host.is_empty() || address.port == 0 {
-            return Err(Error { kind: ErrorKind::Connection, message: format!("node {id} has no known address") });
+            return Err(Error {
+                kind: ErrorKind::Connection(Fault::Other),
+                message: format!("node {id} has no known address"),
+            });
         }
         let node = Node::query(client, address).await?;
         if node.id() != id {

@@ -7,7 +7,7 @@ use crate::admin::address::Address;
 use crate::admin::client::Client;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
-use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::admin::{Error, ErrorKind, Fault, Result, bail};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::key_scan;
 use crate::cli::migrate::keys::optional;
@@ -237,5 +237,5 @@ fn is_stable_master(node: &Node) -> bool {
 }
 
 fn unavailable(message: String) -> Error {
-    Error { kind: ErrorKind::Connection, message }
+    Error { kind: ErrorKind::Connection(Fault::Other), message }
 }

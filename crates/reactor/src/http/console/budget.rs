@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::Semaphore;
 
-use crate::admin::{Error, ErrorKind, Result};
+use crate::admin::{Error, ErrorKind, Fault, Result};
 use crate::server::memory::CONSOLE_BYTES;
 
 const USER_BYTES_MAX: usize = 48 << 20;
@@ -43,7 +43,7 @@ impl Charge {
             [&self.bytes, &self.budget.bytes, &CONSOLE_BYTES].map(|sum| sum.fetch_add(bytes, Relaxed) + bytes);
         if user > USER_BYTES_MAX || total > TOTAL_BYTES_MAX {
             let message = "The data in transit is too large for the console's memory limit".to_owned();
-            return Err(Error { kind: ErrorKind::Connection, message });
+            return Err(Error { kind: ErrorKind::Connection(Fault::Other), message });
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
-use crate::admin::{Error, ErrorKind, Result};
+use crate::admin::{Error, ErrorKind, Fault, Result};
 use crate::base::disk::reason;
 use crate::http::access::Caller;
 use crate::http::state::State;
@@ -54,13 +54,17 @@ impl Dialer {
         let state = self.shared.state();
         let (kind, cause) = match state.find_member(address) {
             None => (ErrorKind::Denied, "not a member of this cluster"),
-            Some(0) if state.blocked_for() > TIMEOUT => (ErrorKind::Connection, "the event loop is blocked"),
+            Some(0) if state.blocked_for() > TIMEOUT => {
+                (ErrorKind::Connection(Fault::Other), "the event loop is blocked")
+            }
             Some(0) => return Ok(Target::Myself),
             Some(_) if !self.may_contact_peers(&state) => {
                 (ErrorKind::Denied, "not contacted, because the cluster bus is not authenticated")
             }
             // Do not connect to a node without a bus link: it may be dead, and another process may have taken its port.
-            Some(index) if !state.members[index].is_linked => (ErrorKind::Connection, "no response on the cluster bus"),
+            Some(index) if !state.members[index].is_linked => {
+                (ErrorKind::Connection(Fault::Other), "no response on the cluster bus")
+            }
             Some(index) => return Ok(Target::Peer(state.members[index].internal_address.clone())),
         };
         Err(Error { kind, message: format!("{address}: {cause}") })
@@ -104,7 +108,10 @@ impl Dialer {
 impl Connector for Dialer {
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>> {
         Box::pin(async move {
-            let failure = |cause: &str| Error { kind: ErrorKind::Connection, message: format!("{address}: {cause}") };
+            let failure = |cause: &str| Error {
+                kind: ErrorKind::Connection(Fault::Other),
+                message: format!("{address}: {cause}"),
+            };
             let target = self.resolve(address)?;
             let reservation = self.reserve_link().ok_or_else(|| failure("the console has too many connections"))?;
             let opened = tokio::time::timeout(TIMEOUT, self.open(target)).await.map_err(|_| failure("no response"))?;

@@ -13,7 +13,6 @@ use super::encode::encode;
 use super::redact::redact;
 use super::sessions::Session;
 use crate::acl::User;
-use crate::admin::ErrorKind;
 use crate::admin::address::Address;
 use crate::admin::connection::{Connection, Frame};
 use crate::http::access::forbid;
@@ -146,7 +145,7 @@ async fn exchange(connection: &mut Connection, commands: &[Words], charge: Arc<C
     for _ in commands {
         let reply = match connection.reply().await {
             Ok(reply) => reply,
-            Err(error) if error.kind == ErrorKind::Connection => {
+            Err(error) if error.is_connection_failure() => {
                 return Err(error.with_hint("The command may have been executed.").into());
             }
             Err(error) => Frame::Error(error.message.strip_prefix(&prefix).unwrap_or(&error.message).into()),
