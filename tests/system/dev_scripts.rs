@@ -18,6 +18,15 @@ fn the_benchmark_package_passes_its_tests() {
 }
 
 #[test]
+fn the_differential_test_passes_its_unit_tests() {
+    let mut command = Command::new("python3");
+    command.args(["-m", "unittest"]).current_dir(format!("{ROOT}/tests/differential"));
+    let (passed, output) = run(command.env("PYTHONPATH", format!("{ROOT}/benches")));
+    assert!(passed, "{output}");
+    assert!(!output.contains("Ran 0 tests"), "{output}");
+}
+
+#[test]
 fn a_full_cluster_keeps_its_hit_ratio_through_routine_operations() {
     let python = environment::text("RUSSET_TEST_PYTHON").unwrap_or_else(|| "python3".to_owned());
     let mut command = Command::new(python);
