@@ -11,6 +11,7 @@ mod logging;
 mod manual;
 mod package;
 mod process;
+mod quick_build;
 mod replication;
 mod sentinel;
 mod tls;
