@@ -104,6 +104,7 @@ pub fn parts_of(released: Account) -> impl Iterator<Item = account::Account> {
     account::Account::ALL.into_iter().filter(move |&part| Account::from(part) == released)
 }
 
+#[doc(hidden)]
 impl Ledger {
     /// Charges `bytes` to an account.
     pub fn charge(&self, account: Account, bytes: usize) -> Charge {
@@ -168,6 +169,7 @@ impl Type {
     }
 }
 
+#[doc(hidden)]
 impl<'a> EntryRef<'a> {
     /// The type of the value.
     #[inline]
@@ -176,6 +178,7 @@ impl<'a> EntryRef<'a> {
     }
 }
 
+#[doc(hidden)]
 impl<'a> EntryMut<'a> {
     /// The type of the value.
     #[inline]
@@ -190,6 +193,7 @@ impl<'a> EntryMut<'a> {
     }
 }
 
+#[doc(hidden)]
 impl OwnedEntry {
     /// Creates an entry for later insertion into a table.
     pub fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
@@ -197,6 +201,7 @@ impl OwnedEntry {
     }
 }
 
+#[doc(hidden)]
 impl Table {
     /// Adds an entry for a key that has none.
     pub fn insert(
@@ -212,6 +217,7 @@ impl Table {
     }
 }
 
+#[doc(hidden)]
 impl ModuleType {
     /// The registry entry of a module type. None for Redis's core types.
     pub fn of(type_: Type) -> Option<ModuleType> {

@@ -38,6 +38,7 @@ pub struct EvictionPolicy {
     pub samples: usize,
 }
 
+#[doc(hidden)]
 impl Db<'_> {
     /// Adds a key that does not exist.
     pub fn add(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>) -> EntryMut<'_> {
@@ -50,6 +51,7 @@ impl Db<'_> {
     }
 }
 
+#[doc(hidden)]
 impl Retention {
     /// Charges a shared string to `account` until its other owners have dropped it.
     pub fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
@@ -57,6 +59,7 @@ impl Retention {
     }
 }
 
+#[doc(hidden)]
 impl<'l> Building<'l> {
     /// Starts a collection of this type with about `count` elements, of which `first` is one.
     pub fn new(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l> {

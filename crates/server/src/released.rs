@@ -28,6 +28,7 @@ impl Server {
     }
 }
 
+#[doc(hidden)]
 impl Memory {
     /// Does the backlog of this account delay writers?
     pub fn is_delayed_by(&self, account: Account) -> bool {
@@ -35,6 +36,7 @@ impl Memory {
     }
 }
 
+#[doc(hidden)]
 impl Usage {
     /// The bytes of one account.
     pub fn of(&self, account: Account) -> usize {
@@ -42,6 +44,7 @@ impl Usage {
     }
 }
 
+#[doc(hidden)]
 impl Budget {
     /// The size at which the owner of `account` must wait or spill to disk.
     pub fn limit_of(&self, account: Account) -> usize {

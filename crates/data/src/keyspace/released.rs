@@ -6,6 +6,7 @@ use crate::released::{EvictionPolicy, VictimOrder};
 
 use super::{Garbage, Keyspace, SnapshotPiece, SnapshotSize, SnapshotStep, evict};
 
+#[doc(hidden)]
 impl Keyspace {
     /// Evicts one key by this policy; false if there is none to evict.
     pub fn evict_one(&mut self, policy: EvictionPolicy) -> bool {

@@ -4,6 +4,7 @@ use super::link::Failure;
 use super::{Call, Proxy, Submission, View};
 use crate::server::{ClientId, ClientIndex};
 
+#[doc(hidden)]
 impl Proxy {
     pub fn submit(&mut self, view: View<'_>, call: &Call<'_>) -> Submission {
         self.forward(view, call, &[], call.client.multi.as_ref().map(|multi| multi.queue.clone()).unwrap_or_default())
