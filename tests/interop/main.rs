@@ -7,6 +7,8 @@ mod frameworks;
 mod interchange;
 mod sweep;
 
+#[path = "../support/client.rs"]
+mod client;
 #[path = "../support/environment.rs"]
 mod environment;
 #[path = "../support/scripts.rs"]

@@ -5,7 +5,7 @@
 
 use russet::base::rng::Rng;
 
-use super::wire::{Conn, Reply};
+use crate::client::{Conn, Reply};
 
 /// How two replies are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::commands::Compare::Shape;
 use super::commands::{Generator, Line};
 use super::led_here;
 use super::redis_8_10::{ARRAYS, IMPORTS, VECTORS};
-use super::wire::{Conn, Reply};
+use crate::client::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;
 use crate::wait::{TIMEOUT, wait_for};

@@ -10,12 +10,11 @@ mod redis_8_10;
 mod scripts;
 mod sessions;
 mod users;
-mod wire;
 
+use crate::client::{Conn, Reply, show_request};
 use crate::server::Server;
 use commands::{Compare, Generator};
 use russet::base::rng::Rng;
-use wire::{Conn, Reply};
 
 use crate::environment;
 
@@ -91,7 +90,7 @@ fn compare_replies(generator: &mut Generator, [us, them]: [&mut Conn; 2], total:
             if !is_same(*compare, got, wanted) && !is_allowed(argv, got, wanted) {
                 differences.push(format!(
                     "command {done}: {}\n  ours:   {}\n  theirs: {}\n  after:{}",
-                    wire::show_request(argv),
+                    show_request(argv),
                     got.show(),
                     wanted.show(),
                     led_here(&history, argv)
@@ -109,7 +108,7 @@ fn compare_replies(generator: &mut Generator, [us, them]: [&mut Conn; 2], total:
 fn led_here(history: &[Vec<Vec<u8>>], argv: &[Vec<u8>]) -> String {
     let Some(key) = argv.last().filter(|_| argv[0] == b"OBJECT").or(argv.get(1)) else { return String::new() };
     let named = history.iter().rev().filter(|earlier| earlier[1..].contains(key)).take(HISTORY);
-    let mut lines: Vec<String> = named.map(|earlier| format!("\n    {}", wire::show_request(earlier))).collect();
+    let mut lines: Vec<String> = named.map(|earlier| format!("\n    {}", show_request(earlier))).collect();
     lines.reverse();
     lines.concat()
 }
@@ -132,14 +131,14 @@ fn is_allowed(argv: &[Vec<u8>], got: &Reply, wanted: &Reply) -> bool {
 }
 
 /// Reads every key of both servers in full.
-fn compare_state(us: &mut wire::Conn, them: &mut wire::Conn, seed: u64) {
+fn compare_state(us: &mut Conn, them: &mut Conn, seed: u64) {
     let mut keys = us.ask(&["KEYS", "*"]).texts();
     let mut their_keys = them.ask(&["KEYS", "*"]).texts();
     keys.sort();
     their_keys.sort();
     assert_eq!(keys, their_keys, "seed {seed}: the keys differ");
     for key in &keys {
-        let read = |conn: &mut wire::Conn| {
+        let read = |conn: &mut Conn| {
             let kind = conn.ask(&["TYPE", key]).show();
             let content = match kind.trim_start_matches('+') {
                 "string" => conn.ask(&["GET", key]),

@@ -5,8 +5,8 @@ use russet::base::rng::Rng;
 
 use super::commands::Compare::{Exact, Near, Ranked, Shape, Unordered, UnorderedPairs};
 use super::commands::{Generator, Line};
-use super::wire::{Conn, Reply};
 use super::{compare_replies, compare_state};
+use crate::client::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;
 use crate::wait::wait_until;

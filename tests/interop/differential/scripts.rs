@@ -7,7 +7,7 @@ use russet::scripting::Sha;
 use super::commands::{Compare, Generator};
 use super::is_same;
 use super::lua::{self, Lua, quoted};
-use super::wire::{Conn, Reply, show_request};
+use crate::client::{Conn, Reply, show_request};
 use crate::environment;
 use crate::server::Server;
 

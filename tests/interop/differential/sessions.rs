@@ -5,8 +5,8 @@ use russet::base::rng::Rng;
 
 use super::commands::Compare::{self, Exact, Shape, Unordered};
 use super::commands::{Generator, Line};
-use super::wire::{Conn, Reply, show_request};
 use super::{is_allowed, is_same, led_here};
+use crate::client::{Conn, Reply, show_request};
 use crate::environment;
 use crate::server::Server;
 

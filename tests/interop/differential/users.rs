@@ -3,7 +3,7 @@
 
 use russet::base::rng::Rng;
 
-use super::wire::Conn;
+use crate::client::Conn;
 use crate::environment;
 use crate::server::Server;
 
