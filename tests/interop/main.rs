@@ -11,6 +11,8 @@ mod sweep;
 mod client;
 #[path = "../support/environment.rs"]
 mod environment;
+#[path = "../support/info.rs"]
+mod info;
 #[path = "../support/scripts.rs"]
 mod scripts;
 #[path = "../support/server.rs"]

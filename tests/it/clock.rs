@@ -1,5 +1,6 @@
 //! The wall clock jumps forwards and backwards, while the monotonic clock continues.
 
+use crate::info;
 use crate::runner::{TestNode, encode, run};
 
 const HOUR_US: i64 = 3_600_000_000;
@@ -12,8 +13,7 @@ fn jump(node: &mut TestNode, us: i64) {
 fn told(node: &mut TestNode, section: &str, name: &str) -> i64 {
     node.send("i", &encode(&[b"INFO".to_vec(), section.as_bytes().to_vec()]));
     let text = String::from_utf8(node.take_bulk("i")).expect("text");
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {text}"))
+    info::field(&text, name)
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use russet::base::rng::Rng;
 use russet::storage::alloc;
 
+use crate::info;
 use crate::runner::{TestNode, encode};
 
 const ON: (&str, &str) = ("value-compression", "yes");
@@ -30,7 +31,7 @@ fn get(node: &mut TestNode, number: usize) -> String {
 fn info(node: &mut TestNode, field: &str) -> usize {
     node.send("info", b"INFO memory stats\r\n");
     let text = String::from_utf8(node.take_bulk("info")).unwrap();
-    text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).expect(field).parse().unwrap()
+    info::field(&text, field)
 }
 
 fn catch_up(node: &mut TestNode) {

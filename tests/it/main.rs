@@ -5,6 +5,8 @@ mod aof_faults;
 mod backpressure;
 mod backup;
 mod bounds;
+#[path = "../support/client.rs"]
+mod client;
 mod clock;
 mod cluster;
 mod commands;
@@ -15,6 +17,8 @@ mod environment;
 mod eviction;
 mod fuzz_smoke;
 mod hits;
+#[path = "../support/info.rs"]
+mod info;
 mod keyspace;
 mod large_replies;
 mod large_values;

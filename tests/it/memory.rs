@@ -3,6 +3,7 @@
 use russet::base::account::Account;
 use russet::storage::alloc;
 
+use crate::info;
 use crate::runner::{TestNode, encode};
 
 const MB: usize = 1 << 20;
@@ -41,8 +42,7 @@ fn account(node: &TestNode, account: Account) -> usize {
 
 fn field(node: &mut TestNode, name: &str) -> String {
     let text = node.ask("INFO everything");
-    let value = text.split("\\r\\n").chain(text.lines()).find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.unwrap_or_else(|| panic!("INFO has no {name}: {text}")).to_owned()
+    info::field(&text, name)
 }
 
 fn new_node(lines: &[(&str, &str)]) -> TestNode {

@@ -4,6 +4,7 @@ use russet::base::rng::Rng;
 use russet::base::time::MonoTime;
 use russet::node::NewConnection;
 
+use crate::info;
 use crate::runner::{TestNode, encode};
 
 /// Delivers requests without finishing the turn.
@@ -32,8 +33,9 @@ fn half_close(node: &mut TestNode, client: &str) {
 }
 
 fn field(node: &mut TestNode, name: &str) -> u64 {
-    let info = ask(node, "operator", "INFO stats clients");
-    info.split(' ').find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().parse().unwrap()
+    // `ask` joins the lines of a reply with spaces.
+    let text = ask(node, "operator", "INFO stats clients").replace(' ', "\n");
+    info::field(&text, name)
 }
 
 fn with_users(directives: &[(&str, &str)]) -> TestNode {

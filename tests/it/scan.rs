@@ -2,58 +2,34 @@
 //! returns every element that exists from its first call to its last, and none that never existed.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 
 use russet::base::rng::Rng;
 
-use crate::runner::encode;
+use crate::client::{Conn, Reply};
 use crate::server::Server;
 
-struct Conn(BufReader<TcpStream>);
-
-impl Conn {
-    fn send(&mut self, requests: &[Vec<String>]) {
-        let encoded =
-            |words: &Vec<String>| encode(&words.iter().map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>());
-        let bytes: Vec<u8> = requests.iter().flat_map(encoded).collect();
-        self.0.get_mut().write_all(&bytes).expect("the server reads");
-    }
-
-    /// The bulk strings and integers of one reply, in order.
-    fn read(&mut self) -> Vec<String> {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("a reply");
-        let (kind, rest) = line.trim_end().split_at(1);
-        let number = || rest.parse::<usize>().expect("a number");
-        match kind {
-            "*" => (0..number()).flat_map(|_| self.read()).collect(),
-            "$" => {
-                let mut content = vec![0; number() + 2];
-                self.0.read_exact(&mut content).expect("the whole reply");
-                content.truncate(content.len() - 2);
-                vec![String::from_utf8(content).expect("text")]
-            }
-            ":" | "+" => vec![rest.to_owned()],
-            _ => panic!("{line}"),
+/// Sends requests in pipelines. Each must succeed.
+fn run(conn: &mut Conn, requests: &[Vec<Vec<u8>>]) {
+    for batch in requests.chunks(1000) {
+        for reply in conn.pipeline(batch) {
+            assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
         }
-    }
-
-    fn run(&mut self, requests: &[Vec<String>]) {
-        for batch in requests.chunks(1000) {
-            self.send(batch);
-            batch.iter().for_each(|_| drop(self.read()));
-        }
-    }
-
-    fn ask(&mut self, request: &str) -> Vec<String> {
-        self.send(&[words(request)]);
-        self.read()
     }
 }
 
-fn words(line: &str) -> Vec<String> {
-    line.split(' ').map(str::to_owned).collect()
+/// Sends one request of a scan. Returns the next cursor, followed by the elements.
+fn scan_page(conn: &mut Conn, request: &str) -> Vec<String> {
+    let argv: Vec<&str> = request.split(' ').collect();
+    let reply = conn.ask(&argv);
+    let Reply::Array(Some(parts)) = &reply else { panic!("{reply:?}") };
+    let [Reply::Bulk(Some(cursor)), elements] = &parts[..] else { panic!("{reply:?}") };
+    let mut page = vec![String::from_utf8_lossy(cursor).into_owned()];
+    page.extend(elements.texts());
+    page
+}
+
+fn words(line: &str) -> Vec<Vec<u8>> {
+    line.split(' ').map(Vec::from).collect()
 }
 
 /// What is scanned.
@@ -92,7 +68,7 @@ const TIDES: [(&str, Tide); 5] = [
 #[test]
 fn scans_show_all_that_stays_and_nothing_else() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[]);
-    let mut conn = Conn(BufReader::new(server.connect()));
+    let mut conn = Conn::to(&server);
     for (round, kind) in KINDS.iter().enumerate() {
         for (name, tide) in TIDES {
             for staying in [40, 700] {
@@ -105,22 +81,22 @@ fn scans_show_all_that_stays_and_nothing_else() {
 fn scan_once(conn: &mut Conn, kind: &Kind, name: &str, tide: Tide, staying: usize, seed: u64) {
     let what = format!("{} with others {name}, {staying} staying", kind.scan);
     let mut rng = Rng::new(seed);
-    conn.ask("FLUSHALL");
+    assert_eq!(conn.ask_inline("FLUSHALL"), "+OK");
     let stays: BTreeSet<String> = (0..staying).map(|n| format!("stays:{n}")).collect();
-    conn.run(&stays.iter().map(|stay| words(&(kind.add)(stay))).collect::<Vec<_>>());
+    run(conn, &stays.iter().map(|stay| words(&(kind.add)(stay))).collect::<Vec<_>>());
     let (mut others, mut cursor, mut seen, mut steps) = (0, "0".to_owned(), BTreeSet::new(), 0);
     loop {
         // The others are numbered from zero on.
         let wanted = tide(steps, &mut rng);
-        let changes: Vec<Vec<String>> = if wanted > others {
+        let changes: Vec<_> = if wanted > others {
             (others..wanted).map(|n| words(&(kind.add)(&format!("other:{n}")))).collect()
         } else {
             (wanted..others).map(|n| words(&(kind.remove)(&format!("other:{n}")))).collect()
         };
-        conn.run(&changes);
+        run(conn, &changes);
         others = wanted;
         let count = 1 + rng.below(if steps % 7 == 0 { 300 } else { 100 });
-        let reply = conn.ask(&format!("{} {cursor} COUNT {count}", kind.scan));
+        let reply = scan_page(conn, &format!("{} {cursor} COUNT {count}", kind.scan));
         let (next, elements) = reply.split_first().expect("a cursor");
         for element in elements.iter().step_by(kind.parts) {
             let is_other = element.strip_prefix("other:").is_some_and(|n| n.parse::<usize>().is_ok_and(|n| n < others));

@@ -5,6 +5,7 @@ use std::path::Path;
 use russet::base::disk::{Disk, MemoryDisk, read_all};
 use russet::resp::parser::split_args;
 
+use crate::info;
 use crate::runner::{TestNode, encode, run};
 
 const DUMP: &str = "dump.rdb";
@@ -67,8 +68,7 @@ fn a_server_that_ends_while_it_loads_leaves_its_files_alone() {
 fn the_memory_that_a_file_will_take_is_told_while_it_is_loaded() {
     let mut node = TestNode::start_loading(dump(20_000), &[SAVES]);
     let info = node.ask("INFO persistence");
-    let told = info.split_once("loading_rdb_used_mem:").map(|(_, rest)| rest.split("\\r").next().unwrap_or_default());
-    assert!(told.and_then(|bytes| bytes.parse::<u64>().ok()).is_some_and(|bytes| bytes > 1 << 20), "{info}");
+    assert!(info::number(&info, "loading_rdb_used_mem") > 1 << 20, "{info}");
 }
 
 #[test]

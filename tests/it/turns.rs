@@ -2,6 +2,7 @@
 
 use russet::storage::alloc::thread_balance;
 
+use crate::info;
 use crate::runner::{TestNode, encode};
 
 fn requests(lines: &[&str]) -> Vec<u8> {
@@ -246,9 +247,8 @@ fn what_info_says_of_memory_leaves_its_own_text_out() {
     node.ask("INFO memory");
     let used = node.node.server.used_memory();
     let text = node.ask("INFO memory");
-    let told = text.split("\\r\\n").find_map(|line| line.strip_prefix("used_memory:")).expect("the field");
-    let told: usize = told.parse().expect("a number");
-    assert!(told.abs_diff(used) < 2048, "{told} told, {used} used");
+    let reported: usize = info::field(&text, "used_memory");
+    assert!(reported.abs_diff(used) < 2048, "{reported} reported, {used} used");
 }
 
 fn members(node: &mut TestNode) {

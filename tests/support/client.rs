@@ -1,7 +1,13 @@
-//! A connection, and replies as values that can be compared.
+//! The tests' socket client, and replies as values that can be compared.
+
+// Each test binary uses a different subset.
+#![allow(dead_code)]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+
+use crate::info;
+use crate::server::Server;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reply {
@@ -80,20 +86,64 @@ pub fn show_request(argv: &[Vec<u8>]) -> String {
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(60);
 
 pub struct Conn {
-    writer: TcpStream,
     reader: BufReader<TcpStream>,
 }
 
 impl Conn {
+    pub fn to(server: &Server) -> Conn {
+        Conn::new(server.connect())
+    }
+
     pub fn new(stream: TcpStream) -> Conn {
         stream.set_nodelay(true).expect("a socket option");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
-        Conn { writer: stream.try_clone().expect("a second handle"), reader: BufReader::with_capacity(1 << 16, stream) }
+        Conn { reader: BufReader::with_capacity(1 << 16, stream) }
     }
 
     pub fn ask(&mut self, argv: &[&str]) -> Reply {
         let argv: Vec<Vec<u8>> = argv.iter().map(|arg| arg.as_bytes().to_vec()).collect();
         self.pipeline(&[argv]).pop().expect("one reply")
+    }
+
+    /// Sends an inline request. Returns the content of a bulk string, and the first line of any other reply. The
+    /// elements of an array remain unread.
+    #[track_caller]
+    pub fn ask_inline(&mut self, request: &str) -> String {
+        let Some(reply) = self.try_ask_inline(request) else { panic!("the connection was closed after {request}") };
+        reply
+    }
+
+    /// Like `ask_inline`, but returns None if the server closes the connection instead of replying.
+    pub fn try_ask_inline(&mut self, request: &str) -> Option<String> {
+        self.send_bytes(format!("{request}\r\n").as_bytes());
+        let line = self.line()?;
+        let Some(length) = line.strip_prefix('$') else { return Some(line) };
+        let content = self.read_bulk(length.parse().expect("a string that is not null"));
+        Some(String::from_utf8_lossy(&content).into_owned())
+    }
+
+    /// A numeric field of INFO.
+    #[track_caller]
+    pub fn info(&mut self, name: &str) -> u64 {
+        info::number(&self.ask_inline("INFO everything"), name)
+    }
+
+    /// Sends any bytes, and does not wait for a reply.
+    pub fn send_bytes(&mut self, bytes: &[u8]) {
+        self.reader.get_mut().write_all(bytes).expect("the server reads");
+    }
+
+    /// The next line, without its terminator. None if the server has closed the connection.
+    pub fn line(&mut self) -> Option<String> {
+        let mut line = Vec::new();
+        self.reader.read_until(b'\n', &mut line).expect("a reply");
+        let content = line.strip_suffix(b"\r\n")?;
+        Some(String::from_utf8_lossy(content).into_owned())
+    }
+
+    /// The buffered socket, for tests that read a reply in parts or await the end of the stream.
+    pub fn socket(&mut self) -> &mut BufReader<TcpStream> {
+        &mut self.reader
     }
 
     pub fn pipeline(&mut self, requests: &[Vec<Vec<u8>>]) -> Vec<Reply> {
@@ -111,7 +161,7 @@ impl Conn {
                 bytes.extend_from_slice(b"\r\n");
             }
         }
-        self.writer.write_all(&bytes).expect("the server reads");
+        self.send_bytes(&bytes);
     }
 
     /// Sends requests that may be answered by any number of frames, and returns all frames up to now, messages included.
@@ -133,6 +183,13 @@ impl Conn {
             .collect()
     }
 
+    fn read_bulk(&mut self, length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; length + 2];
+        self.reader.read_exact(&mut bytes).expect("the server answers in full");
+        bytes.truncate(length);
+        bytes
+    }
+
     fn read(&mut self, argv: &[Vec<u8>]) -> Reply {
         let mut line = Vec::new();
         let read = self.reader.read_until(b'\n', &mut line);
@@ -145,21 +202,11 @@ impl Conn {
             b'-' => Reply::Error(text),
             b':' => Reply::Int(number),
             b'$' if number < 0 => Reply::Bulk(None),
-            b'$' => {
-                let mut bytes = vec![0; number as usize + 2];
-                self.reader.read_exact(&mut bytes).expect("the server answers in full");
-                bytes.truncate(number as usize);
-                Reply::Bulk(Some(bytes))
-            }
+            b'$' => Reply::Bulk(Some(self.read_bulk(number as usize))),
             b'*' if number < 0 => Reply::Array(None),
             b'*' => Reply::Array(Some((0..number).map(|_| self.read(argv)).collect())),
             kind @ (b'_' | b'#' | b',' | b'(') => Reply::Scalar(char::from(kind), line[1..line.len() - 2].to_vec()),
-            b'=' => {
-                let mut bytes = vec![0; number as usize + 2];
-                self.reader.read_exact(&mut bytes).expect("the server answers in full");
-                bytes.truncate(number as usize);
-                Reply::Scalar('=', bytes)
-            }
+            b'=' => Reply::Scalar('=', self.read_bulk(number as usize)),
             kind @ (b'~' | b'>') => Reply::Aggregate(char::from(kind), (0..number).map(|_| self.read(argv)).collect()),
             b'%' => Reply::Aggregate('%', (0..2 * number).map(|_| self.read(argv)).collect()),
             other => panic!("no reply begins with {:?}, after {}", char::from(other), show_request(argv)),

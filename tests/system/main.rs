@@ -18,8 +18,12 @@ mod tls;
 mod tools;
 mod upgrade;
 
+#[path = "../support/client.rs"]
+mod client;
 #[path = "../support/environment.rs"]
 mod environment;
+#[path = "../support/info.rs"]
+mod info;
 #[path = "../support/scripts.rs"]
 mod scripts;
 #[path = "../support/server.rs"]

@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::info;
 use crate::server::Server;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -50,7 +51,7 @@ fn ask(server: &Server, request: &str) -> String {
 
 fn pid_of(server: &Server) -> String {
     let info = ask(server, "INFO server");
-    info.lines().find_map(|line| line.strip_prefix("process_id:")).expect("its process").to_owned()
+    info::field(&info, "process_id")
 }
 
 /// Tests the files under `root` as if they were installed on a system.

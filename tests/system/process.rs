@@ -1,9 +1,11 @@
 //! The server as an operating system process: closing sockets, its title in `ps`, and its reported memory.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use crate::client::Conn;
+use crate::info;
 use crate::server::{Server, signal};
 use crate::wait::wait_until;
 
@@ -11,43 +13,21 @@ fn ours() -> Server {
     Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes"])
 }
 
-/// Sends an inline request and returns its reply: a line, or the content of a bulk string.
-fn ask(conn: &mut BufReader<TcpStream>, request: &str) -> String {
-    conn.get_mut().write_all(format!("{request}\r\n").as_bytes()).expect("the server reads");
-    let mut line = String::new();
-    conn.read_line(&mut line).expect("a reply");
-    let Some(len) = line.strip_prefix('$') else { return line.trim_end().to_owned() };
-    let mut content = vec![0; len.trim_end().parse::<usize>().expect("a length") + 2];
-    conn.read_exact(&mut content).expect("the whole reply");
-    content.truncate(content.len() - 2);
-    String::from_utf8(content).expect("text")
-}
-
-/// The value of a field in INFO or CLIENT INFO.
-fn told(text: &str, name: &str) -> u64 {
-    let field = text.split_whitespace().find_map(|field| field.strip_prefix(name)?.strip_prefix([':', '=']));
-    field.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {text}"))
-}
-
-fn told_number(conn: &mut BufReader<TcpStream>, name: &str) -> u64 {
-    told(&ask(conn, "INFO clients"), name)
-}
-
 #[test]
 fn a_peer_that_closes_right_after_its_last_bytes_is_forgotten() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     let mut leaving = server.connect();
-    wait_until("both are connected", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
+    wait_until("both are connected", || info::number(&conn.ask_inline("INFO clients"), "connected_clients") == 2);
     // The request and the EOF arrive while the server sleeps. One event reports both, and no reply causes another
     // event.
-    conn.get_mut().write_all(b"DEBUG SLEEP 0.2\r\n").expect("the server reads");
+    conn.send_bytes(b"DEBUG SLEEP 0.2\r\n");
     leaving.write_all(b"PIN").expect("the server reads");
     drop(leaving);
     let mut line = String::new();
-    conn.read_line(&mut line).expect("a reply");
+    conn.socket().read_line(&mut line).expect("a reply");
     assert_eq!(line, "+OK\r\n");
-    wait_until("only one is left", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    wait_until("only one is left", || info::number(&conn.ask_inline("INFO clients"), "connected_clients") == 1);
 }
 
 #[test]
@@ -55,9 +35,9 @@ fn a_file_that_redis_rewrote_names_the_default_user() {
     let hash = "#2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
     let user = ["--user", "default", "on", hash, "sanitize-payload", "~*", "&*", "+@all"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[["--requirepass", "secret"].as_slice(), &user].concat());
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "PING"), "-NOAUTH Authentication required.");
-    assert_eq!(ask(&mut conn, "AUTH secret"), "+OK");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("PING"), "-NOAUTH Authentication required.");
+    assert_eq!(conn.ask_inline("AUTH secret"), "+OK");
 }
 
 /// The program's standard error and log when it refuses to start with these options.
@@ -106,7 +86,7 @@ fn an_unwritable_directory_is_reported_if_it_is_needed_and_the_server_still_star
     ] {
         std::fs::write(&log, "").expect("an empty log");
         let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[&options[..], &["--logfile", &log]].concat());
-        assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+        assert_eq!(Conn::to(&server).ask_inline("PING"), "+PONG");
         let text = std::fs::read_to_string(&log).expect("the log");
         assert_eq!(text.contains("is not writable") && text.contains("chown"), is_reported, "{options:?}: {text}");
     }
@@ -171,7 +151,7 @@ fn a_pattern_of_includes_passes_over_hidden_files_and_folders() {
     let main = folder.join("main.conf");
     std::fs::write(&main, format!("include {}/*\n", files.display())).expect("a file");
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[&main.display().to_string()]);
-    assert_eq!(told(&ask(&mut BufReader::new(server.connect()), "INFO server"), "hz"), 33);
+    assert_eq!(info::number(&Conn::to(&server).ask_inline("INFO server"), "hz"), 33);
     std::fs::remove_dir_all(&folder).expect("the folder");
 }
 
@@ -182,8 +162,8 @@ fn systemd_hears_that_the_server_is_ready_when_its_data_are_loaded() {
     let socket = std::os::unix::net::UnixDatagram::bind(folder.join("notify")).expect("a socket");
     socket.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
     let writer = Server::start(program, &["--dir", &dir, "--enable-debug-command", "yes"]);
-    let mut conn = BufReader::new(writer.connect());
-    assert_eq!([ask(&mut conn, "DEBUG POPULATE 50"), ask(&mut conn, "SAVE")], ["+OK", "+OK"]);
+    let mut conn = Conn::to(&writer);
+    assert_eq!([conn.ask_inline("DEBUG POPULATE 50"), conn.ask_inline("SAVE")], ["+OK", "+OK"]);
     drop(writer);
     let supervised = folder.join("supervised");
     let script = format!("#!/bin/sh\nNOTIFY_SOCKET='{dir}/notify' exec '{program}' \"$@\"\n");
@@ -197,7 +177,7 @@ fn systemd_hears_that_the_server_is_ready_when_its_data_are_loaded() {
         told = [0; 100];
         socket.recv(&mut told).expect("the server tells that it is ready");
     }
-    assert_eq!(ask(&mut BufReader::new(server.connect()), "DBSIZE"), ":50");
+    assert_eq!(Conn::to(&server).ask_inline("DBSIZE"), ":50");
     std::fs::remove_dir_all(&folder).expect("the folder");
 }
 
@@ -208,10 +188,10 @@ fn options_that_ask_for_what_is_missing_start_a_server_that_says_so() {
     let path = log.display().to_string();
     let options = ["--cluster-compatibility-sample-ratio", "5", "--shutdown-on-sigterm", "safe", "--logfile", &path];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     let refused = "-ERR CONFIG SET failed (possibly related to argument 'cluster-compatibility-sample-ratio') - this server does not have";
-    assert!(ask(&mut conn, "CONFIG SET cluster-compatibility-sample-ratio 5").starts_with(refused));
-    assert_eq!(ask(&mut conn, "CONFIG SET shutdown-on-sigint failover"), "+OK");
+    assert!(conn.ask_inline("CONFIG SET cluster-compatibility-sample-ratio 5").starts_with(refused));
+    assert_eq!(conn.ask_inline("CONFIG SET shutdown-on-sigint failover"), "+OK");
     let said = std::fs::read_to_string(&log).expect("the log");
     assert!(
         said.contains("WARNING: cluster-compatibility-sample-ratio is left at its default: this server does not have"),
@@ -258,8 +238,8 @@ fn the_program_answers_as_the_name_says_that_it_was_called_by() {
 #[test]
 fn the_title_follows_its_template() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let mut conn = Conn::to(&server);
+    let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
     let title = || {
         let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).expect("the server's title");
         String::from_utf8_lossy(&bytes).trim_end_matches('\0').to_owned()
@@ -268,27 +248,27 @@ fn the_title_follows_its_template() {
     assert_eq!(title(), format!("{} *:{port}", env!("CARGO_BIN_EXE_russet")));
     // The title is longer than the original arguments, so it extends into the memory of the environment.
     let long = "x".repeat(600);
-    assert_eq!(ask(&mut conn, &format!("CONFIG SET proc-title-template \"{long} {{port}}\"")), "+OK");
+    assert_eq!(conn.ask_inline(&format!("CONFIG SET proc-title-template \"{long} {{port}}\"")), "+OK");
     assert_eq!(title(), format!("{long} {port}"));
-    assert_eq!(ask(&mut conn, "CONFIG SET proc-title-template {port}"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG SET proc-title-template {port}"), "+OK");
     assert_eq!(title(), port.to_string());
 }
 
 #[test]
 fn used_memory_is_told_without_what_the_telling_takes() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     // MEMORY STATS builds no text.
-    let total = |conn: &mut BufReader<TcpStream>| -> u64 {
-        conn.get_mut().write_all(b"MEMORY STATS\r\nPING\r\n").expect("the server reads");
-        let lines = conn.lines().map(|line| line.expect("a line")).take_while(|line| line != "+PONG");
+    let total = |conn: &mut Conn| -> u64 {
+        conn.send_bytes(b"MEMORY STATS\r\nPING\r\n");
+        let lines = conn.socket().lines().map(|line| line.expect("a line")).take_while(|line| line != "+PONG");
         let lines: Vec<String> = lines.collect();
         let at = lines.iter().position(|line| line == "total.allocated").expect("the total");
         lines[at + 1][1..].parse().expect("bytes")
     };
     // Buffers and statistics find their sizes first.
     wait_until("both tell the same", || {
-        told(&ask(&mut conn, "INFO memory"), "used_memory").abs_diff(total(&mut conn)) < 1024
+        info::number(&conn.ask_inline("INFO memory"), "used_memory").abs_diff(total(&mut conn)) < 1024
     });
 }
 
@@ -296,27 +276,27 @@ fn used_memory_is_told_without_what_the_telling_takes() {
 fn a_client_that_sends_too_much_is_gone_for_whoever_asks_next() {
     // Only a single thread reads different connections in the order of their arrival.
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes", "--io-threads", "1"]);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "CONFIG SET maxmemory-clients 400000"), "+OK");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("CONFIG SET maxmemory-clients 400000"), "+OK");
     for _ in 0..20 {
         let mut greedy = server.connect();
         greedy.write_all(b"CLIENT SETNAME greedy\r\n").expect("the server reads");
         let mut ok = [0; 5];
         greedy.read_exact(&mut ok).expect("a reply");
         // Both wait for the server while it sleeps: the greedy one is read first.
-        let mut sleeper = BufReader::new(server.connect());
-        sleeper.get_mut().write_all(b"DEBUG SLEEP 0.05\r\n").expect("the server reads");
+        let mut sleeper = Conn::to(&server);
+        sleeper.send_bytes(b"DEBUG SLEEP 0.05\r\n");
         let argument = [b"*2\r\n$3\r\nGET\r\n$400000\r\n".as_slice(), &[b'x'; 399_999]].concat();
         // The server may close while this is written.
         let _ = greedy.write_all(&argument);
-        assert!(!ask(&mut conn, "CLIENT LIST").contains("name=greedy"));
+        assert!(!conn.ask_inline("CLIENT LIST").contains("name=greedy"));
     }
 }
 
 /// The server's directory.
-fn dir(conn: &mut BufReader<TcpStream>) -> std::path::PathBuf {
-    conn.get_mut().write_all(b"CONFIG GET dir\r\n").expect("the server reads");
-    let lines: Vec<String> = conn.lines().take(5).map(|line| line.expect("a line")).collect();
+fn dir(conn: &mut Conn) -> std::path::PathBuf {
+    conn.send_bytes(b"CONFIG GET dir\r\n");
+    let lines: Vec<String> = conn.socket().lines().take(5).map(|line| line.expect("a line")).collect();
     lines[4].clone().into()
 }
 
@@ -326,10 +306,10 @@ fn a_second_sigint_aborts_the_final_save() {
     // The first signal races with the end of a turn.
     for _ in 0..5 {
         let server = ours();
-        let mut conn = BufReader::new(server.connect());
-        assert_eq!(ask(&mut conn, "CONFIG SET save '900 1' rdb-key-save-delay 600000000"), "+OK");
-        assert_eq!(ask(&mut conn, "MSET a 1 b 2"), "+OK");
-        let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+        let mut conn = Conn::to(&server);
+        assert_eq!(conn.ask_inline("CONFIG SET save '900 1' rdb-key-save-delay 600000000"), "+OK");
+        assert_eq!(conn.ask_inline("MSET a 1 b 2"), "+OK");
+        let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
         let temporary = server.dir().join(format!("temp-{pid}.rdb"));
         signal("INT", pid);
         wait_until("the save starts", || temporary.exists());
@@ -343,48 +323,52 @@ fn a_second_sigint_aborts_the_final_save() {
 #[test]
 fn shutdown_abort_takes_a_signal_back() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 1"), "+OK");
-    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("DEBUG PAUSE-CRON 1"), "+OK");
+    let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
     signal("TERM", pid);
-    wait_until("the signal comes", || ask(&mut conn, "SHUTDOWN ABORT") == "+OK");
-    assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 0"), "+OK");
-    assert_eq!(ask(&mut conn, "PING"), "+PONG");
+    wait_until("the signal comes", || conn.ask_inline("SHUTDOWN ABORT") == "+OK");
+    assert_eq!(conn.ask_inline("DEBUG PAUSE-CRON 0"), "+OK");
+    assert_eq!(conn.ask_inline("PING"), "+PONG");
     // The next signal does not count as a second one, so it causes an orderly shutdown.
     signal("INT", pid);
     let mut rest = String::new();
-    assert_eq!(conn.read_to_string(&mut rest).expect("the connection ends"), 0);
+    assert_eq!(conn.socket().read_to_string(&mut rest).expect("the connection ends"), 0);
 }
 
 #[cfg(unix)]
 #[test]
 fn a_second_interrupt_ends_the_last_save_and_leaves_no_file() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--save", "900 1", "--rdb-key-save-delay", "10000000"]);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
-    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SET k v"), "+OK");
+    let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
     let temp = dir(&mut conn).join(format!("temp-{pid}.rdb"));
     signal("INT", pid);
     wait_until("the save begins", || temp.exists());
     signal("INT", pid);
     wait_until("its file is gone", || !temp.exists());
     let mut rest = String::new();
-    assert_eq!(conn.read_to_string(&mut rest).unwrap_or(0), 0);
+    assert_eq!(conn.socket().read_to_string(&mut rest).unwrap_or(0), 0);
 }
 
 #[test]
 fn a_save_that_sleeps_can_be_cancelled_and_another_begun() {
     let options = ["--save", "900 1", "--rdb-key-save-delay", "10000000"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
-    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    wait_until("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
-    assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
-    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    wait_until("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
-    assert_eq!(ask(&mut conn, "CONFIG SET rdb-key-save-delay 0"), "+OK");
-    wait_until("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_bgsave_in_progress") == 0);
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SET k v"), "+OK");
+    assert_eq!(conn.ask_inline("BGSAVE"), "+Background saving started");
+    wait_until("the key is written", || {
+        info::number(&conn.ask_inline("INFO persistence"), "current_save_keys_processed") == 1
+    });
+    assert_eq!(conn.ask_inline("BGSAVE CANCEL"), "+Background saving cancelled");
+    assert_eq!(conn.ask_inline("BGSAVE"), "+Background saving started");
+    wait_until("the key is written", || {
+        info::number(&conn.ask_inline("INFO persistence"), "current_save_keys_processed") == 1
+    });
+    assert_eq!(conn.ask_inline("CONFIG SET rdb-key-save-delay 0"), "+OK");
+    wait_until("the save ends", || info::number(&conn.ask_inline("INFO persistence"), "rdb_bgsave_in_progress") == 0);
     assert!(dir(&mut conn).join("dump.rdb").exists());
     // But for the lock that keeps other servers away.
     wait_until("nothing else is left", || std::fs::read_dir(dir(&mut conn)).is_ok_and(|names| names.count() == 2));
@@ -393,16 +377,18 @@ fn a_save_that_sleeps_can_be_cancelled_and_another_begun() {
 #[test]
 fn a_save_waits_for_what_a_cancelled_one_leaves() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "DEBUG POPULATE 5 key 200000"), "+OK");
-    assert_eq!(ask(&mut conn, "CONFIG SET rdbcompression no rdb-key-save-delay 50000"), "+OK");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("DEBUG POPULATE 5 key 200000"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG SET rdbcompression no rdb-key-save-delay 50000"), "+OK");
     // The first save is still writing its file when the second begins, and would remove the second's file.
-    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    wait_until("a key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") > 0);
-    assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
-    assert_eq!(ask(&mut conn, "SAVE"), "+OK");
-    assert_eq!(ask(&mut conn, "DEBUG RELOAD NOSAVE"), "+OK");
-    assert_eq!(ask(&mut conn, "DBSIZE"), ":5");
+    assert_eq!(conn.ask_inline("BGSAVE"), "+Background saving started");
+    wait_until("a key is written", || {
+        info::number(&conn.ask_inline("INFO persistence"), "current_save_keys_processed") > 0
+    });
+    assert_eq!(conn.ask_inline("BGSAVE CANCEL"), "+Background saving cancelled");
+    assert_eq!(conn.ask_inline("SAVE"), "+OK");
+    assert_eq!(conn.ask_inline("DEBUG RELOAD NOSAVE"), "+OK");
+    assert_eq!(conn.ask_inline("DBSIZE"), ":5");
 }
 
 #[cfg(unix)]
@@ -410,10 +396,10 @@ fn a_save_waits_for_what_a_cancelled_one_leaves() {
 fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
     let options = ["--enable-debug-command", "yes", "--bgsave-cpulist", "0", "--rdb-key-save-delay", "10000000"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SET key value"), "+OK");
-    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
-    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SET key value"), "+OK");
+    let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
+    assert_eq!(conn.ask_inline("BGSAVE"), "+Background saving started");
     // A thread gets its name before its CPU affinity.
     wait_until("the thread is bound", || {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process goes on").flatten();
@@ -422,9 +408,9 @@ fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
     });
     // A turn counts for what took most of it, which on a busy machine may be something else.
     wait_until("a stall of a command is told", || {
-        assert_eq!(ask(&mut conn, "CONFIG RESETSTAT"), "+OK");
-        assert_eq!(ask(&mut conn, "DEBUG SLEEP 0.01"), "+OK");
-        let stalls = ask(&mut conn, "INFO stalls");
+        assert_eq!(conn.ask_inline("CONFIG RESETSTAT"), "+OK");
+        assert_eq!(conn.ask_inline("DEBUG SLEEP 0.01"), "+OK");
+        let stalls = conn.ask_inline("INFO stalls");
         stalls.contains("stall_command:count=") && stalls.contains(",worst_cpu_usec=")
     });
 }
@@ -433,16 +419,15 @@ fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
 fn an_idle_server_returns_unused_memory_without_the_background_thread() {
     let options = ["--enable-debug-command", "yes", "--jemalloc-bg-thread", "no", "--disable-thp", "yes"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     // Polling INFO would allocate, and so advance the decay.
     let resident_kb = || {
         let status = std::fs::read_to_string(format!("/proc/{}/status", server.process.id())).expect("a process");
-        told(&status.replace([' ', '\t'], "").replace("kB", ""), "RssAnon")
+        info::number(&status.replace([' ', '\t'], "").replace("kB", ""), "RssAnon")
     };
-    assert_eq!(ask(&mut conn, "DEBUG POPULATE 6000 key 10000"), "+OK");
+    assert_eq!(conn.ask_inline("DEBUG POPULATE 6000 key 10000"), "+OK");
     assert_eq!(
-        ask(
-            &mut conn,
+        conn.ask_inline(
             "EVAL \"for i = 0, 5999 do if i % 100 > 0 then redis.call('DEL', 'key:' .. i) end end return 1\" 0"
         ),
         ":1"
@@ -454,30 +439,30 @@ fn an_idle_server_returns_unused_memory_without_the_background_thread() {
 #[test]
 fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let mut conn = Conn::to(&server);
+    let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
     let has_thread = || {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process goes on").flatten();
         let mut names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
         names.any(|name| name == "jemalloc_bg_thd\n")
     };
     wait_until("the thread runs", has_thread);
-    assert_eq!(ask(&mut conn, "CONFIG SET jemalloc-bg-thread no"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG SET jemalloc-bg-thread no"), "+OK");
     wait_until("the thread has ended", || !has_thread());
-    assert_eq!(ask(&mut conn, "CONFIG SET jemalloc-bg-thread yes"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG SET jemalloc-bg-thread yes"), "+OK");
     wait_until("the thread runs again", has_thread);
 }
 
 #[test]
 fn signals_that_ask_for_no_end_do_not_end_it() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     // The signal of a closed terminal, and those that make Redis log a stack trace.
     for name in ["HUP", "ALRM", "USR2"] {
-        signal(name, told(&ask(&mut conn, "INFO server"), "process_id"));
-        assert_eq!(ask(&mut conn, "PING"), "+PONG", "{name}");
+        signal(name, info::number(&conn.ask_inline("INFO server"), "process_id"));
+        assert_eq!(conn.ask_inline("PING"), "+PONG", "{name}");
     }
-    assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+    assert_eq!(Conn::to(&server).ask_inline("PING"), "+PONG");
 }
 
 /// A private directory that nobody can write to, not even root.
@@ -489,38 +474,38 @@ const MISCONF: &str =
 
 /// Checks a server whose directory is unwritable. Reads succeed and saves fail. Writes fail too if a save point is set.
 /// The data in memory are kept.
-fn check_without_a_folder(conn: &mut BufReader<TcpStream>) {
-    assert_eq!(ask(conn, "SET k v"), "+OK");
-    assert_eq!(ask(conn, "SAVE"), "-ERR");
-    assert_eq!(ask(conn, "BGSAVE"), "+Background saving started");
+fn check_without_a_folder(conn: &mut Conn) {
+    assert_eq!(conn.ask_inline("SET k v"), "+OK");
+    assert_eq!(conn.ask_inline("SAVE"), "-ERR");
+    assert_eq!(conn.ask_inline("BGSAVE"), "+Background saving started");
     wait_until("the save fails", || {
-        let told = ask(conn, "INFO persistence");
+        let told = conn.ask_inline("INFO persistence");
         told.contains("rdb_bgsave_in_progress:0") && told.contains("rdb_last_bgsave_status:err")
     });
     // Without save points, writes do not depend on files.
-    assert_eq!(ask(conn, "SET k v2"), "+OK");
+    assert_eq!(conn.ask_inline("SET k v2"), "+OK");
     assert_eq!(
-        ask(conn, "CONFIG SET appendonly yes"),
+        conn.ask_inline("CONFIG SET appendonly yes"),
         "-ERR CONFIG SET failed (possibly related to argument 'appendonly') - Unable to turn on AOF. Check server logs."
     );
-    assert!(ask(conn, "INFO persistence").contains("aof_enabled:0"));
+    assert!(conn.ask_inline("INFO persistence").contains("aof_enabled:0"));
     assert_eq!(
-        ask(conn, "BGREWRITEAOF"),
+        conn.ask_inline("BGREWRITEAOF"),
         "-ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
     );
-    assert_eq!(ask(conn, "CONFIG SET save \"900 1\""), "+OK");
-    assert!(ask(conn, "SET k v3").starts_with(MISCONF));
-    assert_eq!(ask(conn, "SHUTDOWN"), "-ERR Errors trying to SHUTDOWN. Check logs.");
-    assert_eq!(ask(conn, "GET k"), "v2");
-    assert_eq!(ask(conn, "CONFIG SET stop-writes-on-bgsave-error no"), "+OK");
-    assert_eq!(ask(conn, "SET k v3"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG SET save \"900 1\""), "+OK");
+    assert!(conn.ask_inline("SET k v3").starts_with(MISCONF));
+    assert_eq!(conn.ask_inline("SHUTDOWN"), "-ERR Errors trying to SHUTDOWN. Check logs.");
+    assert_eq!(conn.ask_inline("GET k"), "v2");
+    assert_eq!(conn.ask_inline("CONFIG SET stop-writes-on-bgsave-error no"), "+OK");
+    assert_eq!(conn.ask_inline("SET k v3"), "+OK");
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn a_folder_that_cannot_be_written_to_costs_no_data() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", UNWRITABLE]);
-    check_without_a_folder(&mut BufReader::new(server.connect()));
+    check_without_a_folder(&mut Conn::to(&server));
 }
 
 #[test]
@@ -531,30 +516,30 @@ fn a_folder_that_goes_away_costs_no_data() {
     std::fs::write(&config, "timeout 100\n").expect("a file");
     let options = [config.display().to_string(), "--dir".to_owned(), folder.display().to_string()];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options.each_ref().map(String::as_str));
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
-    assert_eq!(ask(&mut conn, "SAVE"), "+OK");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SET k v"), "+OK");
+    assert_eq!(conn.ask_inline("SAVE"), "+OK");
     std::fs::remove_dir_all(&folder).expect("the folder goes");
-    assert_eq!(ask(&mut conn, "CONFIG REWRITE"), "-ERR Rewriting config file: No such file or directory");
+    assert_eq!(conn.ask_inline("CONFIG REWRITE"), "-ERR Rewriting config file: No such file or directory");
     check_without_a_folder(&mut conn);
 }
 
 #[test]
 fn an_append_only_file_whose_folder_goes_away_goes_on() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes"]);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SET k v"), "+OK");
     let folder = dir(&mut conn);
     std::fs::remove_dir_all(&folder).expect("the folder goes");
     // The file is open and takes what is written.
-    assert_eq!(ask(&mut conn, "SET k v2"), "+OK");
+    assert_eq!(conn.ask_inline("SET k v2"), "+OK");
     assert_eq!(
-        ask(&mut conn, "BGREWRITEAOF"),
+        conn.ask_inline("BGREWRITEAOF"),
         "-ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
     );
-    let told = ask(&mut conn, "INFO persistence");
+    let told = conn.ask_inline("INFO persistence");
     assert!(told.contains("aof_last_bgrewrite_status:err") && told.contains("aof_last_write_status:ok"), "{told}");
-    assert_eq!(ask(&mut conn, "SET k v3"), "+OK");
+    assert_eq!(conn.ask_inline("SET k v3"), "+OK");
 }
 
 #[test]
@@ -591,8 +576,8 @@ fn a_server_whose_append_only_file_cannot_be_made_does_not_start() {
 #[test]
 fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_clients_leave() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    let used = |conn: &mut BufReader<TcpStream>| told(&ask(conn, "INFO memory"), "used_memory");
+    let mut conn = Conn::to(&server);
+    let used = |conn: &mut Conn| info::number(&conn.ask_inline("INFO memory"), "used_memory");
     let before = used(&mut conn);
     let mut announcing: Vec<TcpStream> = (0..4).map(|_| server.connect()).collect();
     for client in &mut announcing {
@@ -602,7 +587,7 @@ fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_c
     wait_until("all has come", || used(&mut conn) > before + (12 << 20));
     assert!(used(&mut conn) < before + (20 << 20));
     drop(announcing);
-    wait_until("they are forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    wait_until("they are forgotten", || info::number(&conn.ask_inline("INFO clients"), "connected_clients") == 1);
     // An I/O thread frees the argument just after its client is removed.
     wait_until("their memory is freed", || used(&mut conn).abs_diff(before) < 1 << 20);
 }
@@ -610,12 +595,13 @@ fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_c
 #[test]
 fn a_long_argument_is_read_however_it_is_split_and_short_requests_follow_it() {
     let server = ours();
-    let (mut conn, mut observer) = (BufReader::new(server.connect()), BufReader::new(server.connect()));
-    conn.get_ref().set_nodelay(true).expect("a TCP socket");
-    ask(&mut conn, "CLIENT SETNAME sender");
+    let (mut conn, mut observer) = (Conn::to(&server), Conn::to(&server));
+    conn.ask_inline("CLIENT SETNAME sender");
     let mut received = || {
-        let list = ask(&mut observer, "CLIENT LIST");
-        told(list.lines().find(|line| line.contains("name=sender")).expect("the sender"), "tot-net-in") as usize
+        let list = observer.ask_inline("CLIENT LIST");
+        let sender = list.lines().find(|line| line.contains("name=sender")).expect("the sender");
+        let bytes = sender.split(' ').find_map(|field| field.strip_prefix("tot-net-in="));
+        bytes.expect("tot-net-in").parse::<usize>().expect("a number")
     };
     let len = 3 << 20;
     let request =
@@ -623,13 +609,13 @@ fn a_long_argument_is_read_however_it_is_split_and_short_requests_follow_it() {
     for ends in [&[100_000][..], &[100_000, 100_001], &[100_000, len - 200_000], &[len - 200_000, len - 10], &[]] {
         let (before, mut start) = (received(), 0);
         for &end in ends {
-            conn.get_mut().write_all(&request[start..end]).expect("the server reads");
+            conn.send_bytes(&request[start..end]);
             wait_until("the part is read", || received() == before + end);
             start = end;
         }
-        conn.get_mut().write_all(&request[start..]).expect("the server reads");
-        assert_eq!(conn.by_ref().lines().next().expect("a reply").expect("text"), "+OK");
-        assert_eq!(ask(&mut conn, "STRLEN k"), format!(":{len}"));
+        conn.send_bytes(&request[start..]);
+        assert_eq!(conn.socket().lines().next().expect("a reply").expect("text"), "+OK");
+        assert_eq!(conn.ask_inline("STRLEN k"), format!(":{len}"));
     }
 }
 
@@ -639,11 +625,11 @@ fn a_long_reply_takes_many_turns_however_fast_it_is_read() {
     const WRITTEN_PER_TURN: u64 = 256 << 10;
     // An I/O thread gets the whole value at once, and INFO counts that as one write.
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--io-threads", "1"]);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, &format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
-    let before = told(&ask(&mut conn, "INFO stats"), "total_writes_processed");
-    assert_eq!(ask(&mut conn, "GET key").len() as u64, LEN);
-    let writes = told(&ask(&mut conn, "INFO stats"), "total_writes_processed") - before;
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline(&format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
+    let before = info::number(&conn.ask_inline("INFO stats"), "total_writes_processed");
+    assert_eq!(conn.ask_inline("GET key").len() as u64, LEN);
+    let writes = info::number(&conn.ask_inline("INFO stats"), "total_writes_processed") - before;
     assert!(writes >= LEN / WRITTEN_PER_TURN, "{writes} writes");
 }
 
@@ -651,11 +637,11 @@ fn a_long_reply_takes_many_turns_however_fast_it_is_read() {
 fn what_was_answered_before_the_end_reaches_its_client_though_it_is_more_than_a_turn_writes() {
     const LEN: usize = 640 << 10;
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, &format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
-    conn.get_mut().write_all(b"GET key\r\nSHUTDOWN NOSAVE\r\n").expect("the server reads");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline(&format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
+    conn.send_bytes(b"GET key\r\nSHUTDOWN NOSAVE\r\n");
     let mut told = Vec::new();
-    conn.read_to_end(&mut told).expect("the server ends");
+    conn.socket().read_to_end(&mut told).expect("the server ends");
     assert_eq!(told.len(), format!("${LEN}\r\n").len() + LEN + 2);
 }
 
@@ -673,10 +659,10 @@ fn behind(folder: &std::path::Path, commands: &str) -> String {
 fn a_limit_of_file_sizes_is_a_full_disk() {
     let folder = folder("limited");
     let server = Server::start(&behind(&folder, "ulimit -f 8; exec"), &["--rdbcompression", "no"]);
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SETRANGE big 99999 x"), ":100000");
-    assert_eq!(ask(&mut conn, "SAVE"), "-ERR");
-    assert_eq!(ask(&mut conn, "PING"), "+PONG");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SETRANGE big 99999 x"), ":100000");
+    assert_eq!(conn.ask_inline("SAVE"), "-ERR");
+    assert_eq!(conn.ask_inline("PING"), "+PONG");
     std::fs::remove_dir_all(&folder).expect("the folder goes");
 }
 
@@ -684,7 +670,7 @@ fn a_limit_of_file_sizes_is_a_full_disk() {
 fn a_variable_without_a_name_keeps_nobody_from_starting() {
     let folder = folder("unnamed");
     let server = Server::start(&behind(&folder, "exec env '=x=1'"), &[]);
-    assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+    assert_eq!(Conn::to(&server).ask_inline("PING"), "+PONG");
     std::fs::remove_dir_all(&folder).expect("the folder goes");
 }
 
@@ -705,7 +691,7 @@ fn a_group_is_found_behind_one_with_many_members() {
         let program = behind(&folder, &format!("exec unshare {rights} sh -c '{mount} && exec \"$0\" \"$@\"'"));
         let socket = folder.join("socket").display().to_string();
         let server = Server::start(&program, &["--unixsocket", &socket, "--unixsocketgroup", "few"]);
-        assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+        assert_eq!(Conn::to(&server).ask_inline("PING"), "+PONG");
     } else {
         // The test harness would capture the output of `eprintln!`.
         let _ = writeln!(std::io::stderr(), "the test of long groups is left out: no file can be mounted");
@@ -717,7 +703,7 @@ fn a_group_is_found_behind_one_with_many_members() {
 fn a_tool_ends_quietly_when_nobody_reads_on() {
     let folder = folder("pipe");
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &folder.display().to_string()]);
-    assert_eq!(ask(&mut BufReader::new(server.connect()), "SAVE"), "+OK");
+    assert_eq!(Conn::to(&server).ask_inline("SAVE"), "+OK");
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_russet"));
     tool.args(["check-rdb", &folder.join("dump.rdb").display().to_string()]);
     let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -731,20 +717,20 @@ fn a_tool_ends_quietly_when_nobody_reads_on() {
 fn a_client_that_finds_no_descriptor_is_served_when_there_is_one() {
     let folder = folder("descriptors");
     let server = Server::start(&behind(&folder, "ulimit -n 50; exec"), &["--maxclients", "10000"]);
-    let mut conn = BufReader::new(server.connect());
-    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let mut conn = Conn::to(&server);
+    let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
     // Fewer than are open, for a while.
     let limit = |soft: &str| {
         let arguments = [format!("--pid={pid}"), format!("--nofile={soft}:50")];
         std::process::Command::new("prlimit").args(arguments).status().expect("prlimit runs").success()
     };
     assert!(limit("10"));
-    let mut waiting = BufReader::new(server.connect());
-    waiting.get_mut().write_all(b"PING\r\n").expect("a connection");
-    assert_eq!(ask(&mut conn, "PING"), "+PONG");
+    let mut waiting = Conn::to(&server);
+    waiting.send_bytes(b"PING\r\n");
+    assert_eq!(conn.ask_inline("PING"), "+PONG");
     assert!(limit("50"));
     let mut line = String::new();
-    waiting.read_line(&mut line).expect("a reply");
+    waiting.socket().read_line(&mut line).expect("a reply");
     assert_eq!(line, "+PONG\r\n");
     std::fs::remove_dir_all(&folder).expect("the folder goes");
 }
@@ -752,14 +738,14 @@ fn a_client_that_finds_no_descriptor_is_served_when_there_is_one() {
 #[test]
 fn addresses_and_ports_change_as_a_whole_or_not_at_all() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     let answers = |port: u16| {
         let connected = TcpStream::connect(("127.0.0.1", port));
-        connected.is_ok_and(|stream| ask(&mut BufReader::new(stream), "PING") == "+PONG")
+        connected.is_ok_and(|stream| Conn::new(stream).try_ask_inline("PING").as_deref() == Some("+PONG"))
     };
     // Each overlaps the one before.
     for addresses in ["127.0.0.1", "127.0.0.1 127.0.0.2", "*", "* -::*", "127.0.0.1"] {
-        assert_eq!(ask(&mut conn, &format!("CONFIG SET bind \"{addresses}\"")), "+OK", "{addresses}");
+        assert_eq!(conn.ask_inline(&format!("CONFIG SET bind \"{addresses}\"")), "+OK", "{addresses}");
         assert!(answers(server.port()), "{addresses}");
     }
     let busy = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -769,13 +755,13 @@ fn addresses_and_ports_change_as_a_whole_or_not_at_all() {
     let refused = "-ERR CONFIG SET failed (possibly related to argument";
     // There are no certificates.
     for change in [format!("port {free} tls-port 1"), format!("port {taken}"), format!("port {free} port {taken}")] {
-        let said = ask(&mut conn, &format!("CONFIG SET {change}"));
+        let said = conn.ask_inline(&format!("CONFIG SET {change}"));
         assert!(said.starts_with(refused), "{change}: {said}");
         assert!(answers(server.port()) && !answers(free), "{change}");
     }
-    let said = ask(&mut conn, "CONFIG SET bind \"127.0.0.1 192.0.2.1\"");
+    let said = conn.ask_inline("CONFIG SET bind \"127.0.0.1 192.0.2.1\"");
     assert!(said.starts_with(refused) && answers(server.port()), "{said}");
-    assert_eq!(ask(&mut conn, &format!("CONFIG SET port {free}")), "+OK");
+    assert_eq!(conn.ask_inline(&format!("CONFIG SET port {free}")), "+OK");
     assert!(answers(free) && !answers(server.port()));
 }
 
@@ -784,8 +770,8 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
     const LEN: usize = 1 << 20;
     let options = ["--appendonly", "yes", "--appendfsync", "always", "--busy-reply-threshold", "10"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
-    wait_until("it serves", || ask(&mut conn, &format!("SETRANGE big {} x", LEN - 1)) == format!(":{LEN}"));
+    let mut conn = Conn::to(&server);
+    wait_until("it serves", || conn.ask_inline(&format!("SETRANGE big {} x", LEN - 1)) == format!(":{LEN}"));
     // As `nc -N` does.
     let told = |requests: &str| {
         let mut stream = server.connect();
@@ -799,48 +785,48 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
     assert_eq!(told(&"INCR n\r\n".repeat(20_000)).split(|&byte| byte == b'\n').count(), 20_001);
     assert_eq!(told("SET k v\r\nFLUSHALL SYNC\r\nWAIT 1 0\r\nPING\r\n"), b"+OK\r\n+OK\r\n");
     assert_eq!(told("EVAL 'for i=1,30000000 do end return 7' 0\r\nPING\r\n"), b":7\r\n+PONG\r\n");
-    assert_eq!(ask(&mut conn, "CLIENT PAUSE 600000 WRITE"), "+OK");
+    assert_eq!(conn.ask_inline("CLIENT PAUSE 600000 WRITE"), "+OK");
     assert_eq!(told("PING\r\nSET list v\r\nPING\r\n"), b"+PONG\r\n");
-    assert_eq!(ask(&mut conn, "CLIENT UNPAUSE"), "+OK");
+    assert_eq!(conn.ask_inline("CLIENT UNPAUSE"), "+OK");
     // If the client were gone, the popped element would be lost.
     assert_eq!(told("PING\r\nBLPOP list 0\r\n"), b"+PONG\r\n");
-    assert_eq!(ask(&mut conn, "RPUSH list element"), ":1");
-    assert_eq!(ask(&mut conn, "LLEN list"), ":1");
-    wait_until("nobody else is left", || told_number(&mut conn, "connected_clients") == 1);
+    assert_eq!(conn.ask_inline("RPUSH list element"), ":1");
+    assert_eq!(conn.ask_inline("LLEN list"), ":1");
+    wait_until("nobody else is left", || info::number(&conn.ask_inline("INFO clients"), "connected_clients") == 1);
 }
 
 #[test]
 fn a_reply_without_end_neither_fills_memory_nor_keeps_others_waiting() {
     let server = ours();
-    let mut conn = BufReader::new(server.connect());
-    assert_eq!(ask(&mut conn, "SADD s a b c"), ":3");
-    let used = told(&ask(&mut conn, "INFO memory"), "used_memory");
+    let mut conn = Conn::to(&server);
+    assert_eq!(conn.ask_inline("SADD s a b c"), ":3");
+    let used = info::number(&conn.ask_inline("INFO memory"), "used_memory");
     // One client reads its output, and the other reads nothing.
-    let mut taking = BufReader::new(server.connect());
+    let mut taking = Conn::to(&server);
     let mut waiting = server.connect();
-    for asking in [taking.get_mut(), &mut waiting] {
+    for asking in [taking.socket().get_mut(), &mut waiting] {
         asking.write_all(b"SRANDMEMBER s -9223372036854775807\r\n").expect("the server reads");
     }
     let mut line = String::new();
-    taking.read_line(&mut line).expect("a reply");
+    taking.socket().read_line(&mut line).expect("a reply");
     assert_eq!(line, "*9223372036854775807\r\n");
     let mut element = [0; 7];
     for n in 0..3_000_000u32 {
-        taking.read_exact(&mut element).expect("the server goes on");
+        taking.socket().read_exact(&mut element).expect("the server goes on");
         assert!(element.starts_with(b"$1\r\n") && element.ends_with(b"\r\n") && (b'a'..=b'c').contains(&element[4]));
         match n {
-            1_000_000 => assert_eq!(ask(&mut conn, "DEL s"), ":1"),
+            1_000_000 => assert_eq!(conn.ask_inline("DEL s"), ":1"),
             n if n % 500_000 == 0 => {
-                let more = told(&ask(&mut conn, "INFO memory"), "used_memory").saturating_sub(used);
+                let more = info::number(&conn.ask_inline("INFO memory"), "used_memory").saturating_sub(used);
                 assert!(more < 2_000_000, "{more} bytes more");
             }
             _ => {}
         }
     }
     drop(taking);
-    wait_until("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
+    wait_until("who left is forgotten", || info::number(&conn.ask_inline("INFO clients"), "connected_clients") == 2);
     waiting.shutdown(std::net::Shutdown::Both).expect("the connection ends");
-    wait_until("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    wait_until("who left is forgotten", || info::number(&conn.ask_inline("INFO clients"), "connected_clients") == 1);
 }
 
 #[test]
@@ -852,11 +838,11 @@ fn the_folder_is_told_as_an_absolute_path() {
     let (path, name) = (folder.display().to_string(), config.display().to_string());
     let options = [name.as_str(), "--dir", &path, "--dir", "./", "--enable-protected-configs", "yes"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     assert_eq!(dir(&mut conn), folder);
-    assert_eq!(ask(&mut conn, "CONFIG SET dir data"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG SET dir data"), "+OK");
     assert_eq!(dir(&mut conn), folder.join("data"));
-    assert_eq!(ask(&mut conn, "CONFIG REWRITE"), "+OK");
+    assert_eq!(conn.ask_inline("CONFIG REWRITE"), "+OK");
     let rewritten = std::fs::read_to_string(&config).expect("the file");
     assert!(rewritten.starts_with(&format!("dir \"{path}/data\"\n")), "{rewritten}");
     std::fs::remove_dir_all(&folder).expect("the folder goes");
@@ -872,36 +858,36 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
     let path = folder.display().to_string();
     for (own, file) in [(SAVING.as_slice(), "dump.rdb"), (&APPENDING, "appendonlydir/appendonly.aof")] {
         let mut first = Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--dir", path.as_str()], own].concat());
-        let mut conn = BufReader::new(first.connect());
-        wait_until("it serves", || ask(&mut conn, "SET k first") == "+OK");
-        let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+        let mut conn = Conn::to(&first);
+        wait_until("it serves", || conn.ask_inline("SET k first") == "+OK");
+        let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
         let why = format!("{} is written by another server (process {pid})", folder.join(file).display());
         // A server that writes no files may share the directory, and loads the existing files.
         let second =
             Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--enable-protected-configs", "yes"]);
-        let mut other = BufReader::new(second.connect());
-        wait_until("it serves", || ask(&mut other, "PING") == "+PONG");
+        let mut other = Conn::to(&second);
+        wait_until("it serves", || other.ask_inline("PING") == "+PONG");
         let refused =
             |directive: &str| format!("-ERR CONFIG SET failed (possibly related to argument '{directive}') - {why}");
         if own == SAVING {
-            assert_eq!(ask(&mut other, "SAVE"), format!("-ERR {why}"));
-            assert_eq!(ask(&mut other, "BGSAVE"), format!("-ERR {why}"));
-            assert_eq!(ask(&mut other, "CONFIG SET dbfilename other.rdb save \"900 1\""), "+OK");
-            assert_eq!(ask(&mut other, "CONFIG SET dbfilename dump.rdb"), refused("dbfilename"));
-            assert_eq!(ask(&mut other, "SAVE"), "+OK");
-            assert_eq!(ask(&mut other, "CONFIG SET save \"\" dbfilename dump.rdb"), "+OK");
-            assert_eq!(ask(&mut other, "SHUTDOWN SAVE"), "-ERR Errors trying to SHUTDOWN. Check logs.");
+            assert_eq!(other.ask_inline("SAVE"), format!("-ERR {why}"));
+            assert_eq!(other.ask_inline("BGSAVE"), format!("-ERR {why}"));
+            assert_eq!(other.ask_inline("CONFIG SET dbfilename other.rdb save \"900 1\""), "+OK");
+            assert_eq!(other.ask_inline("CONFIG SET dbfilename dump.rdb"), refused("dbfilename"));
+            assert_eq!(other.ask_inline("SAVE"), "+OK");
+            assert_eq!(other.ask_inline("CONFIG SET save \"\" dbfilename dump.rdb"), "+OK");
+            assert_eq!(other.ask_inline("SHUTDOWN SAVE"), "-ERR Errors trying to SHUTDOWN. Check logs.");
         } else {
             let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
             assert!(log.contains(&why), "{why}: {log}");
-            assert_eq!(ask(&mut other, "CONFIG SET appendonly yes"), refused("appendonly"));
-            assert!(ask(&mut other, "BGREWRITEAOF").starts_with("-ERR "));
-            assert_eq!(ask(&mut other, "SAVE"), "+OK");
+            assert_eq!(other.ask_inline("CONFIG SET appendonly yes"), refused("appendonly"));
+            assert!(other.ask_inline("BGREWRITEAOF").starts_with("-ERR "));
+            assert_eq!(other.ask_inline("SAVE"), "+OK");
         }
         // A server that starts after the first has exited gets exclusive use of the files.
-        assert_eq!(ask(&mut conn, "SHUTDOWN"), "");
+        assert_eq!(conn.try_ask_inline("SHUTDOWN"), None);
         first.process.wait_for_exit();
-        assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\" appendonly yes"), "+OK");
+        assert_eq!(other.ask_inline("CONFIG SET save \"900 1\" appendonly yes"), "+OK");
         let third = refusal(&["--dir", &path, "--appendonly", "yes"]).1;
         assert!(third.contains("appendonly.aof is written by another server"), "{third}");
     }
@@ -912,27 +898,27 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
 fn a_second_server_with_save_points_serves_and_saves_only_once_it_holds_the_lock() {
     let mut first = Server::start(env!("CARGO_BIN_EXE_russet"), &SAVING);
     let (path, dump) = (first.dir().display().to_string(), first.dir().join("dump.rdb"));
-    wait_until("it serves", || ask(&mut BufReader::new(first.connect()), "PING") == "+PONG");
+    wait_until("it serves", || Conn::to(&first).ask_inline("PING") == "+PONG");
     let [mut leaving, staying] = ["900 1", "1 1"].map(|save| {
         let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--save", save]);
-        wait_until("it serves", || ask(&mut BufReader::new(server.connect()), "SET k second") == "+OK");
+        wait_until("it serves", || Conn::to(&server).ask_inline("SET k second") == "+OK");
         server
     });
     let mut idle = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--save", "900 1"]);
-    wait_until("it serves", || ask(&mut BufReader::new(idle.connect()), "PING") == "+PONG");
-    let run_id = ask(&mut BufReader::new(leaving.connect()), "INFO server").split_once("run_id:").unwrap().1.to_owned();
-    assert_eq!(ask(&mut BufReader::new(leaving.connect()), "SHUTDOWN"), "");
+    wait_until("it serves", || Conn::to(&idle).ask_inline("PING") == "+PONG");
+    let run_id = Conn::to(&leaving).ask_inline("INFO server").split_once("run_id:").unwrap().1.to_owned();
+    assert_eq!(Conn::to(&leaving).try_ask_inline("SHUTDOWN"), None);
     assert!(leaving.process.wait_for_exit().success());
     assert!(first.dir().join(format!("dump.rdb.{run_id:.8}")).exists());
-    let mut conn = BufReader::new(staying.connect());
-    let uptime = |conn: &mut _| told(&ask(conn, "INFO server"), "uptime_in_seconds").to_string();
+    let mut conn = Conn::to(&staying);
+    let uptime = |conn: &mut Conn| info::number(&conn.ask_inline("INFO server"), "uptime_in_seconds").to_string();
     wait_until("its save point is overdue", || !["0", "1", "2"].contains(&uptime(&mut conn).as_str()));
-    assert!(ask(&mut conn, "SET k again") == "+OK" && !dump.exists());
+    assert!(conn.ask_inline("SET k again") == "+OK" && !dump.exists());
     first.process.kill();
     wait_until("it saves", || dump.exists());
     drop(staying);
     std::fs::write(first.dir().join("dump.rdb"), "newer").expect("a file");
-    assert_eq!(ask(&mut BufReader::new(idle.connect()), "SHUTDOWN"), "");
+    assert_eq!(Conn::to(&idle).try_ask_inline("SHUTDOWN"), None);
     assert!(idle.process.wait_for_exit().success() && std::fs::read(dump).unwrap() == b"newer");
 }
 
@@ -942,12 +928,12 @@ fn a_rewrite_fails_if_the_directory_changes_meanwhile() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let moved = server.dir().join("moved/appendonlydir");
     std::fs::create_dir_all(&moved).expect("a directory");
-    let mut conn = BufReader::new(server.connect());
-    wait_until("the server has started", || ask(&mut conn, "SET k v") == "+OK");
+    let mut conn = Conn::to(&server);
+    wait_until("the server has started", || conn.ask_inline("SET k v") == "+OK");
     // One write, so that both commands run before the rewrite can end.
-    assert!(ask(&mut conn, "BGREWRITEAOF\r\nCONFIG SET dir moved").ends_with("started"));
-    let mut conn = BufReader::new(server.connect());
-    wait_until("the rewrite fails", || ask(&mut conn, "INFO persistence").contains("aof_last_bgrewrite_status:err"));
+    assert!(conn.ask_inline("BGREWRITEAOF\r\nCONFIG SET dir moved").ends_with("started"));
+    let mut conn = Conn::to(&server);
+    wait_until("the rewrite fails", || conn.ask_inline("INFO persistence").contains("aof_last_bgrewrite_status:err"));
     assert!(!moved.join("appendonly.aof.manifest").exists());
 }
 
@@ -955,14 +941,14 @@ fn a_rewrite_fails_if_the_directory_changes_meanwhile() {
 fn a_replica_retries_an_aof_that_it_cannot_create_after_a_full_sync() {
     let master = Server::start(env!("CARGO_BIN_EXE_russet"), &["--repl-diskless-sync-delay", "0"]);
     let replica = Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes"]);
-    let mut conn = BufReader::new(replica.connect());
-    wait_until("the replica has started", || ask(&mut conn, "SET k v") == "+OK");
+    let mut conn = Conn::to(&replica);
+    wait_until("the replica has started", || conn.ask_inline("SET k v") == "+OK");
     let obstacle = replica.dir().join("appendonlydir/temp-appendonly.aof.incr");
     std::fs::create_dir(&obstacle).expect("a directory");
-    assert_eq!(ask(&mut conn, &format!("REPLICAOF 127.0.0.1 {}", master.port())), "+OK");
-    wait_until("the rewrite fails", || ask(&mut conn, "INFO persistence").contains("aof_last_bgrewrite_status:err"));
+    assert_eq!(conn.ask_inline(&format!("REPLICAOF 127.0.0.1 {}", master.port())), "+OK");
+    wait_until("the rewrite fails", || conn.ask_inline("INFO persistence").contains("aof_last_bgrewrite_status:err"));
     std::fs::remove_dir(&obstacle).expect("the directory is removed");
-    wait_until("a retry succeeds", || ask(&mut conn, "INFO persistence").contains("aof_last_bgrewrite_status:ok"));
+    wait_until("a retry succeeds", || conn.ask_inline("INFO persistence").contains("aof_last_bgrewrite_status:ok"));
 }
 
 #[test]
@@ -974,13 +960,13 @@ fn a_server_keeps_to_its_own_folder_when_told_to_move() {
         Server::start(env!("CARGO_BIN_EXE_russet"), &options)
     };
     let (first, second) = (start(&here), start(&there));
-    let mut conn = BufReader::new(first.connect());
-    let mut other = BufReader::new(second.connect());
-    wait_until("both serve", || [&mut conn, &mut other].into_iter().all(|conn| ask(conn, "SET k v") == "+OK"));
-    let said = ask(&mut conn, &format!("CONFIG SET dir {}", there.display()));
+    let mut conn = Conn::to(&first);
+    let mut other = Conn::to(&second);
+    wait_until("both serve", || [&mut conn, &mut other].into_iter().all(|conn| conn.ask_inline("SET k v") == "+OK"));
+    let said = conn.ask_inline(&format!("CONFIG SET dir {}", there.display()));
     assert!(said.starts_with("-ERR CONFIG SET failed (possibly related to argument 'dir') - "), "{said}");
     assert_eq!(dir(&mut conn), here);
-    assert_eq!(ask(&mut conn, "SAVE"), "+OK");
+    assert_eq!(conn.ask_inline("SAVE"), "+OK");
     assert!(here.join("dump.rdb").exists() && !there.join("dump.rdb").exists());
     drop((first, second));
     for folder in [here, there] {
@@ -992,10 +978,10 @@ fn a_server_keeps_to_its_own_folder_when_told_to_move() {
 fn the_oom_score_follows_the_role() {
     let options = ["--oom-score-adj", "absolute", "--oom-score-adj-values", "999 1000 1000"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
-    let path = format!("/proc/{}/oom_score_adj", told(&ask(&mut conn, "INFO server"), "process_id"));
+    let mut conn = Conn::to(&server);
+    let path = format!("/proc/{}/oom_score_adj", info::number(&conn.ask_inline("INFO server"), "process_id"));
     for (request, score) in [("REPLICAOF 127.0.0.1 0", "1000\n"), ("REPLICAOF NO ONE", "999\n")] {
-        assert_eq!(ask(&mut conn, request), "+OK");
+        assert_eq!(conn.ask_inline(request), "+OK");
         assert_eq!(std::fs::read_to_string(&path).expect("the score"), score);
     }
 }
@@ -1005,47 +991,49 @@ fn a_paused_replica_reads_the_stream_but_applies_it_only_when_unpaused_or_orphan
     let master = Server::start(env!("CARGO_BIN_EXE_russet"), &["--repl-diskless-sync-delay", "0"]);
     let replica =
         Server::start(env!("CARGO_BIN_EXE_russet"), &["--replicaof", "127.0.0.1", &master.port().to_string()]);
-    let (mut writer, mut reader) = (BufReader::new(master.connect()), BufReader::new(replica.connect()));
-    wait_until("the replica is in sync", || ask(&mut reader, "INFO replication").contains("master_link_status:up"));
-    let mut write_during_pause = |reader: &mut BufReader<TcpStream>, key: &str| {
-        assert_eq!(ask(reader, "CLIENT PAUSE 1000000 WRITE"), "+OK");
-        let applied = told(&ask(reader, "INFO replication"), "slave_repl_offset");
-        assert_eq!(ask(&mut writer, &format!("SET {key} v")), "+OK");
-        let sent = told(&ask(&mut writer, "INFO replication"), "master_repl_offset");
-        wait_until("the write arrives", || told(&ask(reader, "INFO replication"), "slave_read_repl_offset") >= sent);
-        assert_eq!(told(&ask(reader, "INFO replication"), "slave_repl_offset"), applied);
-        assert_eq!(ask(reader, &format!("EXISTS {key}")), ":0");
+    let (mut writer, mut reader) = (Conn::to(&master), Conn::to(&replica));
+    wait_until("the replica is in sync", || reader.ask_inline("INFO replication").contains("master_link_status:up"));
+    let mut write_during_pause = |reader: &mut Conn, key: &str| {
+        assert_eq!(reader.ask_inline("CLIENT PAUSE 1000000 WRITE"), "+OK");
+        let applied = info::number(&reader.ask_inline("INFO replication"), "slave_repl_offset");
+        assert_eq!(writer.ask_inline(&format!("SET {key} v")), "+OK");
+        let sent = info::number(&writer.ask_inline("INFO replication"), "master_repl_offset");
+        wait_until("the write arrives", || {
+            info::number(&reader.ask_inline("INFO replication"), "slave_read_repl_offset") >= sent
+        });
+        assert_eq!(info::number(&reader.ask_inline("INFO replication"), "slave_repl_offset"), applied);
+        assert_eq!(reader.ask_inline(&format!("EXISTS {key}")), ":0");
     };
     write_during_pause(&mut reader, "first");
-    assert_eq!(ask(&mut reader, "CLIENT UNPAUSE"), "+OK");
-    wait_until("the write is applied", || ask(&mut reader, "EXISTS first") == ":1");
+    assert_eq!(reader.ask_inline("CLIENT UNPAUSE"), "+OK");
+    wait_until("the write is applied", || reader.ask_inline("EXISTS first") == ":1");
     write_during_pause(&mut reader, "last");
     drop(master);
-    wait_until("the last write is kept", || ask(&mut reader, "EXISTS last") == ":1");
+    wait_until("the last write is kept", || reader.ask_inline("EXISTS last") == ":1");
 }
 
 #[test]
 fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
     let options = ["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "16kb", "--slowlog-log-slower-than", "-1"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let (mut conn, mut replica) = (BufReader::new(server.connect()), server.connect());
+    let (mut conn, mut replica) = (Conn::to(&server), server.connect());
     replica.write_all(b"SYNC\r\n").expect("the server reads");
-    wait_until("the replica is online", || ask(&mut conn, "INFO replication").contains("state=online"));
+    wait_until("the replica is online", || conn.ask_inline("INFO replication").contains("state=online"));
     // Until its thread exits, the snapshot's overstated account makes the data seem smaller.
     wait_until("the snapshot is freed", || {
-        told(&ask(&mut conn, "INFO memory"), "mem_not_counted_for_evict") < 256 << 10
+        info::number(&conn.ask_inline("INFO memory"), "mem_not_counted_for_evict") < 256 << 10
     });
     let write = format!("SETRANGE k 0 {}", "x".repeat(4000));
-    ask(&mut conn, &write);
-    let info = ask(&mut conn, "INFO memory");
-    let limit = told(&info, "used_memory") - told(&info, "mem_not_counted_for_evict") + 64 * 1024;
-    assert_eq!(ask(&mut conn, &format!("CONFIG SET maxmemory-policy allkeys-random maxmemory {limit}")), "+OK");
-    while told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") < 2 << 20 {
-        (0..100).for_each(|_| assert_eq!(ask(&mut conn, &write), ":4000"));
+    conn.ask_inline(&write);
+    let info = conn.ask_inline("INFO memory");
+    let limit = info::number(&info, "used_memory") - info::number(&info, "mem_not_counted_for_evict") + 64 * 1024;
+    assert_eq!(conn.ask_inline(&format!("CONFIG SET maxmemory-policy allkeys-random maxmemory {limit}")), "+OK");
+    while info::number(&conn.ask_inline("INFO memory"), "mem_clients_slaves") < 2 << 20 {
+        (0..100).for_each(|_| assert_eq!(conn.ask_inline(&write), ":4000"));
     }
-    assert_eq!(ask(&mut conn, "CLIENT KILL TYPE replica"), ":1");
-    wait_until("the buffers are released", || told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") == 0);
-    assert_eq!(told(&ask(&mut conn, "INFO stats"), "evicted_keys"), 0);
+    assert_eq!(conn.ask_inline("CLIENT KILL TYPE replica"), ":1");
+    wait_until("the buffers are released", || info::number(&conn.ask_inline("INFO memory"), "mem_clients_slaves") == 0);
+    assert_eq!(info::number(&conn.ask_inline("INFO stats"), "evicted_keys"), 0);
 }
 
 /// Makes the kernel kill the process for any of these system calls, in this thread and in the programs that it starts.
@@ -1075,9 +1063,11 @@ fn saves_succeed_under_a_filter_that_forbids_scheduling_calls() {
             Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes", "--appendfsync", "always"])
         });
         let server = start.join().expect("the server starts");
-        let mut conn = BufReader::new(server.connect());
-        wait_until("a write is synced", || ask(&mut conn, "SET k v") == "+OK");
-        assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-        wait_until("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_changes_since_last_save") == 0);
+        let mut conn = Conn::to(&server);
+        wait_until("a write is synced", || conn.ask_inline("SET k v") == "+OK");
+        assert_eq!(conn.ask_inline("BGSAVE"), "+Background saving started");
+        wait_until("the save ends", || {
+            info::number(&conn.ask_inline("INFO persistence"), "rdb_changes_since_last_save") == 0
+        });
     }
 }

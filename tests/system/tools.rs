@@ -1,11 +1,10 @@
 //! Runs `check-rdb` and `convert` as a user would. If `RUSSET_TEST_REDIS_7` names a server, the redis-check-rdb beside
 //! it must print the same as Russet.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use crate::client::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;
 use russet::base::crc::crc64;
@@ -202,26 +201,9 @@ fn found_in(folder: &Folder, options: &[&str]) -> [String; 4] {
     let dir = folder.0.display().to_string();
     let options = [["--dir", &dir, "--enable-debug-command", "yes"].as_slice(), options].concat();
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
-    wait_until("the data is loaded", || !ask(&mut conn, "PING").starts_with("-LOADING"));
-    ["DEBUG DIGEST", "DBSIZE", "PEXPIRETIME e", "OBJECT ENCODING l"].map(|request| ask(&mut conn, request))
-}
-
-/// Sends an inline request and returns its reply: a line, the content of a bulk string, or the elements of an array.
-fn ask(conn: &mut BufReader<TcpStream>, request: &str) -> String {
-    conn.get_mut().write_all(format!("{request}\r\n").as_bytes()).expect("the server reads");
-    reply(conn)
-}
-
-fn reply(conn: &mut BufReader<TcpStream>) -> String {
-    let mut line = String::new();
-    conn.read_line(&mut line).expect("a reply");
-    let line = line.trim_end();
-    match line.split_at(1) {
-        ("$", _) => reply(conn),
-        ("*", count) => (0..count.parse().expect("a count")).map(|_: u32| reply(conn)).collect::<Vec<_>>().join(" "),
-        _ => line.to_owned(),
-    }
+    let mut conn = Conn::to(&server);
+    wait_until("the data is loaded", || !conn.ask_inline("PING").starts_with("-LOADING"));
+    ["DEBUG DIGEST", "DBSIZE", "PEXPIRETIME e", "OBJECT ENCODING l"].map(|request| conn.ask_inline(request))
 }
 
 #[test]
@@ -230,7 +212,7 @@ fn convert_goes_from_any_form_to_any_other_and_back() {
     let dir = folder.0.display().to_string();
     let options = ["--dir", &dir, "--appendonly", "yes", "--appendfsync", "always", "--enable-debug-command", "yes"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
-    let mut conn = BufReader::new(server.connect());
+    let mut conn = Conn::to(&server);
     let big = "b".repeat(20_000);
     let fill = [
         "DEBUG POPULATE 3000 string 100".to_owned(),
@@ -243,11 +225,17 @@ fn convert_goes_from_any_form_to_any_other_and_back() {
         "SET e 1 PXAT 33000000000000".to_owned(),
         "APPEND i 12345".to_owned(),
     ];
-    fill.iter().for_each(|request| assert!(!ask(&mut conn, request).starts_with('-'), "{request}"));
+    for request in &fill {
+        let words: Vec<&str> = request.split(' ').collect();
+        assert!(!matches!(conn.ask(&words), Reply::Error(_)), "{request}");
+    }
     // What comes after the rewrite is in an incremental file.
-    assert_eq!(ask(&mut conn, "BGREWRITEAOF"), "+Background append only file rewriting started");
+    assert_eq!(conn.ask_inline("BGREWRITEAOF"), "+Background append only file rewriting started");
     let more = ["INCRBY i 5", "LPUSH l first", "SELECT 3", "SET other db", "MULTI", "SET a 1", "SET b 2", "EXEC"];
-    more.iter().for_each(|request| assert!(!ask(&mut conn, request).starts_with('-'), "{request}"));
+    for request in &more {
+        let words: Vec<&str> = request.split(' ').collect();
+        assert!(!matches!(conn.ask(&words), Reply::Error(_)), "{request}");
+    }
     let manifest = folder.0.join("appendonlydir/appendonly.aof.manifest");
     wait_until("the AOF is rewritten", || {
         std::fs::read_to_string(&manifest).is_ok_and(|text| text.contains("seq 2 type b"))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use redis::{FromRedisValue, RedisResult};
 
 use crate::environment;
+use crate::info;
 use crate::server::Server;
 use crate::wait::wait_until;
 
@@ -121,7 +122,7 @@ fn exchange_messages(one: &Server, other: &Server, bytes: usize) {
 
 fn field(node: &Server, request: &str, name: &str) -> u64 {
     let text: String = ask(node, request).expect("a reply");
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
+    info::field(&text, name)
 }
 
 fn ask<T: FromRedisValue>(node: &Server, request: &str) -> RedisResult<T> {

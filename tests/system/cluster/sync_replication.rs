@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::moves::{SLOTS, TAGS, start_writer};
 use crate::environment;
+use crate::info;
 use crate::six::{RUSSET, Six};
 
 /// The timeout keeps a replica in the set on a busy machine.
@@ -15,8 +16,7 @@ const OPTIONS: &[&str] = &["--sync-replication", "yes", "--sync-replication-time
 
 fn field(six: &mut Six, node: usize, name: &str) -> String {
     let text: String = six.try_ask(node, "INFO replication").unwrap_or_default();
-    let prefix = format!("sync_replication_{name}:");
-    text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap_or_default().to_owned()
+    info::find(&text, &format!("sync_replication_{name}")).unwrap_or_default().to_owned()
 }
 
 fn await_full_sets(six: &mut Six) {

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 
 use super::io_threads::{ask, request, send, wait_for};
 use super::ours;
+use crate::info;
 use crate::server::Server;
 use crate::wait;
 
@@ -75,11 +76,10 @@ impl Cache {
     /// The numbers of INFO. An account appears under its own name.
     fn info(&self) -> BTreeMap<String, i64> {
         let text = self.ask("INFO everything");
-        let number = |line: &str| {
-            let (name, value) = line.split_once(':')?;
+        let number = |(name, value): (&str, &str)| {
             Some((name.to_owned(), value.trim_start_matches("used=").split(',').next()?.parse().ok()?))
         };
-        text.lines().filter_map(number).collect()
+        info::fields(&text).filter_map(number).collect()
     }
 
     fn account(&self, name: &str) -> i64 {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use russet::base::rng::Rng;
 
+use crate::info;
 use crate::server::Server;
 use crate::wait;
 
@@ -53,13 +54,9 @@ pub fn wait_for(server: &Server, line: &str, text: &str) {
 }
 
 pub fn used_memory(server: &Server) -> i64 {
-    String::from_utf8(read_all(&send(server, [request(&[b"INFO", b"memory"]), request(&[b"QUIT"])].concat())))
-        .unwrap()
-        .lines()
-        .find_map(|line| line.strip_prefix("used_memory:"))
-        .unwrap()
-        .parse()
-        .unwrap()
+    let requests = [request(&[b"INFO", b"memory"]), request(&[b"QUIT"])].concat();
+    let replies = read_all(&send(server, requests));
+    info::field(&String::from_utf8_lossy(&replies), "used_memory")
 }
 
 /// Random requests of one client, and the replies to them.
@@ -219,7 +216,7 @@ fn clients_are_spread_over_the_threads_and_replicas_return_to_the_main_thread() 
 #[test]
 fn idle_threads_are_never_woken() {
     let server = start("4", &[]);
-    let pid = ask(&server, "INFO").lines().find_map(|line| line.strip_prefix("process_id:")).unwrap().to_owned();
+    let pid = info::number(&ask(&server, "INFO"), "process_id");
     let activity = || -> Vec<String> {
         let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
         let states = tasks.filter_map(|task| std::fs::read_to_string(task.unwrap().path().join("status")).ok());

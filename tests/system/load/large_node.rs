@@ -4,6 +4,7 @@ use std::fs;
 
 use super::io_threads::{ask, send, wait_for};
 use super::ours;
+use crate::info;
 use crate::server::Server;
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 use crate::wait::wait_until;
@@ -89,7 +90,7 @@ fn only_a_replica_that_loads_from_the_socket_gets_an_uncompressed_snapshot() {
         wait_for(&replica, "INFO replication", "master_link_status:up");
         assert_eq!(ask(&replica, "DBSIZE"), ":100");
         let stats = ask(&replica, "INFO stats");
-        let received = stats.lines().find_map(|line| line.strip_prefix("total_net_repl_input_bytes:")?.parse().ok());
-        assert!(bytes.contains(&received.unwrap()), "{mode}: {received:?}");
+        let received = info::number(&stats, "total_net_repl_input_bytes");
+        assert!(bytes.contains(&received), "{mode}: {received}");
     }
 }

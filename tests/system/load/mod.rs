@@ -12,6 +12,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use crate::client::Conn;
 use crate::server::Server;
 use crate::wait::wait_until;
 
@@ -30,46 +31,10 @@ fn allowed(count: usize) -> usize {
     count.min((limit.rlim_max as usize).saturating_sub(500))
 }
 
-/// A client that sends lines and reads replies of one line, or bulk strings.
-struct Client(TcpStream);
-
-impl Client {
-    fn new(server: &Server) -> Client {
-        let stream = server.connect();
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-        Client(stream)
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = Vec::new();
-        while !line.ends_with(b"\r\n") {
-            let mut byte = [0];
-            self.0.read_exact(&mut byte).expect("a reply");
-            line.push(byte[0]);
-        }
-        String::from_utf8_lossy(&line[..line.len() - 2]).into_owned()
-    }
-
-    fn ask(&mut self, request: &str) -> String {
-        self.0.write_all(format!("{request}\r\n").as_bytes()).expect("a request");
-        let line = self.line();
-        let Some(len) = line.strip_prefix('$') else { return line };
-        let mut content = vec![0; len.parse::<usize>().expect("a length") + 2];
-        self.0.read_exact(&mut content).expect("the rest of a reply");
-        String::from_utf8_lossy(&content[..content.len() - 2]).into_owned()
-    }
-
-    fn info(&mut self, field: &str) -> u64 {
-        let text = self.ask("INFO everything");
-        let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-        value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("INFO shows no {field}"))
-    }
-}
-
 #[test]
 fn thousands_of_idle_connections_take_little_memory_and_all_speak_at_once() {
     let server = ours(&["--maxclients", "12000"]);
-    let mut watcher = Client::new(&server);
+    let mut watcher = Conn::to(&server);
     let count = allowed(10_000);
     let mut clients: Vec<TcpStream> = Vec::with_capacity(count);
     let before = (watcher.info("used_memory"), watcher.info("used_memory_rss"));
@@ -102,12 +67,12 @@ fn thousands_of_idle_connections_take_little_memory_and_all_speak_at_once() {
 fn a_slow_reader_is_cut_off_at_its_limit() {
     let limit = 8 << 20;
     let server = ours(&["--client-output-buffer-limit", &format!("normal {limit} 0 0")]);
-    let mut other = Client::new(&server);
+    let mut other = Conn::to(&server);
     for (kind, request) in [("long value", "GET long"), ("many small ones", "LRANGE list 0 -1")] {
-        other.ask(&format!("SET long {}", "x".repeat(60_000)));
+        other.ask_inline(&format!("SET long {}", "x".repeat(60_000)));
         for _ in 0..20 {
-            other.ask(&format!("APPEND long {}", "x".repeat(50_000)));
-            other.ask(&format!("RPUSH list {}", "abcdefghij ".repeat(5_000)));
+            other.ask_inline(&format!("APPEND long {}", "x".repeat(50_000)));
+            other.ask_inline(&format!("RPUSH list {}", "abcdefghij ".repeat(5_000)));
         }
         let (cut, base) = (other.info("client_output_buffer_limit_disconnections"), other.info("used_memory"));
         // It asks for a gigabyte and reads nothing.
@@ -123,7 +88,7 @@ fn a_slow_reader_is_cut_off_at_its_limit() {
         // Bytes in the kernel's buffers may still arrive before EOF.
         let mut rest = vec![0; 1 << 20];
         while slow.read(&mut rest).is_ok_and(|count| count > 0) {}
-        assert_eq!(other.ask("PING"), "+PONG");
+        assert_eq!(other.ask_inline("PING"), "+PONG");
     }
 }
 
@@ -131,9 +96,9 @@ fn a_slow_reader_is_cut_off_at_its_limit() {
 fn a_transaction_with_endless_replies_is_cut_off_too() {
     let limit = 8 << 20;
     let server = ours(&["--client-output-buffer-limit", &format!("normal {limit} 0 0")]);
-    let mut other = Client::new(&server);
+    let mut other = Conn::to(&server);
     for _ in 0..20 {
-        other.ask(&format!("RPUSH list {}", "abcdefghij ".repeat(5_000)));
+        other.ask_inline(&format!("RPUSH list {}", "abcdefghij ".repeat(5_000)));
     }
     let peak = other.info("used_memory");
     let mut greedy = server.connect();
@@ -150,8 +115,8 @@ fn a_transaction_with_endless_replies_is_cut_off_too() {
 #[test]
 fn strangers_with_half_requests_are_bounded() {
     let server = ours(&["--requirepass", "secret", "--maxclients", "5000"]);
-    let mut watcher = Client::new(&server);
-    assert_eq!(watcher.ask("AUTH secret"), "+OK");
+    let mut watcher = Conn::to(&server);
+    assert_eq!(watcher.ask_inline("AUTH secret"), "+OK");
     let before = watcher.info("used_memory");
     let count = allowed(2_000);
     let half = [b"*3\r\n$4\r\nAUTH\r\n$1\r\nx\r\n$16384\r\n".as_slice(), &[b'x'; 16_000]].concat();
@@ -163,9 +128,9 @@ fn strangers_with_half_requests_are_bounded() {
     let each = (watcher.info("used_memory") - before) / count as u64;
     assert!(each < 24 * 1024, "{each} bytes for each stranger");
     // A client that exceeds the limit is disconnected.
-    let mut greedy = Client::new(&server);
-    greedy.0.write_all(b"*1000\r\n").expect("a request");
-    assert_eq!(greedy.line(), "-ERR Protocol error: unauthenticated multibulk length");
+    let mut greedy = Conn::to(&server);
+    greedy.send_bytes(b"*1000\r\n");
+    assert_eq!(greedy.line().expect("a reply"), "-ERR Protocol error: unauthenticated multibulk length");
     drop(strangers);
     wait_until("the clients are closed", || watcher.info("connected_clients") <= 2);
     assert!(watcher.info("used_memory") < before + (1 << 20));
@@ -174,8 +139,8 @@ fn strangers_with_half_requests_are_bounded() {
 #[test]
 fn clients_together_stay_below_their_limit() {
     let server = ours(&["--maxmemory-clients", "20mb"]);
-    let mut watcher = Client::new(&server);
-    assert_eq!(watcher.ask("CLIENT NO-EVICT ON"), "+OK");
+    let mut watcher = Conn::to(&server);
+    assert_eq!(watcher.ask_inline("CLIENT NO-EVICT ON"), "+OK");
     let before = watcher.info("used_memory");
     let mut hogs: Vec<TcpStream> = (0..60).map(|_| server.connect()).collect();
     for hog in &mut hogs {

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use super::io_threads::{ask, request, send, wait_for, with_each_count};
+use crate::client::Conn;
 use crate::server::signal;
 use crate::wait::wait_until;
 
@@ -87,12 +88,12 @@ fn writes_that_are_still_in_the_socket_survive_its_reset() {
 fn new_connections_wait_for_their_share_only_under_overload() {
     let options = ["--max-new-connections-per-cycle", "1000", "--enable-debug-command", "yes", "--io-threads", "1"];
     let server = super::ours(&options);
-    let mut watcher = super::Client::new(&server);
+    let mut watcher = Conn::to(&server);
     // How many of 100 waiting connections are accepted before the first of them is served.
     let mut accepted_at_once = || {
         let before = watcher.info("total_connections_received");
         signal("STOP", server.process.id());
-        let mut first = super::Client(send(&server, "INFO stats\r\n"));
+        let mut first = Conn::new(send(&server, "INFO stats\r\n"));
         let _others: Vec<TcpStream> = (1..100).map(|_| server.connect()).collect();
         signal("CONT", server.process.id());
         let accepted = first.info("total_connections_received") - before;

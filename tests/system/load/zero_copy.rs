@@ -113,7 +113,7 @@ fn only_the_directive_makes_the_server_open_a_pipe() {
     for (setting, opens_pipe) in [("yes", true), ("no", false)] {
         let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--zero-copy-replies", setting]);
         let info = ask(&server, "INFO server");
-        let pid = info.lines().find_map(|line| line.strip_prefix("process_id:")).unwrap();
+        let pid = crate::info::number(&info, "process_id");
         let count_pipes = || {
             let targets = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
             let targets = targets.filter_map(|entry| std::fs::read_link(entry.path()).ok());

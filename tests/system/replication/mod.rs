@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::environment;
+use crate::info;
 use crate::server::{Server, signal};
 use redis::Connection;
 use russet::base::rng::Rng;
@@ -36,9 +37,7 @@ fn text(client: &mut Connection, words: &[&str]) -> String {
 }
 
 fn info(client: &mut Connection, field: &str) -> String {
-    let info = text(client, &["INFO", "everything"]);
-    let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-    value.unwrap_or_else(|| panic!("INFO shows no {field}")).to_owned()
+    info::field(&text(client, &["INFO", "everything"]), field)
 }
 
 fn dir_of(client: &mut Connection) -> std::path::PathBuf {

@@ -24,7 +24,8 @@ fn flood(connection: &mut redis::Connection, count: usize, request: &str) {
 }
 
 fn field(connection: &mut redis::Connection, name: &str) -> u64 {
-    redis::cmd("INFO").query::<redis::InfoDict>(connection).expect("INFO").get(name).expect(name)
+    let text: String = redis::cmd("INFO").query(connection).expect("INFO");
+    crate::info::number(&text, name)
 }
 
 #[test]

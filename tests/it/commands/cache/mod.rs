@@ -10,6 +10,7 @@ mod stats;
 mod throttle;
 mod waiters;
 
+use crate::info;
 use crate::runner::TestNode;
 
 const MISS: &str = "[miss (nil) (nil)]";
@@ -41,6 +42,5 @@ fn expect(node: &mut TestNode, steps: &[(&str, &str)]) {
 
 fn info(node: &mut TestNode, field: &str) -> u64 {
     let text = node.ask("INFO");
-    let (_, rest) = text.split_once(&format!("\\n{field}:")).expect(field);
-    rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().expect("a number")
+    info::field(&text, field)
 }
