@@ -81,7 +81,7 @@ fn a_new_file_has_a_base_an_incremental_file_and_a_manifest() {
 }
 
 #[test]
-fn what_was_written_is_there_after_a_restart() {
+fn writes_survive_a_restart() {
     let lines = [YES, DEBUG];
     let mut node = start(&lines);
     run(
@@ -121,7 +121,7 @@ fn what_was_written_is_there_after_a_restart() {
 }
 
 #[test]
-fn a_key_lives_until_the_file_is_repeated_to_its_end() {
+fn no_key_expires_during_the_replay() {
     let disk = MemoryDisk::default();
     let commands: [&[&[u8]]; 6] = [
         &[b"SET", b"kept", b"1"],
@@ -140,7 +140,7 @@ fn a_key_lives_until_the_file_is_repeated_to_its_end() {
 }
 
 #[test]
-fn nothing_that_could_be_lost_is_shown_to_anyone() {
+fn no_reply_reveals_an_unsynced_write() {
     let mut node = start(&ALWAYS);
     run(&mut node, "> SET old 1\nOK\n> SET k before\nOK\nd> SUBSCRIBE c\n[subscribe c (int) 1]");
     run(&mut node, "e> BLPOP queue 0\n(none)\nf> MONITOR\nOK");
@@ -211,7 +211,7 @@ fn a_turn_waits_for_a_quick_sync_and_not_long_for_a_slow_one() {
 }
 
 #[test]
-fn who_writes_without_pause_is_answered_all_the_same() {
+fn a_client_that_writes_continuously_still_gets_replies() {
     let mut node = start(&ALWAYS);
     let set = encode(&[b"SET".to_vec(), b"k".to_vec(), b"v".to_vec()]);
     for turn in 0..20 {
@@ -229,7 +229,7 @@ fn who_writes_without_pause_is_answered_all_the_same() {
 const MISCONF: &str = "(error) MISCONF Errors writing to the AOF file: ";
 
 #[test]
-fn a_failed_write_stops_writers_until_there_is_room() {
+fn a_failed_write_blocks_writers_until_disk_space_is_free() {
     let mut node = start(&[YES]);
     assert_eq!(node.ask("SET a 1"), "OK");
     node.host.disk.set_room(5);
@@ -287,7 +287,7 @@ fn after_a_failed_sync_only_a_new_file_is_trusted() {
 }
 
 #[test]
-fn a_rewrite_goes_on_beside_commands_and_can_be_interrupted_anywhere() {
+fn a_rewrite_runs_beside_commands_and_can_be_interrupted_anywhere() {
     for preamble in ["yes", "no"] {
         let lines = [YES, ("appendfsync", "always"), ("aof-use-rdb-preamble", preamble), DEBUG];
         let mut node = start(&lines);
@@ -354,7 +354,7 @@ fn libraries_of_functions_are_part_of_a_base() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_crash_at_any_moment() {
+fn acknowledged_writes_survive_a_crash_at_any_moment() {
     for seed in 0..30 {
         let mut rng = Rng::new(seed);
         let mut node = start(&ALWAYS);
@@ -392,7 +392,7 @@ fn put_incremental(text: &str) -> MemoryDisk {
 const SET_A: &str = "*3 $3 SET $1 a $1 1 ";
 
 #[test]
-fn loading_the_file_is_no_command_to_write_to_it() {
+fn debug_loadaof_appends_nothing_to_the_aof() {
     let mut node = start(&[YES, DEBUG]);
     for n in 0..3 {
         assert_eq!(node.ask(&format!("SET k {n}")), "OK");
@@ -444,14 +444,14 @@ fn a_field_expiry_beyond_the_range_of_redis_is_reduced() {
 }
 
 #[test]
-fn a_file_that_asks_to_be_loaded_is_loaded_once() {
+fn reload_commands_inside_an_aof_do_not_restart_the_loading() {
     let text = format!("{SET_A}*2 $5 DEBUG $7 LOADAOF *2 $5 DEBUG $6 RELOAD *3 $3 SET $1 b $1 2 ");
     let mut node = found_on(put_incremental(&text), &[YES, DEBUG]);
     assert_eq!(node.ask("MGET a b"), "[1 2]");
 }
 
 #[test]
-fn torn_ends_are_cut_off_and_broken_files_refused() {
+fn a_torn_tail_is_truncated_and_a_corrupt_file_is_refused() {
     let starts = |text: String, lines: &[(&str, &str)]| {
         let disk = put_incremental(&text);
         let mut node = TestNode::start_on(disk.clone(), &[&[YES], lines].concat());
@@ -483,7 +483,7 @@ fn torn_ends_are_cut_off_and_broken_files_refused() {
 }
 
 #[test]
-fn a_file_of_the_old_form_becomes_a_base() {
+fn a_legacy_single_file_aof_becomes_the_base() {
     let disk = MemoryDisk::default();
     disk.put(Path::new("appendonly.aof"), SET_A.replace(' ', "\r\n").as_bytes());
     let mut node = found_on(disk.clone(), &[YES]);
@@ -552,7 +552,7 @@ fn the_file_can_be_turned_on_and_off_while_the_server_runs() {
 }
 
 #[test]
-fn who_turns_the_file_off_waits_for_the_disk_and_nobody_else_does() {
+fn disabling_the_aof_blocks_only_the_calling_client() {
     let mut node = start(&ALWAYS);
     let request = |text: &str| encode(&split_args(text.as_bytes()).expect("a request"));
     run(&mut node, "> SET a 1\nOK\n> MULTI\nOK\n> CONFIG SET appendonly no\nQUEUED\n> EXEC\n[OK]");
@@ -640,7 +640,7 @@ fn run_held_jobs(node: &mut TestNode) {
 }
 
 #[test]
-fn a_file_that_finds_no_room_when_it_is_turned_on_is_there_when_there_is_room() {
+fn an_aof_enabled_on_a_full_disk_is_created_once_space_is_free() {
     let mut node = start(&[]);
     assert_eq!(node.ask("SET a 1"), "OK");
     node.host.holds_jobs.set(true);
@@ -676,7 +676,7 @@ fn mending() -> TestNode {
 }
 
 #[test]
-fn a_loss_is_mended_although_the_new_file_cannot_be_written_for_a_while() {
+fn a_repair_is_retried_until_the_new_file_can_be_written() {
     let mut node = mending();
     node.host.disk.set_full(true);
     node.advance_ms(1500);
@@ -694,7 +694,7 @@ fn a_loss_is_mended_although_the_new_file_cannot_be_written_for_a_while() {
 }
 
 #[test]
-fn what_happens_while_a_loss_is_mended_is_in_the_new_file_to_the_end() {
+fn changes_during_a_repair_reach_the_new_file() {
     let mut node = mending();
     run_held_jobs(&mut node);
     assert!(node.node.server.persistence.aof.committing.is_some(), "its files are there, the manifest is not");
@@ -707,7 +707,7 @@ fn what_happens_while_a_loss_is_mended_is_in_the_new_file_to_the_end() {
 }
 
 #[test]
-fn a_file_that_is_turned_off_while_a_rewrite_is_committed_is_whole() {
+fn disabling_the_aof_during_the_commit_of_a_rewrite_leaves_it_complete() {
     let disk = put_incremental(SET_A);
     disk.put(Path::new(MANIFEST), b"file appendonly.aof.1.incr.aof seq 1 type i startoffset 0\n");
     let mut node = found_on(disk, &ALWAYS);
@@ -814,7 +814,7 @@ fn a_write_in_the_turn_that_detects_a_failure_is_not_acknowledged() {
 }
 
 #[test]
-fn who_lets_history_go_waits_for_the_disk_and_nobody_else_does() {
+fn deleting_history_files_blocks_only_the_calling_client() {
     let mut node = start(&[YES, ("aof-disable-auto-gc", "yes")]);
     assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting started");
     node.advance_ms(2);
@@ -831,7 +831,7 @@ fn who_lets_history_go_waits_for_the_disk_and_nobody_else_does() {
 }
 
 #[test]
-fn a_sync_waits_a_moment_for_those_who_were_just_answered() {
+fn group_commit_waits_briefly_for_recently_answered_writers() {
     let mut node = start(&ALWAYS);
     let request = |text: &str| encode(&split_args(text.as_bytes()).expect("a request"));
     for comes_back in [true, false] {
@@ -855,7 +855,7 @@ fn a_sync_waits_a_moment_for_those_who_were_just_answered() {
 }
 
 #[test]
-fn what_was_found_at_the_start_is_brought_to_the_disk() {
+fn files_found_at_startup_are_fsynced() {
     let killed = {
         let mut node = start(&[YES, ("appendfsync", "no")]);
         assert_eq!(node.ask("SET a 1"), "OK");
@@ -869,7 +869,7 @@ fn what_was_found_at_the_start_is_brought_to_the_disk() {
 }
 
 #[test]
-fn the_directory_of_the_files_is_safe_before_anything_in_it_counts() {
+fn the_aof_directory_is_durable_before_any_write_is_acknowledged() {
     let mut node = start(&ALWAYS);
     assert_eq!(node.ask("SET a 1"), "OK");
     assert_eq!(found_on(node.host.disk.after_crash(), &ALWAYS).ask("GET a"), "1");
@@ -883,7 +883,7 @@ fn the_directory_of_the_files_is_safe_before_anything_in_it_counts() {
 }
 
 #[test]
-fn a_job_that_goes_without_an_end_is_a_failure_that_is_told_and_mended() {
+fn a_lost_background_job_is_reported_and_the_aof_is_repaired() {
     let mut node = start(&[YES, ALWAYS[1], ("save", "")]);
     assert_eq!(node.ask("SET a 1"), "OK");
     node.host.holds_jobs.set(true);
@@ -905,7 +905,7 @@ fn a_job_that_goes_without_an_end_is_a_failure_that_is_told_and_mended() {
 }
 
 #[test]
-fn a_rewrite_whose_job_goes_without_an_end_has_failed() {
+fn a_rewrite_fails_if_its_background_job_is_lost() {
     let mut node = start(&[YES]);
     assert_eq!(node.ask("SET a 1"), "OK");
     node.host.held_job.set(Some("snapshot"));
@@ -921,7 +921,7 @@ fn a_rewrite_whose_job_goes_without_an_end_has_failed() {
 }
 
 #[test]
-fn who_waits_for_a_job_that_goes_without_an_end_reads_an_error() {
+fn a_client_that_waits_for_a_lost_background_job_gets_an_error() {
     let mut node = start(&[YES]);
     node.host.holds_jobs.set(true);
     let argv = ["CONFIG", "SET", "appendonly", "no"].map(|word| word.as_bytes().to_vec());
@@ -932,7 +932,7 @@ fn who_waits_for_a_job_that_goes_without_an_end_reads_an_error() {
 }
 
 #[test]
-fn syncs_are_spared_while_a_snapshot_is_written_if_that_is_wanted() {
+fn fsync_can_be_suspended_while_a_snapshot_is_written() {
     for (spares, policy) in [("no", "everysec"), ("yes", "everysec"), ("no", "always"), ("yes", "always")] {
         let mut node = start(&[YES, ("appendfsync", policy), ("no-appendfsync-on-rewrite", spares)]);
         let syncs_of = |node: &mut TestNode| {
@@ -971,7 +971,7 @@ fn a_transaction_that_is_longer_than_a_batch_is_loaded_wholly_or_not_at_all() {
 }
 
 #[test]
-fn commands_of_a_file_are_repeated_a_slice_of_time_each() {
+fn the_aof_is_replayed_in_time_slices() {
     let many: String = (0..5000).map(|n| format!("*3 $5 RPUSH $1 l $4 {} ", 1000 + n)).collect();
     let (mut node, host) = crate::node::new_on(put_incremental(&format!("*1 $5 MULTI {many}*1 $4 EXEC ")), &[YES]);
     // Each clock reading takes 100 microseconds.
@@ -1005,7 +1005,7 @@ fn nothing_is_evicted_while_a_file_is_loaded() {
 }
 
 #[test]
-fn a_file_that_is_turned_on_while_another_is_loaded_holds_what_was_loaded() {
+fn an_aof_enabled_during_loading_contains_the_loaded_data() {
     let mut node = start(&[DEBUG]);
     assert_eq!(node.ask("SET a 1"), "OK");
     node.host.held_job.set(Some("snapshot"));
@@ -1020,7 +1020,7 @@ fn a_file_that_is_turned_on_while_another_is_loaded_holds_what_was_loaded() {
 }
 
 #[test]
-fn who_has_waited_for_the_disk_goes_on_at_once() {
+fn a_pipeline_resumes_immediately_after_its_wait_for_the_disk() {
     for request in ["WAITAOF 1 0 0", "CONFIG SET appendonly no"] {
         let mut node = start(&ALWAYS);
         node.host.holds_jobs.set(true);
@@ -1048,7 +1048,7 @@ fn who_has_waited_for_the_disk_goes_on_at_once() {
 }
 
 #[test]
-fn waitaof_tells_when_the_writes_of_a_client_are_on_the_disk() {
+fn waitaof_returns_once_the_writes_of_its_client_are_fsynced() {
     let mut node = start(&[YES]);
     run(
         &mut node,
@@ -1183,7 +1183,7 @@ fn a_save_waits_for_an_automatic_rewrite() {
 }
 
 #[test]
-fn the_files_may_lie_on_another_disk_than_the_data() {
+fn the_aof_directory_may_be_on_another_file_system() {
     let mut node = start(&[DEBUG]);
     node.host.disk.mount(Path::new("appendonlydir"));
     node.ask("SET a 1");
@@ -1199,7 +1199,7 @@ fn the_files_may_lie_on_another_disk_than_the_data() {
 }
 
 #[test]
-fn rewrites_that_fail_leave_nothing_and_come_less_and_less_often() {
+fn failing_rewrites_leave_no_files_and_back_off() {
     let mut node = start(&[]);
     node.ask("SET a 1");
     node.host.disk.fail_renames(true);
@@ -1230,7 +1230,7 @@ fn a_base_that_was_not_finished_is_removed_at_the_next_start() {
 }
 
 #[test]
-fn replies_of_the_commands_about_the_file() {
+fn aof_commands_give_the_expected_replies() {
     check_with(
         &ALWAYS,
         "
@@ -1318,7 +1318,7 @@ fn a_killed_server_has_everything_it_acknowledged() {
 
 /// A command that Redis 7.0 supports must be propagated to replicas and files in a form that Redis 7.0 supports too.
 #[test]
-fn what_commands_of_old_leave_behind_is_known_of_old() {
+fn commands_of_redis_7_0_are_propagated_as_commands_of_redis_7_0() {
     let table = CommandTable::new(FAMILIES);
     let is_old = |request: &str| {
         let name = request.split(' ').next().unwrap_or_default();

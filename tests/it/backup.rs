@@ -38,7 +38,7 @@ fn restored(disk: &MemoryDisk) -> TestNode {
 }
 
 #[test]
-fn what_is_refused_without_a_backup() {
+fn subcommands_that_need_a_backup_are_refused_without_one() {
     check(
         "
         !reference ends: BACKUP is Redis 8.10's
@@ -69,7 +69,7 @@ fn what_is_refused_without_a_backup() {
 }
 
 #[test]
-fn a_backup_holds_what_was_there_when_it_was_sealed() {
+fn a_backup_contains_the_data_at_the_time_of_its_seal() {
     for lines in [&[DEBUG][..], &[DEBUG, YES], &[DEBUG, YES, ("appendfsync", "always"), ("aof-use-rdb-preamble", "no")]]
     {
         let is_on = lines.len() > 1;
@@ -172,7 +172,7 @@ fn a_crash_at_any_moment_of_a_backup_loses_nothing() {
 }
 
 #[test]
-fn a_backup_waits_for_what_goes_on() {
+fn a_backup_waits_for_a_running_save() {
     let mut node = start(&[]);
     node.ask("SET a 1");
     node.host.holds_jobs.set(true);
@@ -185,7 +185,7 @@ fn a_backup_waits_for_what_goes_on() {
 }
 
 #[test]
-fn what_ends_a_backup_leaves_nothing_of_it() {
+fn an_aborted_backup_leaves_no_files() {
     for (end, why) in [
         ("BACKUP ABORT", "aborted by user"),
         ("CONFIG SET appendonly no", "appendonly is stopped"),
@@ -246,7 +246,7 @@ fn an_aborted_backup_can_be_begun_again_at_once() {
 }
 
 #[test]
-fn a_disk_that_fails_is_told_to_who_seals() {
+fn a_disk_error_is_reported_to_the_sealing_client() {
     let mut node = start(&[YES]);
     run(&mut node, "> SET a 1\nOK\n> BACKUP START\nOK\n> SET b 2\nOK");
     node.host.disk.fail_syncs(true);

@@ -65,7 +65,7 @@ fn fail(scripts: &[&str], why: &str) {
 }
 
 #[test]
-fn strings_that_are_too_long_are_not_made() {
+fn oversized_strings_are_refused() {
     fail(
         &[
             "return ('x'):rep(2^40)",
@@ -91,7 +91,7 @@ fn strings_that_are_too_long_are_not_made() {
 }
 
 #[test]
-fn tables_that_hold_one_another_do_not_grow_without_end() {
+fn serializing_shared_or_cyclic_tables_is_bounded() {
     let doubled = "local t={1} for i=1,40 do t={t,t} end";
     fail(&[&format!("{doubled} return t")], "ERR The reply of the script is too long");
     fail(&[&format!("{doubled} return cjson.encode(t)")], "resulting string too large");
@@ -110,7 +110,7 @@ fn tables_that_hold_one_another_do_not_grow_without_end() {
 }
 
 #[test]
-fn what_nests_itself_has_an_end() {
+fn unbounded_recursion_is_an_error() {
     fail(
         &[
             "local function f() return 1+f() end return f()",
@@ -154,7 +154,7 @@ fn what_nests_itself_has_an_end() {
 }
 
 #[test]
-fn a_stack_that_is_full_is_told_alike_wherever_a_tick_comes() {
+fn a_stack_overflow_has_the_same_error_wherever_a_tick_occurs() {
     // Near the end of the stack the rest of it is used up over and over, so that a tick comes at each of its levels.
     let script = "local others = {}
         local function fill() return 1 + fill() end
@@ -174,7 +174,7 @@ fn a_stack_that_is_full_is_told_alike_wherever_a_tick_comes() {
 }
 
 #[test]
-fn a_script_without_end_is_killed_whatever_it_does() {
+fn every_kind_of_endless_script_can_be_killed() {
     fail(
         &[
             "while true do end",
@@ -206,7 +206,7 @@ fn a_script_without_end_is_killed_whatever_it_does() {
 }
 
 #[test]
-fn code_that_is_compiled_already_is_not_taken() {
+fn precompiled_bytecode_is_refused() {
     fail(
         &[
             "return loadstring(string.dump(function() return 1 end))()",
@@ -259,7 +259,7 @@ fn numbers_and_formats_out_of_bounds_are_refused() {
 }
 
 #[test]
-fn joining_a_table_says_what_cannot_be_joined() {
+fn table_concat_names_the_invalid_element() {
     check(
         "> EVAL \"return table.concat({1,{},3})\" 0
          (error) ERR user_script:1: invalid value (table) at index 2 in table for 'concat' script: ...
@@ -323,7 +323,7 @@ fn large_engine() -> Engine {
 }
 
 #[test]
-fn who_does_much_in_few_instructions_stands_still_the_more_often() {
+fn expensive_instructions_make_a_script_yield_more_often() {
     let cases = [
         // Concatenation only produces garbage: more than a gigabyte within the instructions of one tick.
         ("local s=('x'):rep(1e6) for i=1,1500 do local t=s..i end", 3),
@@ -364,7 +364,7 @@ fn who_does_much_in_few_instructions_stands_still_the_more_often() {
 }
 
 #[test]
-fn who_is_killed_in_the_middle_of_an_instruction_calls_nothing_any_more() {
+fn a_script_killed_within_an_instruction_calls_no_further_command() {
     for instruction in ["s<t", "pcall(tonumber,n)"] {
         let mut engine = large_engine();
         let code = format!(
@@ -392,7 +392,7 @@ fn who_is_killed_in_the_middle_of_an_instruction_calls_nothing_any_more() {
 }
 
 #[test]
-fn long_strings_change_as_short_ones_do() {
+fn string_functions_give_the_same_results_for_long_and_short_strings() {
     let script = "local function all(f,s) return f(s)..'' end
         for i,s in ipairs({('aZ\\0\\255'):rep(20000),('xY'):rep(1000)}) do
           local u,l,r='','',''
@@ -426,7 +426,7 @@ fn garbage_that_a_script_leaves_is_collected_in_pieces() {
 }
 
 #[test]
-fn what_a_script_was_given_keeps_the_next_one_from_nothing() {
+fn script_memory_is_released_between_calls() {
     let mut engine = engine();
     let slot = engine.compile(b"return #ARGV[1]").expect("a script");
     let args = [vec![b'x'; 3 << 20].as_slice()].into_iter().collect();
@@ -468,7 +468,7 @@ fn a_kill_that_comes_late_does_not_end_the_next_script() {
 }
 
 #[test]
-fn more_memory_than_a_state_may_use_is_refused_in_the_interpreters_words() {
+fn exceeding_the_lua_memory_limit_gives_the_error_of_lua() {
     fail(
         &[
             "local s=('x'):rep(2^20) local t={} for i=1,100 do t[i]=s..i end",
@@ -480,7 +480,7 @@ fn more_memory_than_a_state_may_use_is_refused_in_the_interpreters_words() {
 }
 
 #[test]
-fn sorting_and_collecting_complain_as_ever() {
+fn sort_and_collectgarbage_keep_the_errors_of_lua() {
     check(
         "> EVAL \"table.sort('x')\" 0
          (error) ERR user_script:1: bad argument #1 to 'sort' (table expected, got string) script: ...

@@ -17,7 +17,7 @@ fn told(node: &mut TestNode, section: &str, name: &str) -> i64 {
 }
 
 #[test]
-fn what_is_due_by_the_new_time_is_gone_and_stays_gone() {
+fn keys_expired_by_a_clock_jump_stay_deleted() {
     let mut node = TestNode::new(&[]);
     let keys = "
         > SET k v PX 10000
@@ -48,7 +48,7 @@ fn what_is_due_by_the_new_time_is_gone_and_stays_gone() {
 }
 
 #[test]
-fn what_lives_until_a_time_lives_longer_when_the_clock_is_set_back() {
+fn an_absolute_expiry_is_delayed_when_the_clock_is_set_back() {
     let mut node = TestNode::new(&[]);
     assert_eq!(node.ask("SET k v PX 10000"), "OK");
     jump(&mut node, -HOUR_US);
@@ -63,7 +63,7 @@ fn what_lives_until_a_time_lives_longer_when_the_clock_is_set_back() {
 }
 
 #[test]
-fn clients_wait_as_long_as_they_asked_for() {
+fn blocking_timeouts_ignore_clock_adjustments() {
     for jump_us in [HOUR_US, -HOUR_US, 1000 * 24 * HOUR_US, -1000 * 24 * HOUR_US] {
         let mut node = TestNode::new(&[]);
         node.send("b", &encode(&[b"BLPOP".to_vec(), b"l".to_vec(), b"5".to_vec()]));
@@ -84,7 +84,7 @@ fn clients_wait_as_long_as_they_asked_for() {
 }
 
 #[test]
-fn save_points_go_by_the_time_that_passes() {
+fn save_points_use_the_monotonic_clock() {
     for jump_us in [HOUR_US, -HOUR_US] {
         let mut node = TestNode::new(&[]);
         assert_eq!(node.ask("CONFIG SET save \"60 1\""), "OK");
@@ -102,7 +102,7 @@ fn save_points_go_by_the_time_that_passes() {
 }
 
 #[test]
-fn rates_and_uptime_go_by_the_time_that_passes() {
+fn rates_and_uptime_use_the_monotonic_clock() {
     let mut node = TestNode::new(&[]);
     for step in 0..100 {
         (0..10).for_each(|_| drop(node.ask("PING")));

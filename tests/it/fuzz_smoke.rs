@@ -57,7 +57,7 @@ fn smoke_changed(target: &str, driver: fn(&[u8]), samples: &[&[u8]], rounds: u64
 }
 
 #[test]
-fn replies_of_other_nodes_end_where_they_should() {
+fn replies_of_other_nodes_are_framed_correctly() {
     let samples: [&[u8]; 4] = [
         b"*3\r\n$2\r\nab\r\n*2\r\n:1\r\n$-1\r\n-ERR x\r\n+OK\r\n",
         b">3\r\n%1\r\n+k\r\n~0\r\n|1\r\n+a\r\n#t\r\n,1.5\r\n=5\r\ntxt:\n\r\n",
@@ -269,7 +269,7 @@ const STREAM_IDS: &[u8] = b"\x1b\x01\x10\x00\x00\x01\xa1\xfd\xb9\xa4<\x00\x00\x0
     \xb9\xa4A\x00\x01p\x02\x01b\x81\x00\x00\x01\xa1\xfd\xb9\xa4<\x00\x01a\x81\x00\x00\x01\xa1\xfd\xb9\xa4E\x00\x03\x00";
 
 #[test]
-fn parsers_refuse_or_understand() {
+fn parsers_accept_or_refuse_any_input() {
     let requests: [&[u8]; 4] = [
         b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nhello\r\n",
         b"SET k \"a\\x41\" 'b'\r\n",
@@ -351,7 +351,7 @@ fn rules_of_users_are_taken_or_refused() {
 }
 
 #[test]
-fn what_scripts_read_is_theirs_to_survive() {
+fn lua_conversions_and_decoders_survive_any_input() {
     let replies: [&[u8]; 4] = [
         b"*3\r\n$1\r\na\r\n:5\r\n*-1\r\n",
         b"%2\r\n+a\r\n,1.5\r\n$1\r\nb\r\n~2\r\n#t\r\n_\r\n",

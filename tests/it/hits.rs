@@ -143,7 +143,7 @@ fn compare(target: &mut dyn Target) {
 }
 
 #[test]
-fn requests_count_as_on_the_real_servers() {
+fn hits_and_misses_are_counted_as_on_the_reference_servers() {
     let config = [("enable-debug-command", "yes")];
     compare(&mut TestNode::new(&config));
     if let Some(program) = environment::reference_server("RUSSET_TEST_ORACLE") {

@@ -127,12 +127,12 @@ fn state_of(node: &mut TestNode) -> State {
 }
 
 #[test]
-fn a_cut_is_the_state_at_the_instant_it_began() {
+fn a_snapshot_captures_the_state_at_its_start() {
     (0..rounds()).for_each(|round| check_cuts(round, false));
 }
 
 #[test]
-fn a_cut_stays_whole_while_entries_move_and_are_evicted() {
+fn a_snapshot_stays_complete_while_entries_move_and_are_evicted() {
     (0..rounds()).for_each(|round| check_cuts(1000 + round, true));
 }
 
@@ -202,7 +202,7 @@ fn disturb(node: &mut TestNode, rng: &mut Rng) {
 }
 
 #[test]
-fn a_discarded_cut_leaves_the_next_one_whole() {
+fn a_discarded_snapshot_does_not_affect_the_next_one() {
     let mut node = TestNode::new(&[]);
     let mut rng = Rng::new(77);
     for _ in 0..5000 {
@@ -231,7 +231,7 @@ fn a_discarded_cut_leaves_the_next_one_whole() {
 }
 
 #[test]
-fn a_database_emptied_and_flushed_during_a_cut_gives_it_nothing_new() {
+fn emptying_and_flushing_a_database_adds_nothing_to_a_running_snapshot() {
     let mut node = TestNode::new(&[]);
     assert_eq!(node.ask("SET old 1"), "OK");
     let expected = state_of(&mut node);
@@ -249,7 +249,7 @@ fn a_database_emptied_and_flushed_during_a_cut_gives_it_nothing_new() {
 }
 
 #[test]
-fn a_key_that_is_due_in_a_pause_is_replaced() {
+fn a_write_replaces_an_expired_key_during_a_client_pause() {
     let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
     run(
         &mut node,

@@ -87,7 +87,7 @@ fn a_key_in_flight_is_read_and_not_changed() {
 }
 
 #[test]
-fn a_connection_is_kept_and_made_anew_where_the_other_end_has_closed_it() {
+fn a_cached_connection_is_reused_and_reopened_after_the_target_closes_it() {
     let mut node = started(&[]);
     run(&mut node, "> MSET a 1 b 2 c 3\nOK\n> MIGRATE host 7 a 5 1000 REPLACE\n(none)");
     let link = open(&mut node);
@@ -112,7 +112,7 @@ fn a_connection_is_kept_and_made_anew_where_the_other_end_has_closed_it() {
 }
 
 #[test]
-fn errors_of_the_other_server_leave_the_keys_here() {
+fn an_error_of_the_target_leaves_the_keys_on_the_source() {
     let mut node = started(&[]);
     run(&mut node, "> MSET a 1 b 2\nOK\n> MIGRATE host 7 '' 0 1000 AUTH secret KEYS a b nosuch\n(none)");
     let link = open(&mut node);
@@ -128,7 +128,7 @@ fn errors_of_the_other_server_leave_the_keys_here() {
 }
 
 #[test]
-fn a_key_moves_once_and_who_waits_for_another_key_leaves_it_alone() {
+fn a_key_migrates_once_and_a_blocked_move_does_not_change_it_in_flight() {
     let mut node = started(&[]);
     run(&mut node, "> RPUSH list 1\nOK\nw> BLMOVE source list LEFT LEFT 0\n(none)".replace("OK", "(int) 1").as_str());
     // Both start before the connection is established.
@@ -148,7 +148,7 @@ fn a_key_moves_once_and_who_waits_for_another_key_leaves_it_alone() {
 }
 
 #[test]
-fn a_script_has_its_turn_between_many_keys() {
+fn a_script_runs_between_the_batches_of_a_migration() {
     let mut node = started(&[]);
     let names: Vec<String> = (0..300).map(|number| format!("k{number}")).collect();
     names.iter().for_each(|name| assert_eq!(node.ask(&format!("SET {name} v")), "OK"));

@@ -183,7 +183,7 @@ fn pollers_bypass_the_queue_only_within_their_share() {
 }
 
 #[test]
-fn the_switch_leaves_only_the_measurement() {
+fn nothing_is_discarded_with_overload_control_off() {
     let mut node = overloaded(&[("overload-control", "no")]);
     deliver(&mut node, "c", "EXISTS k");
     half_close(&mut node, "c");

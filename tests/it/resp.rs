@@ -31,7 +31,7 @@ fn refused(bytes: &[u8], reason: &str) {
 }
 
 #[test]
-fn counts_and_lengths_that_cannot_be_are_refused() {
+fn invalid_counts_and_lengths_are_refused() {
     for bytes in
         ["*2147483648\r\n", "*a\r\n", "* 1\r\n", "*+1\r\n$4\r\nPING\r\n", "*01\r\n$4\r\nPING\r\n", "*-0\r\n", "*\r\n"]
     {
@@ -55,7 +55,7 @@ fn counts_and_lengths_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn what_may_still_become_a_request_waits() {
+fn an_incomplete_request_waits_for_more_input() {
     for bytes in [
         "*2147483647\r\n",
         "*1048577\r\n$4\r\nPING\r\n",
@@ -79,7 +79,7 @@ fn what_may_still_become_a_request_waits() {
 }
 
 #[test]
-fn what_asks_for_nothing_is_skipped() {
+fn empty_requests_are_skipped() {
     assert_eq!(answer(&[], b"\r\n\r\n\n   \r\n*0\r\n*-1\r\n*-2147483649\r\nPING\r\n"), "PONG");
     assert_eq!(answer(&[], &[[b'\n'; 60_000].as_slice(), b"PING\r\n"].concat()), "PONG");
     assert_eq!(answer(&[], b"*1\n$4\nPING\n"), "");
@@ -93,14 +93,14 @@ fn an_inline_request_may_be_long_if_it_comes_at_once() {
 }
 
 #[test]
-fn browsers_are_shown_the_door() {
+fn an_http_request_closes_the_connection() {
     assert_eq!(answer(&[], b"POST / HTTP/1.1\r\nHost: x\r\n\r\nSET k v\r\n"), "closed");
     assert_eq!(answer(&[], b"*1\r\n$5\r\nhost:\r\nPING\r\n"), "closed");
     assert_eq!(answer_to_parts(&[], &[b"GET / HTTP/1.1\r\nHost: x\r\n\r\nPING\r\n"]), "closed");
 }
 
 #[test]
-fn strangers_may_ask_for_little() {
+fn unauthenticated_clients_have_small_request_limits() {
     let password = [("requirepass", "secret")];
     let error = |reason| format!("(error) ERR Protocol error: {reason}, closed");
     assert_eq!(answer(&password, b"*11\r\n"), error("unauthenticated multibulk length"));

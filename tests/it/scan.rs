@@ -66,7 +66,7 @@ const TIDES: [(&str, Tide); 5] = [
 ];
 
 #[test]
-fn scans_show_all_that_stays_and_nothing_else() {
+fn scans_return_every_remaining_element_and_none_that_never_existed() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[]);
     let mut conn = Conn::to(&server);
     for (round, kind) in KINDS.iter().enumerate() {

@@ -43,7 +43,7 @@ fn files(disk: &MemoryDisk) -> Vec<(&'static str, Option<Vec<u8>>)> {
 }
 
 #[test]
-fn a_server_that_ends_while_it_loads_leaves_its_files_alone() {
+fn a_shutdown_during_loading_leaves_the_files_unchanged() {
     for (disk, kind) in [(dump(20_000), ("appendonly", "no")), (commands(&sets(5000)), AOF)] {
         let before = files(&disk);
         for end in ["SHUTDOWN", "SHUTDOWN SAVE", "SHUTDOWN NOSAVE", "SHUTDOWN NOW FORCE"] {
@@ -65,14 +65,14 @@ fn a_server_that_ends_while_it_loads_leaves_its_files_alone() {
 }
 
 #[test]
-fn the_memory_that_a_file_will_take_is_told_while_it_is_loaded() {
+fn info_reports_the_expected_memory_of_a_file_during_loading() {
     let mut node = TestNode::start_loading(dump(20_000), &[SAVES]);
     let info = node.ask("INFO persistence");
     assert!(info::number(&info, "loading_rdb_used_mem") > 1 << 20, "{info}");
 }
 
 #[test]
-fn a_part_of_the_data_is_never_saved() {
+fn a_partially_loaded_dataset_is_never_saved() {
     for save in ["SAVE", "BGSAVE", "BGREWRITEAOF", "DEBUG RELOAD", "SHUTDOWN SAVE", "FLUSHALL"] {
         let disk = commands(&[vec![save.to_owned()], sets(100)].concat());
         let lines = [AOF, SAVES, ("enable-debug-command", "yes")];
@@ -89,7 +89,7 @@ fn a_part_of_the_data_is_never_saved() {
 }
 
 #[test]
-fn after_the_last_save_nobody_is_served() {
+fn no_command_runs_after_the_final_save() {
     for (lines, by_signal) in [([SAVES, AOF], false), ([SAVES, ("appendonly", "no")], false), ([SAVES, AOF], true)] {
         let mut node = TestNode::new(&lines);
         run(&mut node, "> SET k 0\nOK\nb> PING\nPONG\nc> BLPOP l 0.3\n(none)\nd> BLPOP k2 0\n(none)");
@@ -122,7 +122,7 @@ fn after_the_last_save_nobody_is_served() {
 }
 
 #[test]
-fn a_script_does_not_go_on_when_the_server_ends() {
+fn a_script_does_not_resume_after_a_shutdown() {
     let mut node = TestNode::new(&[("busy-reply-threshold", "10")]);
     node.host.tick_us.set(1000);
     node.send("a", &request("EVAL 'for i=1,1000000 do end return 1' 0"));
@@ -133,7 +133,7 @@ fn a_script_does_not_go_on_when_the_server_ends() {
 }
 
 #[test]
-fn a_start_removes_what_killed_processes_had_received_of_their_masters() {
+fn startup_removes_the_temporary_files_of_interrupted_full_syncs() {
     let disk = MemoryDisk::default();
     for name in ["/proc/self/stat", "/proc/17/stat", "temp-17.master.rdb", "temp-18.master.rdb", "temp-x.master.rdb"] {
         disk.put(Path::new(name), b"");
@@ -145,7 +145,7 @@ fn a_start_removes_what_killed_processes_had_received_of_their_masters() {
 }
 
 #[test]
-fn a_script_that_only_reads_does_not_keep_the_server_from_ending() {
+fn a_read_only_script_does_not_prevent_a_shutdown() {
     let mut node = TestNode::new(&[
         ("busy-reply-threshold", "10"),
         ("repl-diskless-sync-delay", "0"),
@@ -169,7 +169,7 @@ fn a_script_that_only_reads_does_not_keep_the_server_from_ending() {
 }
 
 #[test]
-fn what_cannot_be_loaded_to_its_end_is_served_to_nobody() {
+fn a_partially_loaded_dataset_is_never_served() {
     let broken = commands(&sets(5000));
     let mut bytes = read_all(&broken, Path::new(INCREMENTAL)).expect("the file");
     bytes.extend_from_slice(b"garbage");
@@ -200,7 +200,7 @@ fn what_cannot_be_loaded_to_its_end_is_served_to_nobody() {
 }
 
 #[test]
-fn shutdown_safe_ends_no_master_that_has_slots() {
+fn shutdown_safe_is_refused_on_a_master_with_slots() {
     let mut node = TestNode::start_on(MemoryDisk::default(), &[("cluster-enabled", "yes")]);
     node.ask("CLUSTER ADDSLOTS 1");
     assert!(node.ask("SHUTDOWN SAFE NOSAVE").contains("Errors trying to SHUTDOWN"));

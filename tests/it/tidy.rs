@@ -315,7 +315,7 @@ fn nothing_iterates_a_hash_map() {
 }
 
 #[test]
-fn nothing_is_left_unfinished_or_muted() {
+fn no_placeholder_macro_or_suppressed_warning_remains() {
     forbid(&["todo!(", "unimplemented!(", "allow(dead_code)", "allow(unused", "dbg!("], |_| false, "left unfinished");
 }
 
@@ -349,7 +349,7 @@ fn joined(text: &str) -> String {
 }
 
 #[test]
-fn the_table_of_directives_tells_which_are_read_by_nothing() {
+fn the_directive_table_marks_exactly_the_unused_directives() {
     let mut readers = String::new();
     for (name, text) in sources().iter().filter(|(name, _)| !is_test_file(name)) {
         match name.as_str() {
@@ -430,7 +430,7 @@ fn links_of_the_documents_lead_to_pages_and_headings() {
 }
 
 #[test]
-fn each_page_can_be_found_from_the_readme_or_the_map() {
+fn each_page_is_linked_from_an_index() {
     let documents = documents();
     let indexes = documents.iter().filter(|(path, _)| !path.starts_with("docs") || path.ends_with("README.md"));
     let target = |path: &Path, link: &str| path.with_file_name(link.split('#').next().unwrap_or(link));
@@ -441,7 +441,7 @@ fn each_page_can_be_found_from_the_readme_or_the_map() {
 }
 
 #[test]
-fn documents_are_short_in_line_and_the_map_in_length() {
+fn document_lines_and_the_architecture_page_stay_within_their_length_limits() {
     // A row of a table cannot be broken.
     let is_long = |line: &&str| line.chars().count() > 120 && !line.starts_with('|');
     for (path, text) in documents() {

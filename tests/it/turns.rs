@@ -15,7 +15,7 @@ fn replies(node: &mut TestNode, client: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_long_pipeline_lets_other_clients_come_in_between() {
+fn a_long_pipeline_yields_to_other_clients() {
     let mut node = TestNode::new(&[]);
     // Each command takes some microseconds, so that the pipeline is worth many turns.
     node.host.tick_us.set(3);
@@ -60,7 +60,7 @@ fn several_long_pipelines_take_turns() {
 }
 
 #[test]
-fn what_a_pipeline_left_waits_when_a_command_blocks_and_goes_when_the_client_does() {
+fn the_rest_of_a_pipeline_waits_behind_a_blocked_command_and_is_dropped_with_its_client() {
     let mut node = TestNode::new(&[]);
     node.host.tick_us.set(3);
     let mut pipeline: Vec<u8> = (0..500).flat_map(|_| requests(&["INCR n"])).collect();
@@ -82,7 +82,7 @@ fn what_a_pipeline_left_waits_when_a_command_blocks_and_goes_when_the_client_doe
 }
 
 #[test]
-fn a_stranger_who_says_who_he_is_goes_on_in_the_same_pipeline() {
+fn a_pipeline_continues_after_its_auth() {
     let mut node = TestNode::new(&[("requirepass", "secret")]);
     node.host.tick_us.set(20);
     let mut pipeline = requests(&["GET k", "AUTH secret"]);
@@ -128,7 +128,7 @@ fn requests_behind_a_long_one_that_a_pause_held_back_are_not_lost() {
 }
 
 #[test]
-fn bytes_one_by_one_are_no_less_a_request() {
+fn a_request_can_arrive_one_byte_at_a_time() {
     let mut node = TestNode::new(&[]);
     let mut bytes = requests(&["SET k v", "GET k"]);
     bytes.extend(b"\r\nGET k\r\n*0\r\n*-1\r\n");
@@ -140,7 +140,7 @@ fn bytes_one_by_one_are_no_less_a_request() {
 }
 
 #[test]
-fn eviction_of_what_is_left_over_is_shared_by_the_commands_of_a_turn() {
+fn the_commands_of_a_turn_share_one_eviction_budget() {
     let mut node = TestNode::new(&[("maxmemory-policy", "allkeys-random")]);
     for n in 0..20_000 {
         node.ask(&format!("SET key:{n} {}", "x".repeat(100)));
@@ -177,7 +177,7 @@ fn eviction_of_what_is_left_over_is_shared_by_the_commands_of_a_turn() {
 }
 
 #[test]
-fn nothing_is_evicted_for_the_news_of_evictions() {
+fn eviction_notifications_cause_no_further_eviction() {
     let config = [("maxmemory-policy", "allkeys-random"), ("maxmemory-eviction-tenacity", "100")];
     let mut node = TestNode::new(&config);
     let readers: Vec<String> = ('b'..='k').map(String::from).collect();
@@ -217,7 +217,7 @@ fn writers_do_not_outrun_eviction() {
 }
 
 #[test]
-fn entries_in_sparse_pages_move_together_in_slices() {
+fn defragmentation_compacts_sparse_pages_in_slices() {
     let config = [("activedefrag", "no"), ("active-defrag-ignore-bytes", "1"), ("active-defrag-threshold-lower", "0")];
     let mut node = TestNode::new(&config);
     for n in 0..20_000 {
@@ -242,7 +242,7 @@ fn entries_in_sparse_pages_move_together_in_slices() {
 }
 
 #[test]
-fn what_info_says_of_memory_leaves_its_own_text_out() {
+fn used_memory_excludes_the_info_reply_itself() {
     let mut node = TestNode::new(&[]);
     node.ask("INFO memory");
     let used = node.node.server.used_memory();
@@ -274,7 +274,7 @@ fn elements(reply: &str) -> Vec<&str> {
 }
 
 #[test]
-fn long_replies_of_random_elements_hold_what_was_asked_for() {
+fn long_replies_of_random_elements_have_the_requested_content() {
     let mut node = TestNode::new(&[]);
     members(&mut node);
     for (key, command, pairs) in [
@@ -322,7 +322,7 @@ fn long_replies_of_random_elements_hold_what_was_asked_for() {
 }
 
 #[test]
-fn a_reply_without_end_takes_no_more_than_slices() {
+fn an_endless_reply_is_generated_in_slices() {
     let mut node = TestNode::new(&[]);
     members(&mut node);
     // Of this thread: other tests run beside it.
@@ -364,7 +364,7 @@ fn a_reply_without_end_takes_no_more_than_slices() {
 }
 
 #[test]
-fn entries_are_not_moved_for_ever_where_there_are_none() {
+fn defragmentation_stops_on_an_empty_keyspace() {
     let config = [("activedefrag", "yes"), ("active-defrag-ignore-bytes", "1"), ("active-defrag-threshold-lower", "0")];
     let mut node = TestNode::new(&config);
     node.advance_ms(2000);

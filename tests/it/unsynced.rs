@@ -351,7 +351,7 @@ fn full() -> TestNode {
 }
 
 #[test]
-fn every_command_that_names_no_keys_is_known_to_tell_of_data_or_not() {
+fn every_keyless_command_is_classified_by_whether_it_reveals_data() {
     let node = start();
     let table = &node.node.server.commands;
     let mut known = BTreeSet::new();
@@ -375,7 +375,7 @@ fn every_command_that_names_no_keys_is_known_to_tell_of_data_or_not() {
 }
 
 #[test]
-fn what_tells_of_data_waits_for_the_disk_and_nothing_else_does() {
+fn only_replies_that_reveal_data_wait_for_the_fsync() {
     for request in [OF_DATA, OF_THE_KEY].concat() {
         let mut node = waiting();
         assert_eq!(ask(&mut node, "b", request), None, "{request} shows what could be lost");
@@ -390,7 +390,7 @@ fn what_tells_of_data_waits_for_the_disk_and_nothing_else_does() {
 }
 
 #[test]
-fn what_lies_in_a_slot_is_told_when_it_is_on_the_disk() {
+fn replies_about_the_keys_of_a_slot_wait_for_the_fsync() {
     let mut node = TestNode::start_on(MemoryDisk::default(), &[&ALWAYS[..], &[("cluster-enabled", "yes")]].concat());
     assert_eq!(node.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "OK");
     node.advance_ms(2100);
@@ -405,7 +405,7 @@ fn what_lies_in_a_slot_is_told_when_it_is_on_the_disk() {
 }
 
 #[test]
-fn while_the_disk_is_full_only_what_tells_of_data_is_refused() {
+fn on_a_full_disk_only_commands_that_reveal_data_are_refused() {
     for request in [OF_DATA, OF_THE_KEY, CHANGES].concat() {
         let mut node = full();
         for _ in 0..2 {
@@ -424,7 +424,7 @@ fn while_the_disk_is_full_only_what_tells_of_data_is_refused() {
 }
 
 #[test]
-fn everything_recovers_when_there_is_room_again() {
+fn everything_recovers_once_disk_space_is_free() {
     let mut node = full();
     run(
         &mut node,
@@ -466,7 +466,7 @@ fn everything_recovers_when_there_is_room_again() {
 }
 
 #[test]
-fn a_transaction_that_a_watched_key_ends_tells_of_data() {
+fn an_exec_aborted_by_watch_counts_as_revealing_data() {
     let mut node = start();
     run(&mut node, "b> WATCH k\nOK\nb> MULTI\nOK\nb> ECHO x\nQUEUED");
     node.host.disk.set_full(true);
@@ -492,7 +492,7 @@ fn the_reply_of_a_transaction_waits_as_a_whole() {
 }
 
 #[test]
-fn a_key_whose_time_comes_while_the_disk_is_full_is_not_said_to_be_gone() {
+fn an_expiry_is_not_revealed_while_the_disk_is_full() {
     let mut node = start();
     run(&mut node, "> DEBUG SET-ACTIVE-EXPIRE 0\nOK\n> SET t 1 PX 50\nOK");
     node.host.disk.set_full(true);
@@ -507,7 +507,7 @@ fn a_key_whose_time_comes_while_the_disk_is_full_is_not_said_to_be_gone() {
 }
 
 #[test]
-fn who_wants_no_reply_reads_no_refusal() {
+fn client_reply_off_suppresses_the_disk_error() {
     let mut node = full();
     let requests = ["CLIENT REPLY SKIP", "GET k", "CLIENT ID", "CLIENT REPLY OFF", "GET k", "CLIENT REPLY ON"];
     let bytes: Vec<u8> = requests.iter().flat_map(|text| encode(&split_args(text.as_bytes()).expect("one"))).collect();
@@ -517,7 +517,7 @@ fn who_wants_no_reply_reads_no_refusal() {
 }
 
 #[test]
-fn the_server_can_be_ended_while_the_disk_is_full() {
+fn the_server_can_shut_down_while_the_disk_is_full() {
     let mut node = full();
     assert_eq!(ask(&mut node, "b", "SHUTDOWN NOSAVE"), None);
     assert!(node.node.server.shutdown.is_some(), "it is on its way");
@@ -526,7 +526,7 @@ fn the_server_can_be_ended_while_the_disk_is_full() {
 }
 
 #[test]
-fn who_would_wait_for_a_key_is_refused_once_and_waits_for_nothing() {
+fn a_blocking_command_is_refused_once_and_does_not_block() {
     let mut node = start();
     run(&mut node, "> XADD s 1-1 f v\n1-1");
     node.host.disk.set_full(true);
@@ -552,7 +552,7 @@ fn a_search_that_would_continue_later_is_refused_once() {
 }
 
 #[test]
-fn who_stops_to_sync_always_leaves_nobody_without_a_reply() {
+fn leaving_appendfsync_always_releases_the_held_replies() {
     for policy in ["no", "everysec"] {
         let mut node = start();
         let requests = ["SET k after", &format!("CONFIG SET appendfsync {policy}"), "GET k"];
@@ -566,7 +566,7 @@ fn who_stops_to_sync_always_leaves_nobody_without_a_reply() {
 }
 
 #[test]
-fn a_script_that_takes_long_does_not_show_what_it_saw_before_others_were_served() {
+fn the_reply_of_a_suspended_script_waits_for_the_writes_that_it_read() {
     let mut node = waiting();
     let_scripts_be_slow(&mut node);
     let script = "local v = redis.call('GET', KEYS[1]) for i=1,3000000 do end return v";
@@ -594,7 +594,7 @@ fn let_scripts_be_slow(node: &mut TestNode) {
 const SLOW: &str = "for i=1,3000000 do end return 'end'";
 
 #[test]
-fn nothing_that_is_not_written_is_let_go_of_while_a_script_takes_long() {
+fn a_busy_script_does_not_release_replies_to_unwritten_commands() {
     let mut node = start();
     // Long enough for turns to wait for their syncs again.
     node.advance_ms(500);
@@ -625,7 +625,7 @@ fn nothing_that_is_not_written_is_let_go_of_while_a_script_takes_long() {
 }
 
 #[test]
-fn a_sync_that_waits_for_other_writers_is_not_slept_through() {
+fn the_event_loop_wakes_at_the_group_commit_deadline() {
     let mut node = start();
     node.host.holds_jobs.set(true);
     for client in ["a", "b"] {

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_that_go_back_or_ahead_are_seen() {
+    fn offsets_that_regress_or_run_ahead_are_detected() {
         let mut world = pair();
         let mut offsets = Offsets::default();
         assert_eq!((offsets.check(&mut world), equal_data(&mut world)), (Ok(()), Ok(())));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_differ_are_seen() {
+    fn diverging_data_are_detected() {
         let mut world = pair();
         ask(&mut world, 1, &["CONFIG", "SET", "replica-read-only", "no"]);
         ask(&mut world, 1, &["SET", "own", "1"]);
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_answer_of_wait_is_seen() {
+    fn a_wrong_reply_to_wait_is_detected() {
         let mut world = pair();
         assert_eq!(wait(&mut world, 0, 2, |_| {}), Ok(()));
         assert!(wait(&mut world, 0, 3, lose_write).unwrap_err().contains("WAIT says 1"));
     }
 
     #[test]
-    fn a_wrong_answer_of_waitaof_is_seen() {
+    fn a_wrong_reply_to_waitaof_is_detected() {
         let mut world = pair();
         assert_eq!(wait_aof(&mut world, 0, 2, |_| {}), Ok(()));
         ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);

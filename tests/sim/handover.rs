@@ -183,6 +183,6 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn masters_hand_over_without_losing_a_write() {
+fn a_graceful_failover_loses_no_write() {
     each_seed(run);
 }

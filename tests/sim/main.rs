@@ -453,13 +453,13 @@ fn each_of_seeds<T>(usual: u64, history: fn(u64) -> T) -> Vec<T> {
 }
 
 #[test]
-fn what_was_acknowledged_survives_and_the_cluster_heals() {
+fn acknowledged_writes_survive_and_the_cluster_heals() {
     let virtual_us: u64 = each_seed(live).into_iter().sum();
     println!("{} virtual seconds", virtual_us / 1_000_000);
 }
 
 #[test]
-fn a_replica_that_loads_its_masters_data_takes_over_only_with_all_of_them() {
+fn a_loading_replica_is_promoted_only_with_the_complete_dataset() {
     const KEYS: usize = 20_000;
     let mut world = World::new(3, 6, &[CONFIG, &[("repl-backlog-size", "16kb")]].concat());
     make_cluster(&mut world);

@@ -17,7 +17,7 @@ fn notes(world: &mut World, index: usize, note: &str) -> bool {
 }
 
 #[test]
-fn a_move_goes_on_with_the_replicas_of_both_masters() {
+fn a_migration_continues_after_failovers_of_both_masters() {
     let mut world = World::new(11, 6, CONFIG);
     make_cluster(&mut world);
     let ids: Vec<String> = (0..6).map(|index| id_of(&mut world, index)).collect();
@@ -60,7 +60,7 @@ fn a_move_goes_on_with_the_replicas_of_both_masters() {
 }
 
 #[test]
-fn a_change_of_a_slot_that_a_replica_does_not_hear_of_is_refused() {
+fn a_slot_change_is_refused_unless_the_replica_acknowledges_it() {
     let mut world = World::new(12, 6, CONFIG);
     make_cluster(&mut world);
     let target = id_of(&mut world, 1);

@@ -74,7 +74,7 @@ fn a_replica_of_a_replica_writes_into_the_database_that_the_stream_has_selected(
 }
 
 #[test]
-fn a_replica_that_goes_on_with_another_master_keeps_the_selected_database() {
+fn a_partial_resync_with_another_master_keeps_the_selected_database() {
     let mut world = World::new(8, 3, CONFIG);
     for replica in [1, 2] {
         ask(&mut world, replica, &["REPLICAOF", "10.0.0.1", "6379"]);
@@ -128,7 +128,7 @@ fn killing_the_masters_client_while_its_data_are_loaded_loses_none() {
 
 /// Loaded data replace the data that a save has begun to write.
 #[test]
-fn a_save_of_old_data_does_not_take_the_place_of_the_masters_snapshot() {
+fn a_save_of_old_data_does_not_replace_the_masters_snapshot() {
     let config = [("repl-diskless-sync-delay", "0"), ("save", "3600 1")];
     let mut world = World::new(10, 2, &config);
     ask(&mut world, 0, &["SET", "key", "new"]);
@@ -146,7 +146,7 @@ fn a_save_of_old_data_does_not_take_the_place_of_the_masters_snapshot() {
 }
 
 #[test]
-fn a_snapshot_that_was_not_synced_does_not_take_the_place_of_a_file() {
+fn a_snapshot_that_was_not_fsynced_does_not_replace_the_rdb_file() {
     let mut world = World::new(11, 2, &[CONFIG, &[("save", "")]].concat());
     ask(&mut world, 0, &["SET", "key", "new"]);
     ask(&mut world, 1, &["SET", "key", "old"]);
@@ -164,7 +164,7 @@ fn a_snapshot_that_was_not_synced_does_not_take_the_place_of_a_file() {
 }
 
 #[test]
-fn access_is_counted_anew_when_the_policy_changes_while_data_are_loaded() {
+fn a_policy_change_during_loading_resets_the_access_data() {
     let mut world = World::new(12, 2, CONFIG);
     for key in ["a", "b", "c"] {
         ask(&mut world, 0, &["SET", key, "1"]);
@@ -182,7 +182,7 @@ fn access_is_counted_anew_when_the_policy_changes_while_data_are_loaded() {
 }
 
 #[test]
-fn who_watches_or_waits_for_a_key_hears_of_data_that_were_loaded_aside() {
+fn swapping_in_loaded_data_signals_watchers_and_blocked_clients() {
     let mut world = World::new(13, 2, CONFIG);
     ask(&mut world, 0, &["SET", "key", "old"]);
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
@@ -210,7 +210,7 @@ fn who_watches_or_waits_for_a_key_hears_of_data_that_were_loaded_aside() {
 
 /// The old data stay until the first of the new ones are there, however a snapshot is loaded.
 #[test]
-fn a_snapshot_that_breaks_off_before_its_first_key_changes_nothing() {
+fn a_full_sync_interrupted_before_its_first_key_changes_nothing() {
     for mode in ["disabled", "swapdb", "flush-before-load"] {
         let mut world = World::new(14, 2, CONFIG);
         ask(&mut world, 0, &["SET", "old", "1"]);
@@ -248,7 +248,7 @@ fn drop_replicas(world: &mut World, master: usize) {
 }
 
 #[test]
-fn a_new_master_writes_its_file_though_its_last_full_sync_broke_off() {
+fn a_promoted_replica_writes_its_aof_after_an_interrupted_full_sync() {
     let config = [("repl-diskless-sync-delay", "0"), ("appendonly", "yes"), ("enable-debug-command", "yes")];
     let mut world = World::new(21, 2, &config);
     ask(&mut world, 0, &["DEBUG", "POPULATE", "20000"]);
@@ -269,7 +269,7 @@ fn a_new_master_writes_its_file_though_its_last_full_sync_broke_off() {
 }
 
 #[test]
-fn a_file_that_is_turned_on_during_a_full_sync_is_written_though_the_sync_breaks_off() {
+fn an_aof_enabled_during_an_interrupted_full_sync_is_still_written() {
     let mut world = World::new(22, 2, CONFIG);
     ask(&mut world, 0, &["SET", "key", "1"]);
     ask(&mut world, 1, &["SET", "old", "1"]);
@@ -283,7 +283,7 @@ fn a_file_that_is_turned_on_during_a_full_sync_is_written_though_the_sync_breaks
 }
 
 #[test]
-fn a_master_that_comes_back_without_data_takes_none_from_its_replicas() {
+fn a_master_that_restarts_empty_does_not_wipe_its_replicas() {
     let mut world = World::new(18, 2, CONFIG);
     ask(&mut world, 0, &["SET", "key", "1"]);
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
@@ -303,7 +303,7 @@ fn a_master_that_comes_back_without_data_takes_none_from_its_replicas() {
 }
 
 #[test]
-fn a_master_that_dies_while_its_data_are_loaded_takes_none_when_it_comes_back_empty() {
+fn a_master_that_restarts_empty_does_not_wipe_a_loading_replica() {
     let mut world = World::new(26, 2, CONFIG);
     ask(&mut world, 0, &["SET", "key", "1"]);
     world.hold_job(1, Some("load"));
@@ -322,7 +322,7 @@ fn a_master_that_dies_while_its_data_are_loaded_takes_none_when_it_comes_back_em
 }
 
 #[test]
-fn a_server_that_ends_leaves_no_part_of_a_snapshot() {
+fn a_shutdown_leaves_no_partial_snapshot() {
     let config = [("repl-diskless-sync-delay", "0")];
     let temp = Path::new("temp-0.master.rdb");
     for by_signal in [false, true] {
@@ -380,7 +380,7 @@ fn a_master_whose_data_were_deleted_by_command_is_followed_after_its_restart() {
 }
 
 #[test]
-fn a_replica_that_cannot_write_its_files_lets_the_stream_wait() {
+fn a_replica_that_cannot_persist_pauses_the_replication_stream() {
     let mut world = World::new(20, 2, CONFIG);
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
@@ -479,7 +479,7 @@ fn a_failover_whose_answer_is_lost_ends_with_one_master() {
 }
 
 #[test]
-fn a_master_whose_successor_dies_before_it_was_asked_goes_on_after_the_timeout() {
+fn a_master_resumes_after_the_timeout_if_its_failover_target_dies_early() {
     let mut world = slow_master_with_replica(25);
     assert_eq!(ask(&mut world, 0, &["FAILOVER", "TIMEOUT", "2000"]).as_deref(), Some("+OK"));
     assert!(run_closely_until(&mut world, |world| is_replica(world, 0)));
@@ -490,7 +490,7 @@ fn a_master_whose_successor_dies_before_it_was_asked_goes_on_after_the_timeout()
 }
 
 #[test]
-fn a_failover_that_cannot_be_leaves_the_master_as_it_was() {
+fn an_impossible_failover_leaves_the_master_unchanged() {
     let mut world = World::new(17, 2, CONFIG);
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
@@ -519,7 +519,7 @@ fn cut_off(world: &mut World, master: usize, replica: usize) {
 }
 
 #[test]
-fn a_replica_that_was_lost_goes_on_where_it_was_however_much_was_written() {
+fn a_disconnected_replica_resyncs_partially_however_much_was_written() {
     for ttl in [600, 0] {
         let ttl_text = ttl.to_string();
         let config =
@@ -590,7 +590,7 @@ fn the_log_keeps_nothing_for_a_replica_that_stays_away() {
 }
 
 #[test]
-fn a_snapshot_comes_on_a_connection_of_its_own_while_the_stream_goes_on() {
+fn a_dual_channel_sync_sends_the_snapshot_beside_the_stream() {
     let config = [
         ("repl-diskless-sync-delay", "0"),
         ("dual-channel-replication-enabled", "yes"),
@@ -678,7 +678,7 @@ fn a_restart_from_the_append_only_file_costs_no_full_sync() {
 
 /// A command can be applied only once it has arrived completely.
 #[test]
-fn a_command_longer_than_what_a_replica_is_sent_ahead_reaches_it() {
+fn a_command_larger_than_the_send_window_reaches_the_replica() {
     let mut world = World::new(32, 3, &[("repl-diskless-sync-delay", "0")]);
     for (replica, master) in [(1, "10.0.0.1"), (2, "10.0.0.2")] {
         ask(&mut world, replica, &["REPLICAOF", master, "6379"]);
@@ -693,7 +693,7 @@ fn a_command_longer_than_what_a_replica_is_sent_ahead_reaches_it() {
 /// A server that starts as a master continues the history of its files with a new replication ID, until it gets
 /// REPLICAOF.
 #[test]
-fn a_replica_that_is_told_its_master_after_its_restart_goes_on_where_it_was() {
+fn replicaof_after_a_restart_leads_to_a_partial_resync() {
     let config = [("repl-diskless-sync-delay", "0"), ("appendonly", "yes"), ("appendfsync", "always")];
     let mut world = World::new(33, 2, &config);
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
@@ -717,7 +717,7 @@ fn a_replica_that_is_told_its_master_after_its_restart_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_replica_that_slept_through_two_failovers_goes_on_where_it_was() {
+fn a_replica_that_missed_two_failovers_resyncs_partially() {
     let mut world = World::new(9, 3, CONFIG);
     for replica in [1, 2] {
         ask(&mut world, replica, &["REPLICAOF", "10.0.0.1", "6379"]);
@@ -760,7 +760,7 @@ fn a_replica_that_was_a_master_for_a_moment_keeps_the_selected_database() {
 }
 
 #[test]
-fn a_replica_that_was_told_to_be_a_master_takes_all_data_anew() {
+fn a_writable_replica_needs_a_full_sync_after_replicaof_no_one() {
     let mut world = World::new(11, 2, &[CONFIG, &[("replica-read-only", "no")]].concat());
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));

@@ -49,7 +49,7 @@ fn some_range(world: &mut World, index: usize) -> Option<(usize, usize)> {
 }
 
 #[test]
-fn slots_move_with_their_keys_and_nothing_is_seen_before() {
+fn slots_migrate_with_their_keys_which_are_invisible_until_the_handover() {
     let mut world = World::new(5, 6, CONFIG);
     make_cluster(&mut world);
     // Slot 16383.
@@ -137,7 +137,7 @@ fn a_json_document_migrates_with_its_expiry_time_and_concurrent_writes() {
 }
 
 #[test]
-fn a_target_that_fails_over_shows_no_part_of_what_was_on_its_way() {
+fn a_target_that_fails_over_exposes_no_partial_import() {
     let mut world = World::new(6, 6, CONFIG);
     make_cluster(&mut world);
     for number in 0..500 {
@@ -246,7 +246,7 @@ fn reaches(world: &mut World, index: usize, task: &str, state: &str) -> bool {
 }
 
 #[test]
-fn a_task_that_fails_is_begun_anew_until_its_source_has_lost_the_slots() {
+fn a_failed_migration_is_retried_until_its_source_has_lost_the_slots() {
     for (source_dies, end) in [(false, "completed"), (true, "canceled")] {
         let mut world = World::new(8, 6, CONFIG);
         make_cluster(&mut world);
@@ -266,7 +266,7 @@ fn a_task_that_fails_is_begun_anew_until_its_source_has_lost_the_slots() {
 }
 
 #[test]
-fn a_task_that_is_cancelled_at_its_source_stays_so() {
+fn a_migration_cancelled_at_its_source_is_not_retried() {
     let mut world = World::new(8, 6, CONFIG);
     make_cluster(&mut world);
     ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "1"]);
@@ -362,7 +362,7 @@ fn live(seed: u64) -> Vec<&'static str> {
 }
 
 #[test]
-fn what_was_acknowledged_survives_moves_of_slots_and_faults_at_once() {
+fn acknowledged_writes_survive_slot_migrations_under_faults() {
     let mut ends: BTreeMap<&str, u32> = BTreeMap::new();
     each_seed(live).into_iter().flatten().for_each(|end| *ends.entry(end).or_default() += 1);
     println!("{ends:?}");

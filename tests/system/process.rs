@@ -63,7 +63,7 @@ fn refusal_of(file: &str, options: &[&str]) -> (String, String) {
 }
 
 #[test]
-fn what_keeps_the_server_from_starting_is_said_once() {
+fn a_startup_error_is_reported_once() {
     let (said, log) = refusal(&["--unixsocket", "/nonexistent/socket"]);
     assert_eq!(said, "");
     assert!(log.ends_with("# Failed opening Unix socket: bind: No such file or directory\n"), "{log}");
@@ -99,7 +99,7 @@ fn an_unwritable_directory_is_reported_if_it_is_needed_and_the_server_still_star
 }
 
 #[test]
-fn a_server_that_cannot_keep_strangers_out_or_load_a_module_does_not_start() {
+fn startup_fails_if_access_control_or_a_module_cannot_be_loaded() {
     let (said, _) = refusal(&["--user", "alice", "on", "+nosuch"]);
     assert!(said.ends_with("\nError in user declaration 'alice': Unknown command or category name in ACL\n"), "{said}");
     let (_, log) = refusal(&["--aclfile", "/nonexistent/users.acl"]);
@@ -120,7 +120,7 @@ fn folder(name: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_user_whose_name_is_a_whole_line_opens_no_server() {
+fn a_user_name_with_whitespace_or_a_zero_byte_prevents_startup() {
     let folder = folder("names");
     let (conf, toml) = (folder.join("redis.conf"), folder.join("russet.toml"));
     for name in ["default on >secret ~* &* +@all", "a\\tb", "a\\x00b"] {
@@ -139,7 +139,7 @@ fn a_user_whose_name_is_a_whole_line_opens_no_server() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_pattern_of_includes_passes_over_hidden_files_and_folders() {
+fn an_include_pattern_skips_hidden_files_and_directories() {
     let folder = folder("includes");
     // As Kubernetes lays out a ConfigMap.
     let (files, data) = (folder.join("conf.d"), folder.join("conf.d/..data"));
@@ -156,7 +156,7 @@ fn a_pattern_of_includes_passes_over_hidden_files_and_folders() {
 }
 
 #[test]
-fn systemd_hears_that_the_server_is_ready_when_its_data_are_loaded() {
+fn systemd_is_notified_of_readiness_after_loading() {
     let folder = folder("notify");
     let (program, dir) = (env!("CARGO_BIN_EXE_russet"), folder.display().to_string());
     let socket = std::os::unix::net::UnixDatagram::bind(folder.join("notify")).expect("a socket");
@@ -182,7 +182,7 @@ fn systemd_hears_that_the_server_is_ready_when_its_data_are_loaded() {
 }
 
 #[test]
-fn options_that_ask_for_what_is_missing_start_a_server_that_says_so() {
+fn options_for_unsupported_features_cause_a_startup_warning() {
     let folder = folder("missing");
     let log = folder.join("log");
     let path = log.display().to_string();
@@ -204,7 +204,7 @@ fn options_that_ask_for_what_is_missing_start_a_server_that_says_so() {
 }
 
 #[test]
-fn the_program_answers_as_the_name_says_that_it_was_called_by() {
+fn the_program_name_selects_the_mode() {
     let folder = folder("called");
     let said = |name: &str, argument: &str| {
         let path = folder.join(name);
@@ -255,7 +255,7 @@ fn the_title_follows_its_template() {
 }
 
 #[test]
-fn used_memory_is_told_without_what_the_telling_takes() {
+fn used_memory_excludes_the_memory_of_its_own_report() {
     let server = ours();
     let mut conn = Conn::to(&server);
     // MEMORY STATS builds no text.
@@ -273,7 +273,7 @@ fn used_memory_is_told_without_what_the_telling_takes() {
 }
 
 #[test]
-fn a_client_that_sends_too_much_is_gone_for_whoever_asks_next() {
+fn a_client_over_the_query_buffer_limit_is_closed_before_the_next_request() {
     // Only a single thread reads different connections in the order of their arrival.
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes", "--io-threads", "1"]);
     let mut conn = Conn::to(&server);
@@ -321,7 +321,7 @@ fn a_second_sigint_aborts_the_final_save() {
 
 #[cfg(unix)]
 #[test]
-fn shutdown_abort_takes_a_signal_back() {
+fn shutdown_abort_cancels_a_shutdown_by_signal() {
     let server = ours();
     let mut conn = Conn::to(&server);
     assert_eq!(conn.ask_inline("DEBUG PAUSE-CRON 1"), "+OK");
@@ -353,7 +353,7 @@ fn a_second_interrupt_ends_the_last_save_and_leaves_no_file() {
 }
 
 #[test]
-fn a_save_that_sleeps_can_be_cancelled_and_another_begun() {
+fn a_delayed_save_can_be_cancelled_and_another_started() {
     let options = ["--save", "900 1", "--rdb-key-save-delay", "10000000"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let mut conn = Conn::to(&server);
@@ -375,7 +375,7 @@ fn a_save_that_sleeps_can_be_cancelled_and_another_begun() {
 }
 
 #[test]
-fn a_save_waits_for_what_a_cancelled_one_leaves() {
+fn a_save_waits_for_the_cleanup_of_a_cancelled_one() {
     let server = ours();
     let mut conn = Conn::to(&server);
     assert_eq!(conn.ask_inline("DEBUG POPULATE 5 key 200000"), "+OK");
@@ -393,7 +393,7 @@ fn a_save_waits_for_what_a_cancelled_one_leaves() {
 
 #[cfg(unix)]
 #[test]
-fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
+fn a_save_obeys_its_cpu_list_and_stalls_report_their_cpu_time() {
     let options = ["--enable-debug-command", "yes", "--bgsave-cpulist", "0", "--rdb-key-save-delay", "10000000"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let mut conn = Conn::to(&server);
@@ -437,7 +437,7 @@ fn an_idle_server_returns_unused_memory_without_the_background_thread() {
 }
 
 #[test]
-fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
+fn a_background_thread_returns_unused_memory_if_configured() {
     let server = ours();
     let mut conn = Conn::to(&server);
     let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
@@ -454,7 +454,7 @@ fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
 }
 
 #[test]
-fn signals_that_ask_for_no_end_do_not_end_it() {
+fn signals_other_than_shutdown_signals_do_not_stop_the_server() {
     let server = ours();
     let mut conn = Conn::to(&server);
     // The signal of a closed terminal, and those that make Redis log a stack trace.
@@ -503,13 +503,13 @@ fn check_without_a_folder(conn: &mut Conn) {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_folder_that_cannot_be_written_to_costs_no_data() {
+fn an_unwritable_directory_loses_no_data() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", UNWRITABLE]);
     check_without_a_folder(&mut Conn::to(&server));
 }
 
 #[test]
-fn a_folder_that_goes_away_costs_no_data() {
+fn a_deleted_directory_loses_no_data() {
     let folder = std::env::temp_dir().join(format!("russet-gone-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let config = folder.join("russet.conf");
@@ -525,7 +525,7 @@ fn a_folder_that_goes_away_costs_no_data() {
 }
 
 #[test]
-fn an_append_only_file_whose_folder_goes_away_goes_on() {
+fn the_aof_continues_after_its_directory_is_deleted() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes"]);
     let mut conn = Conn::to(&server);
     assert_eq!(conn.ask_inline("SET k v"), "+OK");
@@ -543,7 +543,7 @@ fn an_append_only_file_whose_folder_goes_away_goes_on() {
 }
 
 #[test]
-fn a_server_without_a_place_for_its_files_does_not_start() {
+fn a_server_without_a_usable_directory_does_not_start() {
     for (dir, why) in [("/nonexistent", "No such file or directory"), ("/etc/hostname", "Not a directory")] {
         let (said, log) = refusal(&["--dir", dir]);
         assert!(said.ends_with(&format!(">>> 'dir \"{dir}\"'\n{why}\n")), "{said}");
@@ -574,7 +574,7 @@ fn a_server_whose_append_only_file_cannot_be_made_does_not_start() {
 }
 
 #[test]
-fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_clients_leave() {
+fn buffers_reserved_for_unsent_arguments_never_count_as_used_memory() {
     let server = ours();
     let mut conn = Conn::to(&server);
     let used = |conn: &mut Conn| info::number(&conn.ask_inline("INFO memory"), "used_memory");
@@ -634,7 +634,7 @@ fn a_long_reply_takes_many_turns_however_fast_it_is_read() {
 }
 
 #[test]
-fn what_was_answered_before_the_end_reaches_its_client_though_it_is_more_than_a_turn_writes() {
+fn a_large_reply_is_sent_completely_before_a_shutdown() {
     const LEN: usize = 640 << 10;
     let server = ours();
     let mut conn = Conn::to(&server);
@@ -656,7 +656,7 @@ fn behind(folder: &std::path::Path, commands: &str) -> String {
 }
 
 #[test]
-fn a_limit_of_file_sizes_is_a_full_disk() {
+fn a_file_size_limit_is_treated_as_a_full_disk() {
     let folder = folder("limited");
     let server = Server::start(&behind(&folder, "ulimit -f 8; exec"), &["--rdbcompression", "no"]);
     let mut conn = Conn::to(&server);
@@ -667,7 +667,7 @@ fn a_limit_of_file_sizes_is_a_full_disk() {
 }
 
 #[test]
-fn a_variable_without_a_name_keeps_nobody_from_starting() {
+fn an_environment_variable_without_a_name_does_not_prevent_startup() {
     let folder = folder("unnamed");
     let server = Server::start(&behind(&folder, "exec env '=x=1'"), &[]);
     assert_eq!(Conn::to(&server).ask_inline("PING"), "+PONG");
@@ -675,7 +675,7 @@ fn a_variable_without_a_name_keeps_nobody_from_starting() {
 }
 
 #[test]
-fn a_group_is_found_behind_one_with_many_members() {
+fn a_unix_group_is_found_after_a_very_long_group_entry() {
     let folder = folder("group");
     let members = (0..100_000).map(|number| format!("member{number}")).collect::<Vec<_>>().join(",");
     std::fs::write(folder.join("group"), format!("many:x:4321:{members}\nfew:x:0:\n")).expect("a file");
@@ -700,7 +700,7 @@ fn a_group_is_found_behind_one_with_many_members() {
 }
 
 #[test]
-fn a_tool_ends_quietly_when_nobody_reads_on() {
+fn a_tool_exits_quietly_on_a_broken_pipe() {
     let folder = folder("pipe");
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &folder.display().to_string()]);
     assert_eq!(Conn::to(&server).ask_inline("SAVE"), "+OK");
@@ -714,7 +714,7 @@ fn a_tool_ends_quietly_when_nobody_reads_on() {
 }
 
 #[test]
-fn a_client_that_finds_no_descriptor_is_served_when_there_is_one() {
+fn a_connection_is_accepted_once_a_file_descriptor_is_free() {
     let folder = folder("descriptors");
     let server = Server::start(&behind(&folder, "ulimit -n 50; exec"), &["--maxclients", "10000"]);
     let mut conn = Conn::to(&server);
@@ -796,7 +796,7 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
 }
 
 #[test]
-fn a_reply_without_end_neither_fills_memory_nor_keeps_others_waiting() {
+fn an_endless_reply_neither_fills_memory_nor_blocks_other_clients() {
     let server = ours();
     let mut conn = Conn::to(&server);
     assert_eq!(conn.ask_inline("SADD s a b c"), ":3");
@@ -830,7 +830,7 @@ fn a_reply_without_end_neither_fills_memory_nor_keeps_others_waiting() {
 }
 
 #[test]
-fn the_folder_is_told_as_an_absolute_path() {
+fn dir_is_reported_as_an_absolute_path() {
     let folder = folder("absolute").canonicalize().expect("a folder");
     std::fs::create_dir_all(folder.join("data")).expect("a folder");
     let config = folder.join("redis.conf");
@@ -952,7 +952,7 @@ fn a_replica_retries_an_aof_that_it_cannot_create_after_a_full_sync() {
 }
 
 #[test]
-fn a_server_keeps_to_its_own_folder_when_told_to_move() {
+fn config_set_dir_does_not_take_the_directory_of_another_server() {
     let (here, there) = (folder("here"), folder("there"));
     let start = |dir: &std::path::Path| {
         let dir = dir.display().to_string();

@@ -236,7 +236,7 @@ fn a_server_that_speaks_tls_only_serves_pipelines_and_long_values() {
 }
 
 #[test]
-fn messages_are_pushed_to_those_who_wait() {
+fn messages_are_pushed_to_waiting_clients() {
     let authority = Authority::new();
     let server = authority.start(&["--tls-auth-clients", "no"]);
     let (mut one, mut other) = (authority.client().connect(&server), authority.client().connect(&server));
@@ -247,7 +247,7 @@ fn messages_are_pushed_to_those_who_wait() {
 }
 
 #[test]
-fn clients_show_a_certificate_where_they_must() {
+fn client_certificates_are_required_as_configured() {
     let authority = Authority::new();
     authority.sign("client", "somebody");
     let stranger = Authority::new();
@@ -427,7 +427,7 @@ fn is_in_namespace() -> bool {
 }
 
 #[test]
-fn one_whom_protected_mode_keeps_out_is_told_so() {
+fn a_client_refused_by_protected_mode_gets_the_error() {
     if !is_in_namespace() {
         return;
     }
@@ -462,7 +462,7 @@ fn one_whom_protected_mode_keeps_out_is_told_so() {
 }
 
 #[test]
-fn one_who_does_not_speak_tls_is_closed() {
+fn a_plaintext_client_is_disconnected() {
     let authority = Authority::new();
     let server = authority.start(&["--tls-auth-clients", "no"]);
     for bytes in [b"PING\r\n".as_slice(), b"*1\r\n$4\r\nPING\r\n", &[22, 3, 1, 0xff, 0xff, 1, 2, 3], &[0; 100]] {
@@ -524,7 +524,7 @@ fn refusal(name: &str) -> String {
 }
 
 #[test]
-fn one_who_was_told_goodbye_finds_nobody() {
+fn the_port_is_closed_before_clients_see_the_shutdown() {
     let authority = Authority::new();
     let server = authority.start(&["--tls-auth-clients", "no"]);
     let mut client = authority.client().connect(&server);
@@ -641,7 +641,7 @@ fn a_key_may_be_encrypted() {
 }
 
 #[test]
-fn info_tells_of_certificates() {
+fn info_reports_the_certificates() {
     let authority = Authority::new();
     let server = authority.start(&["--tls-auth-clients", "no"]);
     let mut conn = authority.client().connect(&server);
@@ -703,7 +703,7 @@ fn connect_out(config: &Config, server: &Server, request: &str) -> std::io::Resu
 }
 
 #[test]
-fn connections_that_we_make_show_who_we_are_and_look_at_who_is_there() {
+fn outgoing_connections_present_a_certificate_and_verify_the_peer() {
     let (authority, stranger) = (Authority::new(), Authority::new());
     authority.sign("node", "alice");
     let server = authority.start(&["--tls-auth-clients-user", "CN"]);
@@ -739,7 +739,7 @@ fn connections_that_we_make_show_who_we_are_and_look_at_who_is_there() {
 }
 
 #[test]
-fn one_read_takes_a_part_of_what_has_come() {
+fn one_read_consumes_a_bounded_part_of_the_input() {
     let authority = Authority::new();
     let server = authority.start(&["--tls-auth-clients", "no"]);
     assert_eq!(authority.client().connect(&server).ask("SETRANGE big 3999999 x"), ":4000000");
@@ -772,7 +772,7 @@ fn refusal_to_start(options: &[&str]) -> String {
 }
 
 #[test]
-fn a_server_without_what_tls_needs_says_so_and_does_not_start() {
+fn incomplete_tls_settings_prevent_startup_with_an_error() {
     let authority = Authority::new();
     authority.sign("one", "one");
     authority.sign("two", "two");

@@ -60,7 +60,7 @@ fn file(signature: &[u8], parts: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn check_rdb_tells_what_a_file_holds() {
+fn check_rdb_reports_the_contents_of_a_file() {
     let folder = Folder::new("check");
     let whole = file(b"REDIS0010", &[HEAD, STRING, LIST, ZSET]);
     folder.put("dump.rdb", &whole);
@@ -88,7 +88,7 @@ fn without_remedy(text: &str) -> String {
 }
 
 #[test]
-fn check_rdb_says_what_the_real_one_says() {
+fn check_rdb_prints_the_same_as_redis_check_rdb() {
     let Some(real) = environment::reference_server("RUSSET_TEST_REDIS_7")
         .map(|path| Path::new(&path).with_file_name("redis-check-rdb"))
     else {
@@ -119,7 +119,7 @@ fn check_rdb_says_what_the_real_one_says() {
 }
 
 #[test]
-fn check_aof_tells_of_an_rdb_file_what_check_rdb_tells() {
+fn check_aof_reports_an_rdb_file_as_check_rdb_does() {
     let folder = Folder::new("preamble");
     let whole = file(b"REDIS0010", &[HEAD, STRING, LIST, ZSET]);
     let set = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
@@ -207,7 +207,7 @@ fn found_in(folder: &Folder, options: &[&str]) -> [String; 4] {
 }
 
 #[test]
-fn convert_goes_from_any_form_to_any_other_and_back() {
+fn convert_round_trips_between_all_formats() {
     let folder = Folder::new("forms");
     let dir = folder.0.display().to_string();
     let options = ["--dir", &dir, "--appendonly", "yes", "--appendfsync", "always", "--enable-debug-command", "yes"];
@@ -260,7 +260,7 @@ fn convert_goes_from_any_form_to_any_other_and_back() {
 }
 
 #[test]
-fn convert_refuses_what_is_not_whole_and_leaves_it_alone() {
+fn convert_refuses_an_incomplete_file_and_leaves_it_unchanged() {
     let folder = Folder::new("refusals");
     let set = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
     let torn = [set.as_slice(), b"*3\r\n$3\r\nSET"].concat();

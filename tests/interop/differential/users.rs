@@ -51,7 +51,7 @@ fn random_rule(rng: &mut Rng, commands: &[String]) -> String {
 }
 
 #[test]
-fn rules_of_users_mean_the_same() {
+fn acl_rules_have_the_same_effect_as_on_the_reference() {
     let Some(oracle) = environment::reference_server("RUSSET_TEST_ORACLE") else { return };
     let ours = Server::start(env!("CARGO_BIN_EXE_russet"), &[]);
     let theirs = Server::start(&oracle, &[]);

@@ -177,7 +177,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn libraries_of_functions_go_between_all_servers() {
+fn function_libraries_are_interchangeable_between_all_servers() {
     let root = std::env::temp_dir().join(format!("russet-libraries-{}", std::process::id()));
     let Some(kinds) = kinds() else { return };
     let readers: Vec<&Kind> =

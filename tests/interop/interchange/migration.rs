@@ -34,7 +34,7 @@ fn migrate(from: &Kind, to: &Kind, requests: &data::Requests) {
 }
 
 #[test]
-fn keys_migrate_from_ours_to_all_servers_and_back() {
+fn keys_migrate_from_russet_to_all_servers_and_back() {
     let Some(kinds) = kinds() else { return };
     let all: Vec<Kind> = kinds.into_iter().filter(|kind| kind.options.is_empty()).collect();
     let ours = all.iter().find(|kind| kind.name == "Russet").expect("our own program");

@@ -153,7 +153,7 @@ fn read(kind: &Kind, file: &Written, root: &Path) -> Result<&'static str, String
 }
 
 #[test]
-fn files_go_between_all_servers() {
+fn rdb_files_are_interchangeable_between_all_servers() {
     let root = std::env::temp_dir().join(format!("russet-interchange-{}", std::process::id()));
     let Some(kinds) = kinds() else { return };
     let requests = data::requests();
@@ -286,7 +286,7 @@ fn read_appended(kind: &Kind, files: &Written, digest: &str, root: &Path) -> Res
 }
 
 #[test]
-fn append_only_directories_go_between_all_servers() {
+fn aof_directories_are_interchangeable_between_all_servers() {
     let root = std::env::temp_dir().join(format!("russet-interchange-aof-{}", std::process::id()));
     let Some(kinds) = kinds() else { return };
     let requests = data::requests();

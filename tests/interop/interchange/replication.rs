@@ -75,7 +75,7 @@ fn replicate(master: &Kind, replica: &Kind) {
 }
 
 #[test]
-fn all_servers_replicate_ours_and_ours_all_of_them() {
+fn russet_replicates_to_and_from_all_servers() {
     let Some(kinds) = kinds() else { return };
     let all: Vec<Kind> = kinds.into_iter().filter(|kind| kind.options.is_empty()).collect();
     let ours = all.iter().find(|kind| kind.name == "Russet").expect("our own program");

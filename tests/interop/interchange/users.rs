@@ -103,7 +103,7 @@ fn exchange(writer: &Kind, reader: &Kind, in_file: bool, channels: &str, folder:
 }
 
 #[test]
-fn users_go_between_all_servers() {
+fn acl_users_are_interchangeable_between_all_servers() {
     let root = std::env::temp_dir().join(format!("russet-interchange-users-{}", std::process::id()));
     let Some(kinds) = kinds() else { return };
     let all: Vec<Kind> = kinds.into_iter().filter(|kind| !kind.name.starts_with("Russet,")).collect();

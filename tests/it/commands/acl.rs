@@ -146,7 +146,7 @@ fn a_dry_run_knows_subcommands_and_names_of_any_bytes() {
 }
 
 #[test]
-fn rules_that_cannot_be_change_nothing() {
+fn invalid_rules_change_nothing() {
     check(
         "> ACL SETUSER u +get +nosuch
          (error) ERR Error in ACL SETUSER modifier '+nosuch': Unknown command or category name in ACL
@@ -397,7 +397,7 @@ fn refusals_are_logged() {
 }
 
 #[test]
-fn the_log_keeps_the_beginning_of_what_is_long() {
+fn the_acl_log_truncates_long_values() {
     let mut node = TestNode::new(&[]);
     run(&mut node, "> ACL SETUSER u on nopass +@all ~a\nOK\nb> AUTH u any\nOK");
     node.send("b", &encode(&[b"GET".to_vec(), vec![b'x'; 1_000_000]]));
@@ -410,7 +410,7 @@ fn the_log_keeps_the_beginning_of_what_is_long() {
 }
 
 #[test]
-fn what_changes_for_a_user_changes_for_its_clients() {
+fn changes_to_a_user_apply_to_its_connected_clients() {
     check(
         "> ACL SETUSER u on nopass +@all ~* &*
          OK
@@ -461,7 +461,7 @@ fn what_changes_for_a_user_changes_for_its_clients() {
 }
 
 #[test]
-fn rules_may_name_commands_that_are_not_there() {
+fn rules_may_name_unimplemented_commands() {
     check(
         "> ACL SETUSER replica on nopass +psync +REPLCONF +ping
          OK
@@ -517,7 +517,7 @@ fn users_are_kept_in_a_file() {
 }
 
 #[test]
-fn a_file_of_users_may_come_from_windows() {
+fn an_acl_file_saved_on_windows_is_loaded() {
     let disk = MemoryDisk::default();
     let path = Path::new("/data/users.acl");
     disk.put(path, b"\xef\xbb\xbfuser a on nopass ~* +@all\r\nuser default on nopass ~* &* +@all\r\n");
@@ -528,7 +528,7 @@ fn a_file_of_users_may_come_from_windows() {
 }
 
 #[test]
-fn what_a_file_keeps_is_what_was() {
+fn rules_with_special_characters_survive_acl_save_and_load() {
     let disk = MemoryDisk::default();
     disk.put(Path::new("/data/users.acl"), b"");
     let mut node = TestNode::start_on(disk.clone(), &[("aclfile", "/data/users.acl")]);

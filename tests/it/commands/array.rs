@@ -77,7 +77,7 @@ fn elements_are_set_and_read_by_their_indexes() {
 }
 
 #[test]
-fn every_text_comes_back() {
+fn every_text_round_trips() {
     check(
         r#"
         > ARSET t 0 1 -1 007 +1 1.0 -0.0 2.50 1e5 "" " " 2305843009213693952 9223372036854775808 0.1 12.3456789012345 "seven b" "eight by"
@@ -93,7 +93,7 @@ fn every_text_comes_back() {
 }
 
 #[test]
-fn ranges_are_read_either_way() {
+fn ranges_are_read_in_both_directions() {
     check(
         r#"
         > ARMSET r 1 a 3 b 10000 c 9000000 d
@@ -143,7 +143,7 @@ fn ranges_are_read_either_way() {
 }
 
 #[test]
-fn elements_are_added_behind_the_last() {
+fn elements_are_appended() {
     check(
         r#"
         > ARINSERT i a b c
@@ -259,7 +259,7 @@ fn rings_keep_their_latest_elements() {
 }
 
 #[test]
-fn a_value_is_computed_out_of_a_range() {
+fn ranges_are_aggregated() {
     check(
         r#"
         > ARSET n 0 10 2.5 text -4 0x10 "" 1e2

@@ -1,7 +1,7 @@
 use crate::runner::{check, check_with};
 
 #[test]
-fn single_bits() {
+fn single_bits_are_set_and_read() {
     check(
         r#"
         > SETBIT b 7 1
@@ -33,7 +33,7 @@ fn single_bits() {
 }
 
 #[test]
-fn counting_and_finding() {
+fn bitcount_and_bitpos_count_and_find_bits() {
     check(
         r#"
         > SET s foobar
@@ -74,7 +74,7 @@ fn counting_and_finding() {
 }
 
 #[test]
-fn combining() {
+fn bitop_combines_strings() {
     check(
         r#"
         > SET a "\xf0\x0f"
@@ -112,7 +112,7 @@ fn combining() {
 }
 
 #[test]
-fn fields() {
+fn bitfield_reads_and_writes_integers() {
     check(
         r#"
         > BITFIELD f SET i8 0 100 GET i8 0

@@ -12,7 +12,7 @@ use crate::runner::{TestNode, check, check_with, run};
 const CLUSTER: &[(&str, &str)] = &[("cluster-enabled", "yes")];
 
 #[test]
-fn without_a_cluster_its_commands_say_so() {
+fn cluster_commands_fail_when_cluster_mode_is_disabled() {
     check(
         "> CLUSTER INFO
          (error) ERR This instance has cluster support disabled
@@ -32,7 +32,7 @@ fn without_a_cluster_its_commands_say_so() {
 }
 
 #[test]
-fn slots_are_given_and_taken() {
+fn slots_are_assigned_and_removed() {
     check_with(
         CLUSTER,
         "> CLUSTER SLOTS
@@ -222,7 +222,7 @@ fn requests_are_served_by_the_slots_of_their_keys() {
 }
 
 #[test]
-fn a_node_knows_itself_after_a_restart() {
+fn a_node_keeps_its_identity_across_a_restart() {
     let mut node = TestNode::new(CLUSTER);
     assert_eq!(node.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "OK");
     let (id, shard) = (node.ask("CLUSTER MYID"), node.ask("CLUSTER MYSHARDID"));
@@ -344,7 +344,7 @@ fn requests_for_slots_of_others_are_redirected() {
 }
 
 #[test]
-fn a_slot_that_moves_is_served_by_both_key_by_key() {
+fn a_migrating_slot_is_served_by_source_and_target_key_by_key() {
     // The keys {06S}... lie in slot 0.
     let mut source = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383");
     run(
@@ -435,7 +435,7 @@ fn a_slot_that_moves_is_served_by_both_key_by_key() {
 }
 
 #[test]
-fn a_replica_serves_reads_of_connections_that_ask_for_it() {
+fn a_replica_serves_reads_after_readonly() {
     let mut node = member(&format!("slave {B} 0 0 2 connected"), "master - 0 0 2 connected 0-16383");
     run(
         &mut node,
@@ -488,7 +488,7 @@ fn replicas_are_listed_in_the_order_of_their_ids() {
 }
 
 #[test]
-fn what_requests_cost_is_counted_by_slot() {
+fn slot_statistics_count_the_cost_of_requests() {
     let mut node = TestNode::new(&[CLUSTER[0], ("cluster-slot-stats-enabled", "net")]);
     assert_eq!(node.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "OK");
     node.advance_ms(2100);
@@ -532,7 +532,7 @@ fn what_requests_cost_is_counted_by_slot() {
 
 /// As Valkey 9.1 and Redis 8.10 answer.
 #[test]
-fn moves_of_whole_slots_are_refused_in_the_words_of_the_real_servers() {
+fn atomic_slot_migration_gives_the_errors_of_the_reference_servers() {
     let mut node = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16382");
     run(
         &mut node,

@@ -1,7 +1,7 @@
 use crate::runner::{TestNode, check, check_with, check3, encode, run};
 
 #[test]
-fn ping_and_echo_repeat() {
+fn ping_and_echo_return_their_argument() {
     check(
         "> PING
          PONG
@@ -41,7 +41,7 @@ fn select_chooses_a_database() {
 }
 
 #[test]
-fn a_password_is_asked_for() {
+fn requirepass_demands_authentication() {
     check_with(
         &[("requirepass", "secret")],
         "> GET k
@@ -78,7 +78,7 @@ fn a_password_is_asked_for() {
 }
 
 #[test]
-fn a_stranger_learns_that_debug_is_off_before_anything_else() {
+fn a_disabled_debug_command_is_refused_before_the_authentication_check() {
     run(
         &mut TestNode::new(&[("requirepass", "secret")]),
         "> DEBUG SLEEP 0
@@ -118,7 +118,7 @@ fn told(node: &mut TestNode, client: &str, name: &str) -> String {
 }
 
 #[test]
-fn a_client_is_told_of_by_its_last_request_and_the_commands_that_ended() {
+fn client_info_reports_the_last_command_and_the_number_of_completed_ones() {
     let mut node = TestNode::new(&[]);
     assert_eq!(told(&mut node, "a", "tot-cmds"), "0");
     run(
@@ -330,7 +330,7 @@ fn options_of_tracking_exclude_one_another() {
 }
 
 #[test]
-fn caching_means_nothing_to_who_does_not_track() {
+fn client_caching_requires_tracking() {
     check(
         "> CLIENT CACHING maybe
          (error) ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled
@@ -355,7 +355,7 @@ fn caching_means_nothing_to_who_does_not_track() {
 
 /// A script speaks RESP2 unless it says otherwise, whatever its client speaks.
 #[test]
-fn whose_script_changes_what_it_has_read_hears_of_it_behind_the_reply() {
+fn an_invalidation_by_the_clients_own_script_follows_the_reply() {
     check3(
         "> CLIENT TRACKING ON
          OK
@@ -391,7 +391,7 @@ fn whose_script_changes_what_it_has_read_hears_of_it_behind_the_reply() {
 }
 
 #[test]
-fn keys_that_were_read_are_forgotten_with_the_last_who_would_be_told() {
+fn the_tracking_table_is_cleared_when_the_last_tracking_client_leaves() {
     let mut node = TestNode::new(&[]);
     run(
         &mut node,
@@ -426,7 +426,7 @@ fn keys_that_were_read_are_forgotten_with_the_last_who_would_be_told() {
 }
 
 #[test]
-fn a_client_is_told_to_take_what_counts_against_maxmemory_clients() {
+fn client_list_reports_the_memory_that_counts_toward_maxmemory_clients() {
     let mut node = TestNode::new(&[("maxmemory-clients", "10mb")]);
     let index = node.client("a");
     for bytes in [b"*2\r\n$100000\r\n".as_slice(), &[b'x'; 40_000], &[b'x'; 60_000], b"\r\n"] {
@@ -448,7 +448,7 @@ fn track(prefixes: &[String]) -> Vec<u8> {
 }
 
 #[test]
-fn prefixes_are_memory_of_their_client() {
+fn tracking_prefixes_count_as_client_memory() {
     let mut node = TestNode::new(&[]);
     let memory = |node: &mut TestNode| told(node, "a", "tot-mem").parse::<usize>().expect("a number");
     let before = memory(&mut node);
@@ -469,7 +469,7 @@ fn prefixes_are_memory_of_their_client() {
 }
 
 #[test]
-fn many_prefixes_are_compared_in_a_moment() {
+fn many_tracking_prefixes_are_checked_for_overlap_quickly() {
     let mut node = TestNode::new(&[]);
     let mut prefixes: Vec<String> = (0..100_000).map(|number| format!("p{number:06}")).collect();
     node.send("a", &track(&prefixes));
@@ -502,7 +502,7 @@ fn a_script_that_floods_its_own_client_costs_it_the_connection() {
 }
 
 #[test]
-fn who_has_read_a_key_hears_of_its_change_once() {
+fn a_tracked_key_is_invalidated_once() {
     check3(
         "> CLIENT TRACKING ON
          OK
@@ -596,7 +596,7 @@ fn who_has_read_a_key_hears_of_its_change_once() {
 }
 
 #[test]
-fn what_counts_as_read_can_be_chosen() {
+fn optin_and_optout_select_the_tracked_reads() {
     check3(
         "> CLIENT TRACKING ON OPTIN
          OK
@@ -651,7 +651,7 @@ fn prefixes_are_broadcast_together() {
 }
 
 #[test]
-fn another_client_may_be_told() {
+fn invalidations_can_be_redirected_to_another_client() {
     check(
         "b> SUBSCRIBE __redis__:invalidate
          [subscribe __redis__:invalidate (int) 1]
@@ -676,7 +676,7 @@ fn another_client_may_be_told() {
 }
 
 #[test]
-fn that_all_keys_are_gone_is_told_by_the_null_of_strings() {
+fn a_flush_sends_a_null_bulk_string_as_its_invalidation() {
     let mut node = TestNode::new(&[]);
     let id = node.ask("CLIENT ID");
     run(&mut node, "b> PING\nPONG\n> SUBSCRIBE __redis__:invalidate\n[subscribe __redis__:invalidate (int) 1]");
@@ -686,7 +686,7 @@ fn that_all_keys_are_gone_is_told_by_the_null_of_strings() {
 }
 
 #[test]
-fn only_so_many_keys_are_remembered() {
+fn the_tracking_table_is_bounded() {
     check_with(
         &[("tracking-table-max-keys", "2")],
         "> HELLO 3

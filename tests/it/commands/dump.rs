@@ -1,7 +1,7 @@
 use crate::runner::{TestNode, check, encode, run};
 
 #[test]
-fn what_dump_writes_restore_reads() {
+fn dump_and_restore_round_trip() {
     let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
     run(
         &mut node,
@@ -49,7 +49,7 @@ fn what_dump_writes_restore_reads() {
 }
 
 #[test]
-fn restore_refuses_what_is_wrong() {
+fn restore_refuses_invalid_arguments_and_payloads() {
     check(
         r#"
         > RESTORE k 0 abc
@@ -75,7 +75,7 @@ fn restore_refuses_what_is_wrong() {
 }
 
 #[test]
-fn restore_refuses_packed_strings_of_lengths_beyond_all_memory() {
+fn restore_refuses_packed_strings_with_huge_lengths() {
     let mut node = lenient_node();
     for lengths in [
         &b"\x81\xff\xff\xff\xff\xff\xff\xff\xff\x00"[..],
@@ -102,7 +102,7 @@ fn restore(node: &mut TestNode, body: &[u8]) -> Option<String> {
 }
 
 #[test]
-fn restore_refuses_fields_that_expire_when_no_field_can() {
+fn restore_refuses_field_expiries_that_are_out_of_range() {
     let mut node = lenient_node();
     let time = 2_000_000_000_000_i64;
     for (at, expected) in [

@@ -171,7 +171,7 @@ fn keys_are_found() {
 }
 
 #[test]
-fn keys_begin_anew_when_the_policy_counts_accesses_or_dates_them() {
+fn switching_between_lru_and_lfu_resets_the_access_data_of_keys() {
     check(
         "> SET k v
          OK
@@ -235,7 +235,7 @@ fn elements_are_sorted() {
 }
 
 #[test]
-fn waiting_for_replicas_is_in_vain() {
+fn wait_and_waitaof_count_zero_without_replicas() {
     check(
         r#"
         > WAIT 0 0
@@ -255,7 +255,7 @@ fn waiting_for_replicas_is_in_vain() {
 }
 
 #[test]
-fn keys_may_expire_at_the_end_of_time() {
+fn keys_accept_the_maximum_expiry_time() {
     check(
         r#"
         > SET k v
@@ -481,7 +481,7 @@ fn keys_are_copied_moved_and_renamed_within_bounds() {
 }
 
 #[test]
-fn flushing_waits_for_what_it_frees() {
+fn a_synchronous_flush_waits_until_the_memory_is_freed() {
     check(
         "> MSET a 1 b 2
         OK
@@ -507,7 +507,7 @@ fn flushing_waits_for_what_it_frees() {
 }
 
 #[test]
-fn odd_expiries_and_patterns_are_survived() {
+fn extreme_expiries_and_patterns_are_handled() {
     check(
         "> SET a 1
         OK
@@ -540,7 +540,7 @@ fn odd_expiries_and_patterns_are_survived() {
 }
 
 #[test]
-fn of_elements_with_the_same_text_a_limit_picks_those_that_redis_picks() {
+fn sort_with_limit_breaks_ties_as_redis_does() {
     check(
         "> RPUSH l 1 2 3 4 5 6 7 8 9 10
          (int) 10

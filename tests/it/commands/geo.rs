@@ -1,7 +1,7 @@
 use crate::runner::{check, check3};
 
 #[test]
-fn places_have_positions_and_distances() {
+fn members_have_positions_and_distances() {
     check(
         r#"
         > GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania
@@ -75,7 +75,7 @@ fn places_have_positions_and_distances() {
 }
 
 #[test]
-fn places_are_searched() {
+fn members_are_searched_by_area() {
     check(
         r#"
         > GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 2.349014 48.864716 Paris 12.758489 38.788135 edge1 17.241510 38.788135 edge2
@@ -207,7 +207,7 @@ fn resp3_has_doubles_for_positions() {
 }
 
 #[test]
-fn the_radius_around_a_member_of_nothing_is_not_read() {
+fn georadiusbymember_on_a_missing_key_does_not_validate_the_radius() {
     check(
         r#"
         > GEORADIUSBYMEMBER nokey m x km
@@ -229,7 +229,7 @@ fn the_radius_around_a_member_of_nothing_is_not_read() {
 }
 
 #[test]
-fn of_places_equally_far_away_a_count_picks_those_that_redis_picks() {
+fn count_breaks_distance_ties_as_redis_does() {
     // Which of them these are follows from how it sorts, as far as COUNT asks for less than all.
     check(
         "> GEOADD g 1 1 a 0 0 b 1 1 c 0 0 d 1 1 e 0 0 f 1 1 g 0 0 h 1 1 i 0 0 j

@@ -85,7 +85,7 @@ fn fields_are_set_read_and_removed() {
 }
 
 #[test]
-fn numbers_in_fields_are_added_to() {
+fn numeric_fields_are_incremented() {
     check(
         r#"
         > HSET h n 10 f 1.5 s abc big 9223372036854775807 sp "1 "
@@ -135,7 +135,7 @@ fn numbers_in_fields_are_added_to() {
 }
 
 #[test]
-fn fields_are_picked_by_chance_and_scanned() {
+fn fields_are_sampled_at_random_and_scanned() {
     check(
         r#"
         > HSET h a 1
@@ -420,7 +420,7 @@ fn resp3_has_maps_of_fields() {
 }
 
 #[test]
-fn fields_whose_time_has_passed_when_it_is_set_count_as_expired() {
+fn a_field_given_an_expiry_in_the_past_counts_as_expired() {
     check(
         "> HSET h a 1 b 2 c 3 d 4
          (int) 4

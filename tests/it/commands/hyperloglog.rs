@@ -1,7 +1,7 @@
 use crate::runner::check;
 
 #[test]
-fn adding_counting_merging() {
+fn elements_are_added_counted_and_merged() {
     check(
         r#"
         > PFADD h a b c
@@ -47,7 +47,7 @@ fn adding_counting_merging() {
 }
 
 #[test]
-fn an_empty_one_is_made_without_a_count_in_store() {
+fn an_empty_hyperloglog_has_no_cached_cardinality() {
     check(
         r#"
         > PFADD p

@@ -171,7 +171,7 @@ fn elements_are_taken_from_the_ends() {
 }
 
 #[test]
-fn nothing_is_a_null_of_its_own_in_resp3() {
+fn empty_results_are_resp3_nulls() {
     check3(
         r#"
         > LPOP nokey
@@ -331,7 +331,7 @@ fn lpos_finds_elements() {
 }
 
 #[test]
-fn blocking_commands_do_not_wait_for_what_is_there() {
+fn blocking_commands_return_at_once_if_an_element_exists() {
     check(
         r#"
         > RPUSH l 1 2 3 4 5 6 7 8
@@ -481,7 +481,7 @@ fn waiting_clients_are_served_in_order() {
 }
 
 #[test]
-fn waiting_ends_with_the_time_and_with_other_ways_to_get_a_list() {
+fn a_blocked_pop_ends_on_timeout_or_when_any_command_creates_the_list() {
     check(
         r#"
         b> BLPOP l 0.5
@@ -515,7 +515,7 @@ fn waiting_ends_with_the_time_and_with_other_ways_to_get_a_list() {
 }
 
 #[test]
-fn waiting_in_vain_counts_as_one_call() {
+fn a_blocked_pop_that_times_out_counts_as_one_call() {
     check(
         r##"
         b> CLIENT ID
@@ -556,7 +556,7 @@ fn waiting_in_vain_counts_as_one_call() {
 }
 
 #[test]
-fn lpos_words_every_bad_number_alike() {
+fn lpos_gives_the_same_error_for_every_invalid_number() {
     check(
         r#"
         > RPUSH l a

@@ -42,7 +42,7 @@ fn save_writes_a_file_that_ends_in_its_checksum() {
 }
 
 #[test]
-fn background_saves_are_of_the_instant_they_began() {
+fn a_background_save_captures_the_state_at_its_start() {
     let mut node = TestNode::new(&[("rdbcompression", "no")]);
     run(
         &mut node,
@@ -90,7 +90,7 @@ fn background_saves_are_of_the_instant_they_began() {
 }
 
 #[test]
-fn a_save_that_goes_on_can_be_cancelled_and_ends_with_flushall() {
+fn a_running_save_is_aborted_by_cancel_and_by_flushall() {
     check(
         "
         > BGSAVE foo
@@ -160,7 +160,7 @@ fn a_failed_save_stops_writers_until_one_succeeds() {
 }
 
 #[test]
-fn a_save_ends_and_holds_what_was_there_when_its_writer_fell_behind() {
+fn a_save_stays_consistent_when_its_writer_thread_lags() {
     let mut node = TestNode::new(&[("rdbcompression", "no"), ("save", "")]);
     let keys = 60_000;
     let value = "v".repeat(200);
@@ -181,7 +181,7 @@ fn a_save_ends_and_holds_what_was_there_when_its_writer_fell_behind() {
 }
 
 #[test]
-fn a_save_that_fails_is_told_to_who_asked_and_stops_nobody() {
+fn a_failed_foreground_save_returns_an_error_and_blocks_no_writer() {
     let mut node = TestNode::new(&[]);
     node.host.disk.set_full(true);
     run(
@@ -204,7 +204,7 @@ fn a_save_that_fails_is_told_to_who_asked_and_stops_nobody() {
 }
 
 #[test]
-fn fields_that_are_due_come_in_and_expire_then() {
+fn expired_hash_fields_are_loaded_and_then_expire() {
     let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
     run(
         &mut node,
@@ -233,7 +233,7 @@ fn fields_that_are_due_come_in_and_expire_then() {
 }
 
 #[test]
-fn a_file_that_dates_accesses_makes_no_counts_of_them() {
+fn lru_times_in_a_file_are_not_loaded_as_lfu_counters() {
     let policy = |policy| [("maxmemory-policy", policy)];
     let mut node = TestNode::new(&policy("allkeys-lru"));
     // Read as a count, this date is that of a key in constant use.
@@ -348,7 +348,7 @@ fn a_save_right_after_a_cancelled_one_is_in_progress_at_once() {
 }
 
 #[test]
-fn no_snapshot_begins_before_what_another_copied_is_written_or_dropped() {
+fn a_snapshot_waits_until_the_buffers_of_the_previous_one_are_released() {
     let mut node = TestNode::new(&[("save", ""), ("appendonly", "no")]);
     let value = "v".repeat(10_000);
     for key in 0..2000 {

@@ -73,7 +73,7 @@ fn resp3_pushes_messages_between_replies() {
 }
 
 #[test]
-fn messages_are_not_muted() {
+fn client_reply_off_does_not_suppress_messages() {
     let mut node = crate::runner::TestNode::new(&[]);
     assert_eq!(node.ask("CLIENT REPLY OFF"), "(none)");
     assert_eq!(node.ask("SUBSCRIBE c"), "[subscribe c (int) 1]");

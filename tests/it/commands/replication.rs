@@ -12,7 +12,7 @@ fn text(node: &mut TestNode, client: &str) -> String {
 }
 
 #[test]
-fn a_master_says_what_it_is() {
+fn a_master_reports_its_role() {
     check(
         "> ROLE
          [master (int) 0 []]
@@ -40,7 +40,7 @@ fn a_master_says_what_it_is() {
 }
 
 #[test]
-fn a_replica_refuses_writes_and_says_whom_it_follows() {
+fn a_replica_refuses_writes_and_reports_its_master() {
     let mut node = TestNode::new(&[]);
     run(
         &mut node,
@@ -103,7 +103,7 @@ fn the_stream_begins_for_a_replica_that_acknowledges_sync_without_an_offset() {
 }
 
 #[test]
-fn a_replica_gets_a_snapshot_and_the_stream_and_goes_on_where_it_was() {
+fn a_replica_gets_a_full_sync_the_stream_and_a_partial_resync() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("min-replicas-to-write", "0")]);
     assert_eq!(node.ask("SET before 1"), "OK");
     send(&mut node, "r", &["REPLCONF", "capa", "eof", "capa", "psync2", "listening-port", "7000"]);
@@ -175,7 +175,7 @@ fn replicas_acknowledge_while_clients_are_paused() {
 }
 
 #[test]
-fn a_replica_that_takes_nothing_of_its_snapshot_does_not_keep_others_from_theirs() {
+fn a_stalled_replica_does_not_block_the_full_sync_of_others() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("repl-timeout", "10")]);
     assert_eq!(node.ask("SET key 1"), "OK");
     send(&mut node, "stuck", &["REPLCONF", "capa", "eof"]);
@@ -251,7 +251,7 @@ fn a_turn_waits_for_the_spill_file_only_while_the_disk_is_behind() {
 }
 
 #[test]
-fn a_script_that_has_written_goes_on_when_the_last_replica_is_lost() {
+fn a_script_that_has_written_continues_when_the_last_replica_is_lost() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("busy-reply-threshold", "10")]);
     send(&mut node, "r", &["REPLCONF", "capa", "eof", "capa", "psync2"]);
     send(&mut node, "r", &["PSYNC", "?", "-1"]);
@@ -290,7 +290,7 @@ fn without_enough_replicas_nothing_is_written() {
 }
 
 #[test]
-fn what_clients_write_to_a_replica_expires_there() {
+fn keys_written_to_a_writable_replica_expire_there() {
     let mut node = TestNode::new(&[("replica-read-only", "no")]);
     run(
         &mut node,
@@ -379,7 +379,7 @@ fn a_valkey_gets_its_snapshot_on_a_second_connection_and_asks_for_the_stream() {
 }
 
 #[test]
-fn a_failover_and_a_shutdown_count_on_replicas_that_answer_with_the_offset_before_the_question() {
+fn failover_and_shutdown_accept_an_ack_that_excludes_the_getack() {
     const GETACK_BYTES: u64 = 37;
     for command in ["FAILOVER", "SHUTDOWN NOSAVE"] {
         let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0")]);
@@ -404,7 +404,7 @@ fn a_failover_and_a_shutdown_count_on_replicas_that_answer_with_the_offset_befor
 }
 
 #[test]
-fn a_replica_sends_a_client_that_asks_for_it_to_the_master() {
+fn a_replica_redirects_a_client_that_supports_redirects() {
     check(
         r#"
         !reference ends: Redis has no CLIENT CAPA

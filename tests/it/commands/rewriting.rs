@@ -44,7 +44,7 @@ fn commands_of_redis_8_12_and_valkey_9_2_are_propagated_in_the_oldest_possible_f
 }
 
 #[test]
-fn fields_are_repeated_with_absolute_times() {
+fn field_expiries_are_propagated_as_absolute_times() {
     check_repeated(
         "
         HSET h a 1 b 2 c 3 d 4 -> HSET h a 1 b 2 c 3 d 4
@@ -72,7 +72,7 @@ fn fields_are_repeated_with_absolute_times() {
 }
 
 #[test]
-fn chance_and_waiting_are_repeated_as_what_came_of_them() {
+fn random_and_blocking_commands_are_propagated_as_their_effects() {
     check_repeated(
         "
         SADD s a -> SADD s a
@@ -97,7 +97,7 @@ fn chance_and_waiting_are_repeated_as_what_came_of_them() {
 }
 
 #[test]
-fn streams_are_repeated_with_what_came_of_times_and_reading() {
+fn stream_commands_are_propagated_with_resolved_ids_and_deliveries() {
     check_repeated(
         "
         XADD s * a 1 -> XADD s 1700000000000-0 a 1

@@ -72,7 +72,7 @@ fn numbers_are_written_and_sorted_as_by_lua() {
 }
 
 #[test]
-fn evalsha_runs_what_is_known() {
+fn evalsha_runs_cached_scripts() {
     check(
         "> EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
          (error) NOSCRIPT No matching script. Please use EVAL.
@@ -150,7 +150,7 @@ fn values_of_lua_become_replies() {
 }
 
 #[test]
-fn texts_in_one_line_end_at_a_zero_byte() {
+fn status_and_error_replies_end_at_a_zero_byte() {
     check(
         "> EVAL \"return {ok='a\\\\0b'}\" 0
          a
@@ -166,7 +166,7 @@ fn texts_in_one_line_end_at_a_zero_byte() {
 }
 
 #[test]
-fn what_pcall_returns_is_as_in_redis() {
+fn pcall_returns_the_same_values_as_in_redis() {
     check(
         "> EVAL \"return select('#',pcall(error,{x=1}))\" 0
          (int) 3
@@ -200,7 +200,7 @@ fn scripts_that_only_read_publish_nothing() {
 }
 
 #[test]
-fn time_stands_still_for_a_script() {
+fn time_is_frozen_during_a_script() {
     check_with(
         &[("enable-debug-command", "yes")],
         "> EVAL \"redis.call('SET','k','v','PX',1) redis.call('DEBUG','SLEEP','0.01') return redis.call('EXISTS','k')\" 0
@@ -217,7 +217,7 @@ fn time_stands_still_for_a_script() {
 }
 
 #[test]
-fn a_base_of_commands_has_the_functions() {
+fn an_aof_base_of_commands_contains_the_functions() {
     let disk = MemoryDisk::default();
     let config = [("appendonly", "yes"), ("aof-use-rdb-preamble", "no")];
     let mut node = TestNode::start_on(disk.clone(), &config);
@@ -334,7 +334,7 @@ fn replies_become_values_of_lua() {
 }
 
 #[test]
-fn errors_tell_where_they_happened() {
+fn errors_report_their_source_location() {
     check(
         "> EVAL \"error('foo')\" 0
          (error) ERR user_script:1: foo script: ... on @user_script:1.
@@ -364,7 +364,7 @@ fn errors_tell_where_they_happened() {
 }
 
 #[test]
-fn what_all_scripts_share_cannot_be_changed() {
+fn globals_and_libraries_are_read_only() {
     check(
         "> EVAL 'x=1' 0
          (error) ERR user_script:1: Attempt to modify a readonly table script: ...
@@ -394,7 +394,7 @@ fn what_all_scripts_share_cannot_be_changed() {
 }
 
 #[test]
-fn what_a_script_says_of_itself_binds_it() {
+fn script_flags_are_enforced() {
     check(
         "> EVAL \"return redis.call('SET','k','v')\" 0
          OK
@@ -505,7 +505,7 @@ fn functions_survive_a_restart() {
 }
 
 #[test]
-fn what_a_script_wrote_is_one_transaction_in_the_append_only_file() {
+fn the_writes_of_a_script_are_one_transaction_in_the_aof() {
     let mut node = TestNode::new(&[("appendonly", "yes")]);
     run(
         &mut node,
@@ -542,7 +542,7 @@ fn slow_node() -> TestNode {
 }
 
 #[test]
-fn what_a_parked_script_took_is_a_latency_of_its_command() {
+fn the_duration_of_a_suspended_script_counts_as_command_latency() {
     let mut node = slow_node();
     run(&mut node, "> CONFIG SET latency-monitor-threshold 10\nOK");
     node.send("a", &request(&["EVAL", "while true do end", "0"]));
@@ -559,7 +559,7 @@ fn what_a_parked_script_took_is_a_latency_of_its_command() {
 }
 
 #[test]
-fn a_script_without_end_can_be_killed() {
+fn an_endless_script_can_be_killed() {
     let mut node = slow_node();
     for script in [
         "while true do end",
@@ -589,7 +589,7 @@ fn a_script_without_end_can_be_killed() {
 
 /// Errors in Valkey 9's words, where Redis knows no `server`.
 #[test]
-fn a_script_that_says_server_reads_valkeys_words() {
+fn a_script_that_uses_the_server_table_gets_the_errors_of_valkey() {
     check(
         "!reference ends: Redis has no such table
          > EVAL \"return server.call('nosuch')\" 0
@@ -622,7 +622,7 @@ fn a_script_that_says_server_reads_valkeys_words() {
 }
 
 #[test]
-fn a_library_that_says_server_reads_valkeys_words() {
+fn a_library_that_uses_the_server_table_gets_the_errors_of_valkey() {
     check(
         "!reference ends: Redis has no such table
          > FUNCTION LOAD \"#!lua name=a\\nserver.register_function()\"
@@ -664,7 +664,7 @@ fn a_library_that_says_server_reads_valkeys_words() {
 }
 
 #[test]
-fn a_killed_function_reads_the_words_of_the_table_it_was_registered_with() {
+fn the_error_of_a_killed_function_depends_on_the_table_that_registered_it() {
     let mut node = slow_node();
     for (table, command) in [("redis", "SCRIPT KILL..."), ("server", "FUNCTION KILL.")] {
         let code = format!("#!lua name=l\n{table}.register_function('f', function() while true do end end)");
@@ -720,7 +720,7 @@ fn nothing_is_evicted_while_a_script_is_busy() {
 }
 
 #[test]
-fn the_server_can_be_ended_while_a_script_is_busy() {
+fn the_server_can_shut_down_while_a_script_is_busy() {
     let mut node = slow_node();
     node.send("a", &request(&["EVAL", "redis.call('SET','a','1') while true do end", "0"]));
     run(
@@ -742,7 +742,7 @@ fn the_server_can_be_ended_while_a_script_is_busy() {
 }
 
 #[test]
-fn a_rewrite_that_a_busy_script_holds_up_keeps_nobody_from_ending_the_server() {
+fn a_rewrite_delayed_by_a_busy_script_does_not_prevent_a_shutdown() {
     let mut node = TestNode::new(&[("busy-reply-threshold", "10")]);
     node.host.tick_us.set(1000);
     node.send("a", &request(&["CONFIG", "SET", "appendonly", "yes"]));
@@ -802,7 +802,7 @@ fn a_script_that_has_written_cannot_be_killed() {
 }
 
 #[test]
-fn of_a_script_that_takes_long_nothing_is_kept_when_the_server_ends() {
+fn a_shutdown_discards_the_writes_of_a_busy_script() {
     let lines = [("appendonly", "yes"), ("aof-load-truncated", "no")];
     for script in [
         "redis.call('SET','a','1') while true do end",
@@ -820,7 +820,7 @@ fn of_a_script_that_takes_long_nothing_is_kept_when_the_server_ends() {
 }
 
 #[test]
-fn a_save_goes_on_while_a_script_takes_long() {
+fn a_save_continues_while_a_script_is_busy() {
     let lines = [("busy-reply-threshold", "10"), ("appendonly", "yes"), ("enable-debug-command", "yes")];
     let mut node = TestNode::new(&lines);
     node.host.tick_us.set(1000);
@@ -843,7 +843,7 @@ fn a_save_goes_on_while_a_script_takes_long() {
 }
 
 #[test]
-fn a_function_without_end_can_be_killed_when_its_client_is_gone() {
+fn an_endless_function_can_be_killed_after_its_client_disconnects() {
     let mut node = slow_node();
     run(
         &mut node,
@@ -880,7 +880,7 @@ fn a_library_must_not_take_long_to_load() {
 }
 
 #[test]
-fn a_library_that_was_taken_in_comes_back_from_its_file_on_a_machine_that_is_slower() {
+fn a_saved_library_loads_on_a_slower_machine() {
     let library =
         "#!lua name=l\nlocal n=0 for i=1,1e6 do n=n+1 end redis.register_function('f',function() return 7 end)";
     let mut node = TestNode::new(&[("enable-debug-command", "yes"), ("appendonly", "yes")]);
@@ -906,7 +906,7 @@ fn made_endless(bytes: &[u8], library: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_library_of_a_file_must_not_take_long_to_load_either() {
+fn loading_a_library_from_a_file_has_a_time_limit() {
     let library = "#!lua name=l\nredis.register_function('f',function() return 7 end)\nlocal long = true\n";
     let lines = [("enable-debug-command", "yes"), ("rdbcompression", "no"), ("appendonly", "yes")];
     let mut node = TestNode::new(&lines);
@@ -929,7 +929,7 @@ fn a_library_of_a_file_must_not_take_long_to_load_either() {
 }
 
 #[test]
-fn scripts_that_want_too_much_end_in_an_error() {
+fn scripts_that_exceed_resource_limits_fail() {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
     let mut engine = Engine::new(Kind::Eval, 32 << 20, versions, Random::default()).expect("room for a state");
     let scripts = [
@@ -974,7 +974,7 @@ fn scripts_that_want_too_much_end_in_an_error() {
 }
 
 #[test]
-fn a_lua_state_may_go_while_its_script_runs() {
+fn a_lua_state_can_be_discarded_while_its_script_runs() {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
     let mut engine = Engine::new(Kind::Eval, 32 << 20, versions, Random::default()).expect("room for a state");
     let slot = engine.compile(b"while true do pcall(redis.call,'PING') end").expect("a script");
@@ -1003,7 +1003,7 @@ fn monitors_see_scripts_before_what_they_call() {
 }
 
 #[test]
-fn selected_databases_and_protocols_are_the_scripts_own() {
+fn select_and_setresp_apply_only_within_the_script() {
     check(
         "> EVAL \"redis.call('SELECT',3) return redis.call('SET','k','three')\" 0
          OK
@@ -1023,7 +1023,7 @@ fn selected_databases_and_protocols_are_the_scripts_own() {
 }
 
 #[test]
-fn ticks_may_come_at_any_time() {
+fn the_interrupt_hook_may_fire_at_any_instruction() {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
     let mut engine = Engine::new(Kind::Functions, 32 << 20, versions, Random::default()).expect("room for a state");
     for number in 0..5000 {
@@ -1039,7 +1039,7 @@ fn ticks_may_come_at_any_time() {
 }
 
 #[test]
-fn a_script_that_is_loaded_takes_no_place_of_those_of_eval() {
+fn script_load_does_not_count_toward_the_eval_cache_limit() {
     let mut text = String::new();
     for number in 0..500 {
         text.push_str(&format!("> EVAL \"return {number}\" 0\n(int) {number}\n"));
@@ -1054,7 +1054,7 @@ fn a_script_that_is_loaded_takes_no_place_of_those_of_eval() {
 }
 
 #[test]
-fn compiled_code_is_no_script() {
+fn eval_refuses_bytecode() {
     let mut node = TestNode::new(&[]);
     let refused = |answer: String| assert!(answer.contains("unexpected symbol near 'char(27)'"), "{answer}");
     refused(node.ask("EVAL \"\\x1bLua\" 0"));
@@ -1062,7 +1062,7 @@ fn compiled_code_is_no_script() {
 }
 
 #[test]
-fn an_error_that_is_a_shared_table_leaves_nothing_there() {
+fn raising_a_shared_table_as_an_error_does_not_modify_it() {
     let mut node = TestNode::new(&[]);
     for table in ["_G", "string"] {
         let answer = node.ask(&format!("EVAL error({table}) 0"));
@@ -1072,7 +1072,7 @@ fn an_error_that_is_a_shared_table_leaves_nothing_there() {
 }
 
 #[test]
-fn functions_with_little_to_do_answer_as_those_with_much() {
+fn library_functions_behave_the_same_on_small_and_large_inputs() {
     check(
         "> EVAL \"return #string.rep('',9)..string.rep('x',-5)..'.'\" 0
          0.

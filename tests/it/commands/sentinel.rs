@@ -110,7 +110,7 @@ fn masters_are_added_changed_and_removed() {
 }
 
 #[test]
-fn what_holds_for_all_masters_is_shown_and_set() {
+fn global_sentinel_settings_are_read_and_set() {
     let mut node = sentinel();
     run(
         &mut node,
@@ -165,7 +165,7 @@ fn what_holds_for_all_masters_is_shown_and_set() {
 }
 
 #[test]
-fn failures_scripts_and_periods_can_be_asked_for() {
+fn simulated_failures_scripts_and_debug_periods_are_configurable() {
     let mut node = sentinel();
     node.host.disk.put(Path::new("/bin/tell"), b"");
     run(

@@ -1,7 +1,7 @@
 use crate::runner::{TestNode, check, check_with, check3, run};
 
 #[test]
-fn command_docs_tells_which_commands_are_deprecated_or_internal() {
+fn command_docs_marks_deprecated_and_internal_commands() {
     let mut node = TestNode::new(&[]);
     for (name, flags) in [("getset", "[deprecated]"), ("pfselftest", "[syscmd]"), ("restore-asking", "[syscmd]")] {
         let docs = node.ask(&format!("COMMAND DOCS {name}"));
@@ -11,7 +11,7 @@ fn command_docs_tells_which_commands_are_deprecated_or_internal() {
 }
 
 #[test]
-fn command_tells_about_commands() {
+fn command_reports_command_metadata() {
     check(
         "> COMMAND INFO get nosuch
          [[get (int) 2 [readonly fast] (int) 1 (int) 1 (int) 1 [@read @string @fast] [] [[flags [RO access] \
@@ -91,7 +91,7 @@ fn config_reads_changes_and_rolls_back() {
 }
 
 #[test]
-fn info_counts_and_begins_anew() {
+fn info_counters_increase_and_can_be_reset() {
     let mut node = TestNode::new(&[]);
     run(&mut node, "> SET k v\nOK\n> GET k\nv\n> GET none\n(nil)\n> NOSUCH\n(error) ERR unknown command...");
     let info = |node: &mut TestNode, section: &str| node.ask(&format!("INFO {section}"));
@@ -111,7 +111,7 @@ fn info_counts_and_begins_anew() {
 }
 
 #[test]
-fn the_average_time_to_live_is_told_at_once() {
+fn the_average_ttl_is_reported_immediately() {
     let mut node = TestNode::new(&[]);
     run(&mut node, "> SET a 1 EX 100\nOK\n> SET b 1 EX 300\nOK\n> SET c 1\nOK");
     assert!(node.ask("INFO keyspace").contains("db0:keys=3,expires=2,avg_ttl=200000,"));
@@ -155,7 +155,7 @@ fn graphical_tools_find_the_built_in_modules_and_load_none() {
 }
 
 #[test]
-fn debug_looks_inside() {
+fn debug_reports_internal_state() {
     check("> DEBUG DIGEST\n(error) ERR DEBUG command not allowed...");
     check_with(
         &[("enable-debug-command", "yes")],
@@ -244,7 +244,7 @@ fn slow_and_large_commands_are_logged_without_secrets() {
 }
 
 #[test]
-fn a_request_of_many_arguments_is_as_large_as_they_are() {
+fn the_command_log_sums_the_sizes_of_all_arguments() {
     let mut node = TestNode::new(&[("commandlog-request-larger-than", "5000")]);
     node.ask(&format!("RPUSH list{}", " x".repeat(4990)));
     assert_eq!(node.ask("COMMANDLOG LEN large-request"), "(int) 0");
@@ -253,7 +253,7 @@ fn a_request_of_many_arguments_is_as_large_as_they_are() {
 }
 
 #[test]
-fn what_takes_less_than_the_threshold_is_no_latency_event() {
+fn durations_below_the_threshold_are_not_latency_events() {
     let mut node = TestNode::new(&[("latency-monitor-threshold", "1")]);
     node.node.server.config.enable_debug_command = russet::config::ProtectedFrom::Yes;
     run(
@@ -301,7 +301,7 @@ fn latency_events_are_kept() {
 }
 
 #[test]
-fn memory_is_told_of() {
+fn memory_subcommands_report_usage() {
     check(
         "> SET k v
          OK
@@ -323,7 +323,7 @@ fn memory_is_told_of() {
 }
 
 #[test]
-fn memory_stats_tells_of_databases_with_keys_and_of_the_callers() {
+fn memory_stats_lists_nonempty_databases_and_the_selected_one() {
     let mut node = TestNode::new(&[]);
     run(&mut node, "> SET k v\nOK\n> SELECT 9\nOK\n> SET k v\nOK\n> DEL k\n(int) 1");
     let stats = node.ask("MEMORY STATS");
@@ -356,7 +356,7 @@ fn monitors_see_commands_without_secrets() {
 }
 
 #[test]
-fn monitors_see_what_fails_and_the_database_that_is_selected() {
+fn monitors_see_failed_commands_and_the_selected_database() {
     check(
         r#"
         m> MONITOR
@@ -419,7 +419,7 @@ fn monitors_see_unix_sockets_by_their_path() {
 }
 
 #[test]
-fn the_zone_is_told_where_there_is_one() {
+fn the_availability_zone_is_reported_if_configured() {
     check_with(
         &[("availability-zone", "north-1")],
         "!reference ends: the zone is Valkey's
@@ -435,7 +435,7 @@ fn the_zone_is_told_where_there_is_one() {
 }
 
 #[test]
-fn time_role_and_the_end() {
+fn time_role_lolwut_and_shutdown_give_the_expected_replies() {
     check(
         "> TIME
          !sockets differs: the clock goes

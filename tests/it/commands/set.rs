@@ -181,7 +181,7 @@ fn sets_are_combined() {
 }
 
 #[test]
-fn members_are_picked_by_chance_and_scanned() {
+fn members_are_sampled_at_random_and_scanned() {
     check(
         r#"
         > SADD s 7

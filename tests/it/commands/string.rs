@@ -322,7 +322,7 @@ fn many_keys_are_set_at_once() {
 }
 
 #[test]
-fn numbers_are_counted() {
+fn numbers_are_incremented_and_decremented() {
     check(
         r#"
         > INCR n
@@ -612,7 +612,7 @@ fn parts_of_strings_are_read_and_written() {
 }
 
 #[test]
-fn lcs_finds_what_two_strings_share() {
+fn lcs_finds_the_longest_common_subsequence() {
     check(
         r#"
         > MSET x ohmytext y mynewtext
@@ -660,7 +660,7 @@ fn lcs_answers_a_map_in_resp3() {
 }
 
 #[test]
-fn a_long_string_that_grows_has_little_to_spare() {
+fn a_growing_long_string_has_little_spare_capacity() {
     let mut node = TestNode::new(&[]);
     assert_eq!(node.ask("SETRANGE k 9999999 x"), "(int) 10000000");
     for grown in 1..=100 {

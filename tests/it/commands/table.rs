@@ -107,7 +107,7 @@ fn facts() -> BTreeMap<&'static str, &'static str> {
 }
 
 #[test]
-fn facts_are_those_of_the_real_servers() {
+fn command_metadata_equals_that_of_the_reference_servers() {
     let facts = facts();
     let mut wrong: Vec<String> = Vec::new();
     // No other server has these commands.
@@ -142,7 +142,7 @@ fn without_permissions(line: &str) -> String {
 }
 
 #[test]
-fn every_command_is_there() {
+fn every_reference_command_is_implemented() {
     let ours: Vec<String> = all().into_iter().map(|(name, ..)| name).collect();
     let is_there = |name: &str| ours.iter().any(|known| known == name);
     let mut absent = Vec::new();

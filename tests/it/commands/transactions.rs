@@ -31,7 +31,7 @@ fn exec_runs_what_multi_queued() {
 }
 
 #[test]
-fn a_refused_command_spoils_the_transaction() {
+fn a_refused_command_aborts_the_transaction() {
     check(
         "> MULTI
          OK
@@ -49,7 +49,7 @@ fn a_refused_command_spoils_the_transaction() {
 }
 
 #[test]
-fn without_memory_only_what_adds_data_is_refused_in_a_transaction() {
+fn at_maxmemory_a_transaction_refuses_only_commands_that_add_data() {
     check(
         "!reference ends: when it looks at its memory is its own affair
          > SET k v

@@ -275,7 +275,7 @@ fn vectors_are_projected_to_fewer_components() {
 }
 
 #[test]
-fn elements_are_listed_in_order_and_picked_by_chance() {
+fn elements_are_listed_in_order_and_sampled_at_random() {
     check(
         r#"
         > VRANDMEMBER v
@@ -338,7 +338,7 @@ const FILL: &str = "for i = 1, 1500 do local v = {'VADD', KEYS[1], 'VALUES', 16}
     redis.call(unpack(v)) end return redis.call('VCARD', KEYS[1])";
 
 #[test]
-fn a_long_search_is_another_threads_and_replies_keep_their_order() {
+fn a_long_search_runs_on_another_thread_and_replies_keep_their_order() {
     let search = "VSIM v ELE e7 TRUTH COUNT 1 FILTER '.i == 9'";
     check(&format!(
         r#"

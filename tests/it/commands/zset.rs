@@ -310,7 +310,7 @@ fn ranges_are_shown_stored_counted_and_removed() {
 }
 
 #[test]
-fn ends_are_popped() {
+fn lowest_and_highest_members_are_popped() {
     check(
         r#"
         > ZADD z 1 a 2 b 3 c 4 d
@@ -530,7 +530,7 @@ fn sorted_sets_are_combined() {
 }
 
 #[test]
-fn members_are_picked_by_chance_and_scanned() {
+fn members_are_sampled_at_random_and_scanned() {
     check(
         r#"
         > ZADD z 1.5 a
@@ -661,7 +661,7 @@ fn resp3_has_doubles_and_pairs() {
 }
 
 #[test]
-fn a_key_that_expired_before_the_turn_ends_serves_nobody() {
+fn a_key_that_expires_within_the_turn_wakes_no_blocked_client() {
     check_with(
         &[("enable-debug-command", "yes")],
         r#"

@@ -42,7 +42,7 @@ fn silence_is_no_failure_before_the_node_timeout() {
 }
 
 #[test]
-fn without_the_directive_a_dead_master_is_silent_like_any_other() {
+fn without_fail_on_refused_a_dead_master_is_replaced_only_after_the_timeout() {
     let mut network = Network::create(3, 1, 8, |settings| {
         settings.node_timeout_ms = 3000;
         settings.fail_on_refused = false;
@@ -89,7 +89,7 @@ fn the_last_replica_takes_over_though_it_never_reached_the_master_before_it() {
 }
 
 #[test]
-fn a_replica_whose_full_sync_has_not_ended_takes_no_masters_place() {
+fn a_replica_is_not_promoted_during_its_full_sync() {
     for seed in 0..5 {
         let mut network = Network::create(3, 1, seed, |_| {});
         network.machines[0].offset = 500;
@@ -176,7 +176,7 @@ fn seeds_are_a_count_or_a_range() {
 
 /// Random kills, restarts, partitions and heals. The checks run at every step, and the cluster must finally be healthy.
 #[test]
-fn whatever_happens_the_cluster_heals() {
+fn the_cluster_recovers_from_random_faults() {
     for seed in seeds() {
         let mut network = Network::create(3, 1, seed, |settings| settings.node_timeout_ms = 2000);
         let mut rng = Rng::new(seed ^ 0xfa17);

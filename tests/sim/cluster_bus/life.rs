@@ -13,7 +13,7 @@ fn slot(number: u64) -> Slot {
 }
 
 #[test]
-fn three_masters_and_three_replicas_find_together() {
+fn three_masters_and_three_replicas_form_a_cluster() {
     let mut network = Network::create(3, 1, 1, |_| {});
     for (place, cluster) in network.alive() {
         cluster.check_invariants();
@@ -30,7 +30,7 @@ fn three_masters_and_three_replicas_find_together() {
 }
 
 #[test]
-fn a_meeting_whose_first_messages_are_lost_takes_place() {
+fn cluster_meet_succeeds_despite_lost_first_messages() {
     let mut network = Network::new(2, 7, |_| {});
     network.ask(0, |cluster, _| (cluster.dropped_kind, cluster.closes_on_drop) = (Some(Kind::Meet), true));
     network.ask(1, |cluster, now| cluster.meet(now, ip_of(0).to_string(), 7000, 17000));
@@ -88,7 +88,7 @@ fn a_replica_takes_over_without_losing_a_write() {
 }
 
 #[test]
-fn a_replica_hears_that_its_master_is_the_same_at_another_address() {
+fn a_replica_follows_the_address_change_of_its_master() {
     let mut network = Network::create(3, 1, 8, |_| {});
     network.run(1000);
     network.kill(0);
@@ -103,7 +103,7 @@ fn a_replica_hears_that_its_master_is_the_same_at_another_address() {
 }
 
 #[test]
-fn a_forgotten_node_stays_away() {
+fn a_forgotten_node_does_not_rejoin() {
     let mut network = Network::create(3, 1, 4, |_| {});
     let gone = network.cluster(5).nodes().myself().id;
     network.kill(5);
@@ -135,7 +135,7 @@ fn messages_reach_every_node_and_shard_messages_the_shard() {
 }
 
 #[test]
-fn links_tell_what_waits_in_them_and_when_it_was_too_much() {
+fn links_report_their_send_buffers_and_overflows() {
     let mut network = Network::create(2, 0, 6, |_| {});
     let unsent = |cluster: &Cluster| cluster.link_infos().iter().map(|link| link.unsent).sum::<usize>();
     assert_eq!(unsent(network.cluster(0)), 0);
@@ -176,7 +176,7 @@ fn tests_can_cut_links_and_drop_messages() {
 }
 
 #[test]
-fn pings_that_are_left_out_keep_no_master_from_claiming_or_serving() {
+fn skipped_pings_do_not_stop_a_master_from_claiming_slots_or_serving() {
     let mut network = Network::create(20, 1, 3, |_| {});
     let (empty, replica) = (20, 21);
     network.ask(empty, |cluster, now| cluster.leave_shard(now));

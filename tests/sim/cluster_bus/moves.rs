@@ -36,7 +36,7 @@ fn is_joined(network: &Network) -> bool {
 }
 
 #[test]
-fn nodes_that_all_move_find_each_other_through_one_that_is_known_by_name() {
+fn nodes_with_new_addresses_reconnect_through_one_known_hostname() {
     for seed in 0..10 {
         let mut network = Network::create(3, 1, seed, in_containers);
         network.machines[4].settings.hostname = "node-4.example".to_owned();
@@ -114,7 +114,7 @@ fn a_master_that_is_gone_is_replaced_though_another_node_has_its_address() {
 }
 
 #[test]
-fn a_master_that_ends_hands_its_slots_to_its_best_replica() {
+fn a_master_that_shuts_down_fails_over_to_its_best_replica() {
     let mut network = Network::create(3, 2, 6, |_| {});
     network.machines[0].offset = 1000;
     network.run(3000);

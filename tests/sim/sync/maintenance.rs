@@ -242,7 +242,7 @@ fn a_master_that_shuts_down_waits_for_a_member_and_fails_over() {
 }
 
 #[test]
-fn tasks_follow_each_other() {
+fn consecutive_maintenance_operations_lose_no_write() {
     each_of_seeds(6, |seed| {
         let tasks: [Task; 4] =
             [fail_a_command, terminate_during_a_full_sync, restart_empty_and_unheard, replace_two_sentinels];

@@ -8,7 +8,7 @@ use crate::six::Six;
 const QUICK: &[&str] = &["--cluster-node-timeout", "1000", "--cluster-busy-timeout", "5000"];
 
 #[test]
-fn a_busy_master_stays_master_and_one_that_hangs_or_stands_still_is_replaced() {
+fn a_busy_master_keeps_its_role_and_a_hung_or_suspended_one_is_replaced() {
     let mut six = Six::start_with(QUICK);
     let epochs: Vec<String> = (0..6).map(|index| six.epoch(index)).collect();
     let script = "EVAL \"for i = 1, 1e8 do end return 1\" 0";

@@ -26,7 +26,7 @@ fn under_writes(six: &mut Six, act: impl FnOnce(&mut Six) -> usize) {
 }
 
 #[test]
-fn slots_move_to_a_redis_8_and_back_in_one_step() {
+fn slots_migrate_atomically_to_redis_8_and_back() {
     let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
     let mut six = Six::start_of([&redis, RUSSET, RUSSET, RUSSET, &redis, RUSSET], &[]);
     under_writes(&mut six, |six| {

@@ -29,7 +29,7 @@ const TAGS: [&str; 3] = ["b", "c", "a"];
 const SECOND_SLOT: u16 = 7365;
 
 #[test]
-fn clients_go_on_while_a_slot_moves_and_a_master_is_killed_and_comes_back() {
+fn clients_keep_working_through_a_slot_migration_and_a_master_restart() {
     let mut six = Six::start();
     let ports = six.ports();
     let mut scripts = [

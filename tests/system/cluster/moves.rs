@@ -103,7 +103,7 @@ fn is_reference_server(port: u16) -> bool {
 }
 
 #[test]
-fn slots_under_writes_move_to_and_fro_and_no_write_is_lost_or_doubled() {
+fn slots_migrate_back_and_forth_without_losing_or_duplicating_a_write() {
     let moves = environment::count("RUSSET_MOVES", 6);
     let mut six = Six::start();
     let (stop, all) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));

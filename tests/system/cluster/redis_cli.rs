@@ -19,7 +19,7 @@ use crate::six::{RUSSET, Six};
 const KEYS: usize = 200;
 
 #[test]
-fn redis_cli_grows_mends_and_shrinks_a_cluster_and_clients_meet_no_error() {
+fn redis_cli_grows_fixes_and_shrinks_a_cluster_without_client_errors() {
     let newest = environment::reference_server("RUSSET_TEST_REDIS_8_10")
         .map(|server| PathBuf::from(server).with_file_name("redis-cli"));
     for program in [PathBuf::from("redis-cli")].into_iter().chain(newest) {

@@ -113,7 +113,7 @@ fn a_group_moves_under_a_redis_sentinel() {
 }
 
 #[test]
-fn what_cannot_move_is_named_before_any_change() {
+fn obstacles_to_a_migration_are_reported_before_any_change() {
     let Some(redis) = reference_server("RUSSET_TEST_REDIS_7") else { return };
     let mut lab = Lab::new();
     start(&mut lab, 0..1, RUSSET, "user reader on nopass +json.get\nmaxmemory 1gb");

@@ -22,7 +22,7 @@ fn with_mixed_keys() -> Server {
 }
 
 #[test]
-fn a_large_file_comes_back_whole_or_not_at_all() {
+fn a_large_file_loads_completely_or_not_at_all() {
     let server = with_mixed_keys();
     let (digest, keys) = (ask(&server, "DEBUG DIGEST"), ask(&server, "DBSIZE\r\nSELECT 1\r\nDBSIZE"));
     let keys: usize = keys.lines().filter_map(|line| line.strip_prefix(':')?.parse::<usize>().ok()).sum();

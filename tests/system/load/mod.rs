@@ -32,7 +32,7 @@ fn allowed(count: usize) -> usize {
 }
 
 #[test]
-fn thousands_of_idle_connections_take_little_memory_and_all_speak_at_once() {
+fn thousands_of_idle_connections_take_little_memory_and_can_all_send_at_once() {
     let server = ours(&["--maxclients", "12000"]);
     let mut watcher = Conn::to(&server);
     let count = allowed(10_000);
@@ -113,7 +113,7 @@ fn a_transaction_with_endless_replies_is_cut_off_too() {
 }
 
 #[test]
-fn strangers_with_half_requests_are_bounded() {
+fn partial_requests_of_unauthenticated_clients_take_bounded_memory() {
     let server = ours(&["--requirepass", "secret", "--maxclients", "5000"]);
     let mut watcher = Conn::to(&server);
     assert_eq!(watcher.ask_inline("AUTH secret"), "+OK");

@@ -171,7 +171,7 @@ fn resident_mb(process: &str) -> u64 {
 }
 
 #[test]
-fn a_replica_that_stood_still_goes_on_where_it_was() {
+fn a_suspended_replica_resumes_from_its_offset() {
     let written_mb = environment::count("RUSSET_REPLICATION_STOPPED_MB", 60);
     // The master closes the link on timeout meanwhile.
     let timeouts = ["--repl-timeout", "2", "--repl-ping-replica-period", "1"];

@@ -203,7 +203,7 @@ fn sentinels_that_cannot_replace_their_files_still_fail_over() {
 }
 
 #[test]
-fn sentinels_of_redis_and_ours_agree() {
+fn sentinels_of_redis_and_russet_agree() {
     let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
     // All three must consider the master down, and a majority needs a sentinel of each kind.
     let mut group = Group::start(&redis, &[OURS, &redis, &redis], 3);
@@ -219,7 +219,7 @@ fn sentinels_of_redis_and_ours_agree() {
 }
 
 #[test]
-fn a_script_without_a_folder_is_a_file_of_the_working_directory() {
+fn a_relative_script_path_is_resolved_in_the_working_directory() {
     let folder = std::env::temp_dir().join(format!("russet-script-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let script = folder.join("notify.sh");

@@ -84,7 +84,7 @@ impl Group {
 }
 
 #[test]
-fn a_master_that_dies_or_stands_still_is_replaced_again_and_again() {
+fn killed_or_suspended_masters_are_replaced_repeatedly() {
     let rounds = environment::count("RUSSET_SENTINEL_ROUNDS", 1);
     let redis = if rounds > 1 { environment::reference_server("RUSSET_TEST_REDIS_7") } else { None };
     let mut kinds = vec![("Russet's sentinels, Russet", OURS, [OURS; 3])];
@@ -116,7 +116,7 @@ fn a_master_that_dies_or_stands_still_is_replaced_again_and_again() {
 }
 
 #[test]
-fn writes_that_a_replica_has_outlive_their_masters() {
+fn replicated_writes_survive_failovers() {
     let mut group = Group::start(OURS, &[OURS; 3], 2);
     for sentinel in &group.sentinels {
         let set = "SENTINEL SET mymaster down-after-milliseconds 300 failover-timeout 2000";

@@ -40,7 +40,7 @@ impl Drop for Certificate {
 }
 
 #[test]
-fn sentinels_speak_tls_where_replication_does() {
+fn sentinels_use_tls_if_replication_does() {
     let certificate = Certificate::new();
     let [master_port, replica_port] = [free_port(), free_port()];
     let mut master = Process::start(OURS, false, &certificate.lines(master_port, &[]));

@@ -16,7 +16,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn the_check_value_holds_and_pieces_sum_to_the_whole() {
+    fn the_crc_matches_its_check_value_and_can_be_computed_incrementally() {
         assert_eq!(crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
         let zeros = [&b"123456789"[..], &[0; 9999]].concat();
         assert_eq!(crc64(0, &zeros), zeros.iter().fold(0, |crc, byte| crc64(crc, &[*byte])));

@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_part_is_an_integer_if_it_fits() {
+    fn truncation_yields_an_integer_if_it_is_in_range() {
         let whole = |text: &str| LongDouble::parse(text.as_bytes()).unwrap().to_i64();
         assert_eq!((whole("-3.99"), whole("0.5"), whole("1e17")), (Some(-3), Some(0), Some(100_000_000_000_000_000)));
         assert_eq!((whole("9223372036854775807"), whole("-9223372036854775808")), (Some(i64::MAX), Some(i64::MIN)));

@@ -285,7 +285,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn random_inputs_come_back_whole() {
+    fn random_inputs_round_trip() {
         let mut rng = Rng::new(5);
         for round in 0..3000 {
             let letters = 1 + rng.below(if round % 2 == 0 { 4 } else { 256 });
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_streams_are_refused_not_believed() {
+    fn malformed_streams_are_refused() {
         let mut rng = Rng::new(6);
         for _ in 0..20_000 {
             let input: Vec<u8> = (0..rng.below(40)).map(|_| rng.next_u64() as u8).collect();

@@ -137,7 +137,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn the_wanted_part_is_that_of_the_sorted_slice() {
+    fn the_requested_range_equals_that_of_a_full_sort() {
         let mut rng = Rng::new(5);
         for round in 0..2000 {
             let len = rng.below(if round % 10 == 0 { 2000 } else { 60 }) as usize;

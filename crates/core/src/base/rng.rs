@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_seed_is_one_history_and_bounds_hold() {
+    fn a_seed_determines_the_sequence_and_values_stay_in_range() {
         let (mut a, mut b) = (Rng::new(7), Rng::new(7));
         for n in 1..1000 {
             let x = a.below(n);

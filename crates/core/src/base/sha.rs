@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_digests_come_out() {
+    fn digests_equal_the_test_vectors() {
         assert_eq!(sha1_hex(b"return 1"), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     }
 }

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sent_comes_back() {
+    fn arbitrary_bytes_round_trip_through_error_text() {
         for bytes in [
             &b"plain"[..],
             b"\xff\xfe",

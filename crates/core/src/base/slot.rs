@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_tag_decides_where_a_key_has_one() {
+    fn a_hash_tag_determines_the_slot() {
         let slot = |key: &str| Slot::of_key(key.as_bytes()).index();
         // The expected values are replies of CLUSTER KEYSLOT.
         assert_eq!((slot("foo"), slot("somekey"), slot("foo{hash_tag}")), (12182, 11058, 2515));

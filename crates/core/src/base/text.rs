@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_go_and_wide_letters_are_refused() {
+    fn a_byte_order_mark_is_stripped_and_utf_16_is_refused() {
         for (content, text) in
             [(&b""[..], &b""[..]), (b"a", b"a"), (b"\xef\xbb\xbfport 1", b"port 1"), (b"\xef\xbb", b"\xef\xbb")]
         {

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_come_out_as_they_went_in() {
+    fn stored_texts_are_read_back_unchanged() {
         let given: [&[u8]; 4] = [b"one", b"", b"three", b""];
         let mut texts: Texts = given.into_iter().collect();
         assert_eq!(texts.iter().collect::<Vec<_>>(), given);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_samples_say_the_defaults() {
+    fn the_samples_contain_the_default_values() {
         for (path, text) in [("a.conf", uncommented(&sample_conf())), ("a.toml", uncommented(&sample_toml()))] {
             let mut files = Memory::new(&[(path, &text)]);
             let sources = Sources { path: Some(path.as_bytes()), ..Sources::default() };

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_quoted_comes_back() {
+    fn quoted_words_round_trip() {
         let mut rng = Rng::new(11);
         for _ in 0..5000 {
             let word: Vec<u8> = (0..rng.below(20)).map(|_| rng.next_u64() as u8).collect();

@@ -527,7 +527,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_come_out_in_order_and_headers_go_where_they_were_marked() {
+    fn output_keeps_its_order_and_headers_are_inserted_at_their_marks() {
         let mut out = Output::default();
         out.tail().extend_from_slice(b"a");
         let early = out.mark();
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn sending_a_part_moves_nothing() {
+    fn a_partial_send_does_not_move_the_remaining_bytes() {
         const LEN: usize = 1 << 20;
         let mut out = Output::default();
         out.tail().extend((0..LEN).map(|n| n as u8));
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn long_replies_are_written_when_what_comes_before_is_sent() {
+    fn a_long_reply_is_generated_only_after_earlier_output_is_sent() {
         let mut out = Output::default();
         out.tail().extend_from_slice(b"1");
         out.push_long(Box::new(Letters(b'a'..=b'c')));
@@ -639,7 +639,7 @@ mod tests {
     }
 
     #[test]
-    fn truncating_forgets_what_came_after_the_mark() {
+    fn truncating_discards_the_output_after_the_mark() {
         let mut out = Output::default();
         out.tail().extend_from_slice(b"keep");
         let mark = out.mark();

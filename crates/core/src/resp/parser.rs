@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_argument_asks_for_its_own_room() {
+    fn a_long_argument_requests_its_own_buffer() {
         let mut parser = Parser::default();
         let request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$40000\r\nxx";
         assert_eq!(parser.parse(request, LIMITS).unwrap(), Status::Big { consumed: request.len() - 2, len: 40000 });
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn malformed_requests_are_refused() {
         let refusal = |text: &[u8]| Parser::default().parse(text, LIMITS).unwrap_err().to_string();
         assert_eq!(refusal(b"*3000000000\r\n"), "ERR Protocol error: invalid multibulk length");
         assert_eq!(refusal(b"*x\r\n"), "ERR Protocol error: invalid multibulk length");

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_copies_only_what_is_shared() {
+    fn a_write_copies_only_shared_blocks() {
         let mut a = Block::<Plain>::zeroed(capacity_for(20));
         assert_eq!(a.bytes().len(), 24);
         a.bytes_mut()[3] = 7;

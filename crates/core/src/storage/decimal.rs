@@ -36,7 +36,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn only_what_prints_back_the_same_is_an_integer() {
+    fn only_canonical_decimals_are_encoded_as_integers() {
         let others: [&[u8]; 12] = [
             b"",
             b"-",

@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_random_removals_leave_is_packed() {
+    fn leaves_stay_compact_after_random_removals() {
         let (mut index, mut rng) = (ExpiryIndex::default(), Rng::new(5));
         let count = if cfg!(miri) { 2000 } else { 100_000 };
         let mut left: Vec<(i64, u64)> = (0..count).map(|n| (n * 1000, rng.below(1 << HASH_BITS))).collect();

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_arguments_are_moved_only_while_they_are_short_and_count_as_much_as_came() {
+    fn a_long_argument_is_reallocated_only_early_and_counts_only_received_bytes() {
         const TOTAL: usize = (64 << 20) + 2;
         let before = alloc::thread_balance() as usize;
         let mut incoming = Incoming::new(b"abc", TOTAL);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_cleared_once_however_little_comes_at_a_time() {
+    fn the_buffer_is_zeroed_once_across_short_reads() {
         let mut incoming = Incoming::new(b"ab", 100_000);
         for _ in 0..3 {
             let _ = incoming.read(|space| {
@@ -192,14 +192,14 @@ mod tests {
     }
 
     #[test]
-    fn what_came_behind_is_given_back() {
+    fn bytes_after_the_argument_are_returned() {
         let incoming = Incoming::new(b"hello\r\nPING", 7);
         assert_eq!(incoming.missing(), 0);
         assert_eq!(incoming.into_bytes(), (b"hello".to_vec(), b"PING".to_vec()));
     }
 
     #[test]
-    fn memory_set_aside_comes_back_when_nothing_more_is_read() {
+    fn reserved_memory_is_released_when_an_unfinished_argument_is_dropped() {
         let mut incoming = Incoming::new(&[b'x'; FIRST_MAX], 100 << 20);
         let _ = incoming.read(|_| Err::<usize, ()>(()));
         assert!(incoming.excluded_bytes >= (99 << 20) - SPACE_MAX - 2 && incoming.len() == FIRST_MAX);

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn validate_refuses_what_is_not_an_intset() {
+    fn validate_refuses_malformed_intsets() {
         let refused: [&[u8]; 6] = [
             &[],
             &[3, 0, 0, 0, 0, 0, 0, 0],

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_of_large_values_move_and_keep_what_they_hold() {
+    fn defragmentation_moves_every_node_of_a_large_value_and_keeps_its_content() {
         for mut object in objects(if cfg!(miri) { 150 } else { 20_000 }) {
             let (before, mut mover) = (content(&object), Mover::of_everything());
             let steps = number_of_steps(&mut object, &mut mover);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_thread_holds_stays_where_it_is() {
+    fn allocations_shared_with_another_thread_are_not_moved() {
         for mut object in objects(if cfg!(miri) { 100 } else { 5000 }) {
             let (before, mut mover) = (content(&object), Mover::of_everything());
             let snapshot = object.clone();

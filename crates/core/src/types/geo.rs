@@ -260,7 +260,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn scores_name_places_to_within_a_metre() {
+    fn a_geohash_score_is_accurate_to_a_metre() {
         let mut rng = Rng::new(1);
         for _ in 0..1000 {
             let place = Point { longitude: rng.unit() * 360.0 - 180.0, latitude: rng.unit() * 170.0 - 85.0 };
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ranges_of_a_search_hold_all_that_lies_within() {
+    fn the_score_ranges_of_a_search_cover_every_point_in_its_area() {
         let mut rng = Rng::new(2);
         for _ in 0..2000 {
             let centre = Point { longitude: rng.unit() * 300.0 - 150.0, latitude: rng.unit() * 120.0 - 60.0 };

@@ -98,7 +98,7 @@ mod tests {
     use crate::storage::{NewValue, Type};
 
     #[test]
-    fn another_policy_takes_no_room_for_keys_that_queues_evicted() {
+    fn changing_the_policy_frees_the_ghost_entries_of_s3fifo() {
         let mut keyspace = Keyspace::new(1, 5, KeyOrder::ByHash);
         keyspace.set_access(AccessPolicy::Queues);
         for n in 0..3000 {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_begin_anew_when_the_bits_change_their_meaning() {
+    fn a_policy_change_resets_the_access_bits_of_all_keys() {
         const KEYS: i64 = 3000;
         let mut keyspace = Keyspace::new(3, 5, KeyOrder::ByHash);
         // Choose a time whose LRU clock, misread as LFU bits, would mean a counter of 255 and a very recent access.

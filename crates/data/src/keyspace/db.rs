@@ -682,7 +682,7 @@ mod tests {
     }
 
     #[test]
-    fn due_keys_are_gone_when_met_and_the_index_follows() {
+    fn expired_keys_are_deleted_on_access_and_leave_the_expiry_index() {
         let mut keyspace = keyspace();
         keyspace.events.propagate_vanished = true;
         let mut db = keyspace.db(DbIndex(0));
@@ -793,7 +793,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_do_not_shrink_go_on_so_after_a_flush() {
+    fn the_resizing_setting_survives_a_flush() {
         let mut keyspace = keyspace();
         keyspace.set_resizing(false);
         keyspace.flush(None, false);

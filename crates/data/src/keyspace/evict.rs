@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn old_keys_go_before_young_ones() {
+    fn old_keys_are_evicted_before_recent_ones() {
         let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 10 };
         let mut keyspace = filled(policy);
         assert!(survivors(&mut keyspace, 0..500) < 60);
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn old_keys_go_first_after_a_scan_has_deleted_a_part_of_the_table() {
+    fn old_keys_are_evicted_first_after_a_scan_has_deleted_a_part_of_the_table() {
         use VictimOrder::{Lfu, Lru};
         // Under LFU all keys are equal, so the new ones lose their share of three quarters.
         for (order, victims, lost_max) in
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn volatile_policies_spare_keys_without_expiry_and_run_dry() {
+    fn volatile_policies_evict_only_keys_with_an_expiry() {
         for order in [VictimOrder::Ttl, VictimOrder::Lru, VictimOrder::Lfu, VictimOrder::Random] {
             let policy = EvictionPolicy { order, volatile_only: true, samples: 5 };
             let mut keyspace = filled(policy);

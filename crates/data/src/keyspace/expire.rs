@@ -104,7 +104,7 @@ mod tests {
     use crate::storage::{NewValue, Type};
 
     #[test]
-    fn slices_delete_exactly_what_is_due() {
+    fn active_expiry_deletes_exactly_the_expired_keys() {
         let mut keyspace = Keyspace::new(2, 9, KeyOrder::ByHash);
         keyspace.now = UnixMillis(0);
         for n in 0..5000i64 {

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_comes_back_soon_is_remembered() {
+    fn a_recently_evicted_key_is_recognized_on_reinsertion() {
         let mut queues = Queues::default();
         assert_eq!(queues.enter(7) & MAIN, 0);
         queues.remember(7, 1000);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_can_go() {
+    fn all_keys_can_be_evicted() {
         let mut keyspace = Keyspace::new(3, 4, KeyOrder::BySlot);
         keyspace.set_access(AccessPolicy::Queues);
         for n in 0..3000 {

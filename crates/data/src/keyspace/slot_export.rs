@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_shows_every_key_of_its_slot_once_as_it_was() {
+    fn an_export_yields_every_key_of_its_slot_once_with_its_original_value() {
         let (mut rng, slot) = (Rng::new(3), Slot::of_key(b"{tag}"));
         for round in 0..20 {
             let mut keyspace = Keyspace::new(2, round, KeyOrder::BySlot);

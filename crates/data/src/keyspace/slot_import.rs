@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn arriving_keys_are_seen_by_nobody_until_their_slots_are_taken() {
+    fn imported_keys_are_invisible_until_their_slots_are_owned() {
         let slot = Slot::of_key(b"{tag}");
         for snapshot in ["none", "before", "during"] {
             let mut keyspace = Keyspace::new(2, 3, KeyOrder::BySlot);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrival_that_is_given_up_leaves_nothing_but_its_part_of_a_snapshot() {
+    fn an_aborted_import_leaves_only_the_keys_that_a_snapshot_retains() {
         let mut keyspace = Keyspace::new(1, 3, KeyOrder::BySlot);
         fill(&mut keyspace, "key", 10);
         keyspace.begin_arrival(1, vec![Slot::of_key(b"{tag}")]);

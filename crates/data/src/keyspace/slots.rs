@@ -75,7 +75,7 @@ mod tests {
     use crate::storage::{NewValue, Type};
 
     #[test]
-    fn a_flushed_slot_leaves_the_others_and_no_expiry_behind() {
+    fn flushing_a_slot_removes_its_expiries_and_spares_other_slots() {
         let slot = Slot::of_key(b"{tag}");
         for order in [KeyOrder::ByHash, KeyOrder::BySlot] {
             let mut keyspace = Keyspace::new(2, 3, order);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_the_request_in_hand_is_hashed_once() {
+    fn the_key_of_the_current_request_is_hashed_once() {
         let mut keyspace = Keyspace::new(1, 3, KeyOrder::BySlot);
         let (key, other) = (b"{tag}:1".to_vec(), b"{tag}:2".to_vec());
         assert_eq!(keyspace.slot_of(&key), Slot::of_key(&key));

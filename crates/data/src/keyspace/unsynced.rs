@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_learn_of_the_last_change_that_is_not_released() {
+    fn a_read_reports_the_epoch_of_the_last_unreleased_change() {
         let mut unsynced = Unsynced::default();
         unsynced.set_active(true, CommitEpoch(1));
         unsynced.note_change(10);

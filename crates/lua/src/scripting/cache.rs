@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_script_of_eval_that_was_used_least_lately_goes_first() {
+    fn the_least_recently_used_eval_script_is_evicted_first() {
         let mut cache = ScriptCache::default();
         let shebang = Shebang { flags: None, code_at: 0 };
         let scripts: Vec<Vec<u8>> = (0..502).map(|number| format!("return {number}").into_bytes()).collect();

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_that_take_single_values_of_what_they_are_given_cannot_keep_it() {
+    fn indexing_keys_and_argv_is_distinguished_from_letting_them_escape() {
         for code in [
             "return redis.call('get', KEYS[1])",
             "local n = #ARGV for i = 1, #KEYS do n = n + redis.call('del', KEYS[i]) end return ARGV[n]",
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_that_only_call_functions_of_the_tables_leave_them_alone() {
+    fn calling_library_functions_does_not_count_as_modifying_their_tables() {
         for code in [
             "return redis.call('get', KEYS[1])",
             "local call, t = redis.call, {} t.x = 1 t[string.upper('a')] = math.max(1, 2) return call",

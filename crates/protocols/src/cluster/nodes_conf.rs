@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn nodes_conf_round_trips() {
         let text = format!(
             "{A} 127.0.0.1:6379@16379,,tls-port=0,shard-id={C} myself,master - 0 0 7 connected 0-5460 9000 [7->-{B}]\n\
              {B} 127.0.0.1:2@3,h.example,tls-port=4,nodename=n,shard-id={B} master,fail - 0 6000 2 disconnected 5461\n\

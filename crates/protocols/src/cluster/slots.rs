@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_come_and_go_and_are_shown_as_ranges() {
+    fn slots_are_added_removed_and_formatted_as_ranges() {
         let mut slots = set(&[0, 1, 2, 7, 8, 9, 100, 16383]);
         assert_eq!(slots.to_string(), "0-2 7-9 100 16383");
         assert_eq!((slots.len(), slots.as_bytes()[0], slots.as_bytes()[2047]), (8, 0b1000_0111, 0b1000_0000));

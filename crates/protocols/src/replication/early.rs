@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stream_begins_behind_the_replies_wherever_the_bytes_are_cut() {
+    fn the_stream_starts_after_the_handshake_replies_however_the_input_is_split() {
         let text = b"+OK\r\n\n+CONTINUE 0123\r\n*1\r\n$4\r\nping\r\n";
         for step in 1..text.len() {
             let (mut early, mut stream) = (Early::default(), Stream::default());
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_stream_is_handed_on_in_parts() {
+    fn a_long_stream_is_delivered_in_parts() {
         let (mut early, mut stream) = (Early::default(), Stream::default());
         (0..100).for_each(|_| early.push(&[b'\n'; 100_000]).unwrap());
         early.refill(&mut stream);

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_breaks_off_has_no_end() {
+    fn an_interrupted_snapshot_is_a_read_error() {
         let (feed, mut reader) = Feed::new(Arc::new(|| {}));
         feed.push(b"REDIS".to_vec());
         drop(feed);

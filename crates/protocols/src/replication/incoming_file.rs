@@ -98,7 +98,7 @@ mod tests {
     use crate::base::job::{Job, Wait};
 
     #[test]
-    fn a_disk_that_takes_nothing_stops_the_link_until_it_does() {
+    fn a_stalled_disk_pauses_the_link_until_it_recovers() {
         let disk = MemoryDisk::default();
         let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
         let file = disk.create("master.rdb".as_ref()).unwrap();

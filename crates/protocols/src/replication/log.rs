@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn what_memory_does_not_hold_is_read_from_files() {
+    fn offsets_that_left_memory_are_read_from_spill_files() {
         let stream: Vec<u8> = (0..80_000_000u32).map(|number| (number / 1111) as u8).collect();
         let memory_disk = MemoryDisk::default();
         let disk: Arc<dyn Disk> = Arc::new(memory_disk.clone());
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_disk_does_not_take_stays_in_memory_and_is_handed_over_again() {
+    fn a_failed_spill_stays_in_memory_and_is_retried() {
         let stream: Vec<u8> = (0..2_000_000u32).map(|number| (number / 11) as u8).collect();
         let memory_disk = MemoryDisk::default();
         let disk: Arc<dyn Disk> = Arc::new(memory_disk.clone());

@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_master_refuses_is_tried_again_later() {
+    fn a_handshake_that_the_master_refuses_is_retried_later() {
         for answer in ["-LOADING wait\r\n", "-ERR unknown command\r\n", "+FULLRESYNC short 1\r\n", "+WHAT\r\n"] {
             let greeting = Greeting::default();
             let mut master = greeted(&greeting);

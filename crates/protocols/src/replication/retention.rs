@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_has_one_place_until_it_is_back() {
+    fn an_absent_replica_retains_one_offset_until_it_reconnects() {
         let mut places = Places::default();
         let [a, b] = ["10.0.0.1:1", "10.0.0.2:1"].map(|name| Absent::Replica(name.to_owned()));
         for (absent, offset) in [(&a, 5), (&b, 9), (&a, 7)] {

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_out_whole_however_the_bytes_came() {
+    fn commands_are_parsed_however_the_input_is_split() {
         let bytes =
             b"*2\r\n$6\r\nSELECT\r\n$1\r\n3\r\n\n*1\r\n$5\r\nMULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2\r\n\r\n\r\n\
                       *1\r\n$4\r\nexec\r\nPING\r\n*1\r\n$4\r\nping\r\n";
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_stream_is_refused() {
+    fn a_malformed_stream_is_refused() {
         for bytes in [&b"*x\r\n"[..], b"*1\r\n:5\r\n", b"*1\r\n$99999999999\r\n", b"*1\r\n$1\r\nabc", b"*-1\r\n"] {
             let mut stream = Stream::default();
             stream.push(bytes);

@@ -139,7 +139,7 @@ mod tests {
     use crate::base::disk::MemoryDisk;
 
     #[test]
-    fn bytes_come_back_when_the_worker_had_its_time() {
+    fn a_read_completes_after_the_disk_worker_has_run() {
         let disk = MemoryDisk::default();
         let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
         let file = TempFile::new(Arc::new(disk.clone()), "temp".into());

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_tells_of_its_replicas() {
+    fn the_info_of_a_master_lists_its_replicas() {
         let text = format!(
             "# Server\r\nrun_id:{}\r\n# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\
              slave0:ip=127.0.0.1,port=7001,state=online,offset=5,lag=0\r\nslave1:ip=::1,port=7002,state=online\r\n\
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_tells_of_its_master() {
+    fn the_info_of_a_replica_names_its_master() {
         let text = b"role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\nmaster_link_status:down\r\n\
                      slave_repl_offset:77\r\nmaster_link_down_since_seconds:12\r\nslave_priority:5\r\nreplica_announced:0\r\n";
         let info = ServerInfo::parse(text);

@@ -369,7 +369,7 @@ fn a_dead_master_is_replaced_by_the_best_replica() {
 }
 
 #[test]
-fn a_link_that_breaks_is_no_death() {
+fn a_broken_link_does_not_mark_a_server_as_down() {
     let mut world = World::new(6, 3, 2, 1);
     // Each link breaks just before its next ping.
     let set = |sentinel: &mut Sentinel| sentinel.set("mymaster", "down-after-milliseconds", "950").expect("an option");
@@ -409,7 +409,7 @@ fn sentinels_that_cannot_save_still_fail_over_and_save_later() {
 }
 
 #[test]
-fn a_master_that_stands_still_is_replaced_too() {
+fn a_frozen_master_is_replaced() {
     let mut world = World::new(7, 3, 2, 1);
     world.run(4000);
     world.servers.get_mut(&1).expect("a server").is_stopped = true;
@@ -432,7 +432,7 @@ fn a_minority_never_fails_over() {
 }
 
 #[test]
-fn the_first_who_asks_in_an_epoch_gets_the_vote() {
+fn the_first_candidate_of_an_epoch_gets_the_vote() {
     let mut world = World::new(5, 1, 1, 1);
     let (first, second) = ("a".repeat(40), "b".repeat(40));
     let mut ask = |epoch, id: &str| {
@@ -448,7 +448,7 @@ fn the_first_who_asks_in_an_epoch_gets_the_vote() {
 }
 
 #[test]
-fn an_epoch_that_nobody_can_have_come_to_is_not_adopted() {
+fn an_implausibly_high_epoch_is_not_adopted() {
     let mut world = World::new(5, 1, 1, 1);
     world.run(4000);
     let (id, now) = ("a".repeat(40), world.now);
@@ -496,7 +496,7 @@ fn an_operator_may_ask_for_a_failover() {
 }
 
 #[test]
-fn a_sentinel_that_stood_still_only_watches_for_a_while() {
+fn a_sentinel_enters_tilt_mode_after_a_stall() {
     let mut world = World::new(2, 1, 1, 1);
     world.run(4000);
     world.now = world.now.plus_us(5_000_000);
@@ -537,7 +537,7 @@ fn users_and_passwords_may_be_named_like_defaults() {
 }
 
 #[test]
-fn lines_that_are_wrong_or_ask_for_too_much_are_refused() {
+fn invalid_and_unsupported_directives_are_refused() {
     let refused = |text: &str| {
         let line = |line: &str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
         let lines: Vec<_> = text.lines().map(line).collect();
@@ -556,7 +556,7 @@ fn lines_that_are_wrong_or_ask_for_too_much_are_refused() {
 }
 
 #[test]
-fn scripts_hear_of_grave_events_and_are_run_again_if_they_fail() {
+fn notification_scripts_run_on_warnings_and_are_retried_on_failure() {
     let mut world = World::new(11, 1, 1, 1);
     let sentinel = &mut world.sentinels[0];
     assert_eq!(sentinel.set("mymaster", "notification-script", "/bin/tell"), Err(SetRefusal::Scripts));
@@ -589,7 +589,7 @@ fn scripts_hear_of_grave_events_and_are_run_again_if_they_fail() {
 }
 
 #[test]
-fn a_master_may_load_its_data_for_so_long_and_no_longer() {
+fn a_loading_master_is_tolerated_for_a_limited_time() {
     let mut world = World::new(12, 1, 1, 1);
     world.run(4000);
     world.servers.get_mut(&1).expect("a master").is_loading = true;
@@ -600,7 +600,7 @@ fn a_master_may_load_its_data_for_so_long_and_no_longer() {
 }
 
 #[test]
-fn a_sentinel_crashes_where_it_is_told_to_and_another_takes_over() {
+fn another_sentinel_takes_over_after_a_simulated_crash() {
     for crash in [Crash::AfterElection, Crash::AfterPromotion] {
         let mut world = World::new(13, 3, 2, 2);
         world.run(4000);
@@ -614,7 +614,7 @@ fn a_sentinel_crashes_where_it_is_told_to_and_another_takes_over() {
 }
 
 #[test]
-fn servers_may_go_by_names() {
+fn servers_can_be_addressed_by_hostname() {
     let mut world = World::new(14, 1, 1, 1);
     let sentinel = &mut world.sentinels[0];
     assert_eq!(sentinel.monitor("named", "db.example", "1", "1"), Err(MonitorRefusal::BadAddress));
@@ -640,7 +640,7 @@ fn servers_may_go_by_names() {
 }
 
 #[test]
-fn the_next_master_may_die_soon() {
+fn a_second_failover_can_follow_soon_after_the_first() {
     let mut world = World::new(15, 3, 2, 2);
     world.run(4000);
     world.kill(1);
@@ -653,7 +653,7 @@ fn the_next_master_may_die_soon() {
 }
 
 #[test]
-fn a_reset_master_is_learnt_anew_at_the_next_look() {
+fn replicas_are_rediscovered_after_sentinel_reset() {
     let mut world = World::new(16, 1, 1, 2);
     world.run(4000);
     let sentinel = &mut world.sentinels[0];
@@ -665,7 +665,7 @@ fn a_reset_master_is_learnt_anew_at_the_next_look() {
 }
 
 #[test]
-fn a_master_may_hand_over_itself() {
+fn a_coordinated_failover_needs_no_reconfiguration_of_the_old_master() {
     let mut world = World::new(17, 3, 2, 2);
     world.run(4000);
     assert_eq!(world.sentinels[0].force_failover(b"mymaster", Reason::Coordinated), Ok(()));
@@ -676,7 +676,7 @@ fn a_master_may_hand_over_itself() {
 }
 
 #[test]
-fn a_server_that_lets_nobody_listen_is_shown_as_disconnected() {
+fn a_server_that_refuses_subscriptions_is_flagged_as_disconnected() {
     let mut world = World::new(18, 1, 1, 1);
     let flags = |world: &World| {
         let fields = world.sentinels[0].master_fields(b"mymaster").expect("a master");

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_take_the_shape_that_is_asked_for() {
+    fn log_lines_follow_the_configured_format() {
         let line = |format| {
             format_line(format, 7, ('M', "primary"), "T", Level::Notice, "a\"b\\c\td\n\u{1}\u{e9}").to_string()
         };
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn times_take_the_shape_that_is_asked_for() {
+    fn timestamps_follow_the_configured_format() {
         let since = Duration::from_millis(1_795_247_357_062);
         assert_eq!(timestamp(LogTimestampFormat::Milliseconds, since).to_string(), "1795247357062");
         let legacy = timestamp(LogTimestampFormat::Legacy, since).to_string();

@@ -329,7 +329,7 @@ mod linux {
         use super::*;
 
         #[test]
-        fn a_thread_of_low_priority_stays_behind_those_of_a_process_that_gives_way_itself() {
+        fn thread_priority_is_lowered_relative_to_the_current_niceness() {
             // SAFETY: a plain call; zero names the calling thread.
             let niceness = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
             let thread = std::thread::spawn(move || {

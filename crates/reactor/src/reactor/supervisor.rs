@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_tells_who_supervises() {
+    fn the_supervisor_is_detected_from_the_environment() {
         assert_eq!(supervisor(Supervised::No, Some("/s"), true).name(), "no");
         assert_eq!(supervisor(Supervised::Auto, Some("/s"), true).name(), "upstart");
         assert_eq!(supervisor(Supervised::Auto, Some("/s"), false).name(), "systemd");
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     #[cfg(all(target_os = "linux", not(russet_portable)))]
-    fn systemd_hears_by_an_abstract_socket() {
+    fn systemd_is_notified_through_an_abstract_socket() {
         use std::os::linux::net::SocketAddrExt;
         let name = format!("russet-supervisor-{}", std::process::id());
         let address = std::os::unix::net::SocketAddr::from_abstract_name(&name).expect("a name");

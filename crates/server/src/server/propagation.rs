@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_misses_what_only_the_other_gets() {
+    fn commands_can_be_propagated_to_only_the_aof_or_only_the_replicas() {
         let mut propagation = Propagation { enabled: true, ..Propagation::default() };
         propagation.tell_replicas(&[b"ping"]);
         propagation.begin_unit();
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_that_does_not_go_on_leaves_nothing_behind() {
+    fn a_discarded_unit_propagates_nothing() {
         let mut propagation = Propagation { enabled: true, ..Propagation::default() };
         propagation.command(DbIndex(2), &[b"SET", b"a", b"1"]);
         let (bytes, selected) = (propagation.bytes.clone(), propagation.selected);

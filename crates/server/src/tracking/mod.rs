@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_are_told_once() {
+    fn each_reader_is_invalidated_once() {
         let mut tracking = Tracking::new(1);
         tracking.note_read(b"a", 1);
         tracking.note_read(b"a", 2);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_keys_go_at_random() {
+    fn tracked_keys_beyond_the_limit_are_evicted_at_random() {
         let (mut tracking, mut rng) = (Tracking::new(1), Rng::new(5));
         for number in 0..1000u32 {
             tracking.note_read(format!("key:{number:04}").as_bytes(), 7);

@@ -8,7 +8,7 @@ fn recorded(transcript: &str) -> String {
 }
 
 #[test]
-fn bloom_filters_grow_until_they_may_not() {
+fn bloom_filters_grow_up_to_their_limit() {
     check(&recorded(
         r#"
         > BF.ADD b a

@@ -69,7 +69,7 @@ fn entries_are_added_and_read() {
 }
 
 #[test]
-fn entries_are_refused() {
+fn invalid_entries_are_refused() {
     check(
         r#"
         > XADD s * a
@@ -201,7 +201,7 @@ fn entries_are_refused() {
 }
 
 #[test]
-fn entries_are_deleted_and_cut_off() {
+fn entries_are_deleted_and_trimmed() {
     check(
         r#"
         > XADD s 1-1 a 1
@@ -343,7 +343,7 @@ fn the_last_id_is_set() {
 }
 
 #[test]
-fn streams_are_read_from_where_one_is() {
+fn xread_returns_the_entries_after_an_id() {
     check(
         r#"
         > XADD s 1-1 a 1
@@ -536,7 +536,7 @@ fn clients_wait_for_entries() {
 }
 
 #[test]
-fn a_stream_is_told_of() {
+fn xinfo_describes_a_stream() {
     check(
         r#"
         > XADD s 1-1 a 1

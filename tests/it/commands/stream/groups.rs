@@ -549,7 +549,7 @@ fn clients_wait_for_entries_as_consumers() {
 
 /// Each of these changes groups, and not what the stream holds.
 #[test]
-fn watchers_of_a_stream_do_not_hear_of_its_groups() {
+fn consumer_group_changes_do_not_trigger_watch() {
     let before = "> XADD s 1-1 a 1
         1-1
         > XADD s 2-1 a 2

@@ -59,7 +59,7 @@ fn without_counts(told: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn payloads_hold_all_of_a_stream() {
+fn dump_and_restore_preserve_all_stream_state() {
     let mut node = TestNode::new(&[DEBUG]);
     fill(&mut node);
     let before = told(&mut node);
@@ -86,7 +86,7 @@ fn payloads_hold_all_of_a_stream() {
 }
 
 #[test]
-fn files_hold_all_of_a_stream() {
+fn files_preserve_all_stream_state() {
     for dialect in ["redis", "valkey", "redis-7.0"] {
         let mut node = TestNode::new(&[DEBUG, ("rdb-dialect", dialect), ("save", "")]);
         fill(&mut node);
@@ -106,7 +106,7 @@ fn files_hold_all_of_a_stream() {
 }
 
 #[test]
-fn commands_repeat_all_of_a_stream() {
+fn replayed_commands_reproduce_all_stream_state() {
     let config = [DEBUG, ("appendonly", "yes"), ("aof-use-rdb-preamble", "no")];
     let mut node = TestNode::start_on(MemoryDisk::default(), &config);
     fill(&mut node);
@@ -149,7 +149,7 @@ fn payloads_of_old_versions_are_read() {
 
 /// Numbers of a payload are anyone's: at their bounds nothing overflows that counts with them.
 #[test]
-fn counts_and_times_of_a_payload_may_be_any() {
+fn restore_accepts_extreme_counters_and_times() {
     let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
     run(
         &mut node,

@@ -1,7 +1,7 @@
 use crate::runner::check;
 
 #[test]
-fn references_decide_what_is_deleted() {
+fn deletion_respects_consumer_group_references() {
     check(
         r#"
         > XADD s 1-1 a 1
@@ -93,7 +93,7 @@ fn references_decide_what_is_deleted() {
 }
 
 #[test]
-fn trimming_minds_references() {
+fn trimming_respects_consumer_group_references() {
     check(
         r#"
         > XADD s 1-1 a 1
@@ -139,7 +139,7 @@ fn trimming_minds_references() {
 }
 
 #[test]
-fn entries_are_given_back() {
+fn consumers_release_pending_entries() {
     check(
         r#"
         !reference ends: what comes is newer than Redis 8.2
@@ -226,7 +226,7 @@ fn entries_are_given_back() {
 }
 
 #[test]
-fn what_lies_long_is_claimed_on_reading() {
+fn xreadgroup_claim_takes_idle_pending_entries() {
     check(
         r#"
         !reference ends: what comes is newer than Redis 8.2
@@ -332,7 +332,7 @@ fn replies_are_bounded() {
 }
 
 #[test]
-fn additions_are_not_repeated() {
+fn idempotent_xadd_ignores_duplicates() {
     check(
         r#"
         !reference ends: what comes is newer than Redis 8.2
@@ -451,7 +451,7 @@ fn additions_are_not_repeated() {
 }
 
 #[test]
-fn clients_wait_until_something_lies_long_enough() {
+fn xreadgroup_claim_blocks_until_an_entry_is_idle_long_enough() {
     check(
         r#"
         !reference ends: what comes is newer than Redis 8.2

@@ -52,7 +52,7 @@ fn samples_are_added_under_a_duplicate_policy() {
 }
 
 #[test]
-fn mistakes_are_refused() {
+fn invalid_arguments_are_refused() {
     check(&recorded(
         r#"
         > SET s v

@@ -57,7 +57,7 @@ fn refusal(text: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn an_empty_line_stands_before_the_options() {
+fn line_numbers_of_command_line_options_continue_after_the_file() {
     let line = |stdin: Option<&[u8]>| {
         let sources = Sources { path: None, stdin, options: b"port abc" };
         match load(sources, Role::Server, &mut Memory::new(&[])) {
@@ -176,7 +176,7 @@ fn lines_are_read_in_order_and_lists_add_up() {
 }
 
 #[test]
-fn a_file_that_windows_saved_is_read_or_refused_by_name() {
+fn windows_text_encodings_are_read_or_named_in_the_error() {
     let mut files = Memory::new(&[
         ("a.conf", "\u{feff}port 1\r\ninclude b.conf\r\ninclude c.toml\r\n"),
         ("b.conf", "\u{feff}hz 20\r\n"),
@@ -223,7 +223,7 @@ fn the_command_line_becomes_lines() {
 }
 
 #[test]
-fn a_server_starts_without_what_it_does_not_have() {
+fn directives_of_unsupported_features_are_skipped_at_startup() {
     let absent = DIRECTIVES.iter().filter(|directive| directive.flags.contains(Flags::ABSENT));
     for directive in absent {
         let value = match directive.shape {
@@ -244,7 +244,7 @@ fn a_server_starts_without_what_it_does_not_have() {
 }
 
 #[test]
-fn toml_says_the_same() {
+fn toml_and_redis_conf_yield_the_same_configuration() {
     let text = "# note\nport = 1_000\nappendonly = true\nsave = [[1, 2], \"3 4\"]\nbind = [\"127.0.0.1\", \"::1\"]\n\
                 user = [\"bob on >x\", [\"al\", \"off\"]]\nlatency-tracking-info-percentiles = [50, 99.9]\nrename-command = ['GET \"\"']\n\
                 maxmemory = \"1gb\"\nrequirepass = \"a b\"\nunixsocketperm = \"700\"\n";
@@ -276,7 +276,7 @@ fn toml_says_the_same() {
 }
 
 #[test]
-fn noise_is_refused_or_read_but_never_a_panic() {
+fn random_input_never_panics() {
     let mut rng = Rng::new(9);
     for round in 0..20_000 {
         let mut text = Vec::new();

@@ -82,7 +82,7 @@ fn refusals_read_as_those_of_redis() {
 }
 
 #[test]
-fn several_are_set_all_or_none() {
+fn setting_several_directives_is_atomic() {
     let mut config = Config::default();
     let pairs: [(&[u8], &[u8]); 3] = [(b"timeout", b"5"), (b"maxclients", b"10000"), (b"port", b"1")];
     let mut told = Vec::new();
@@ -120,7 +120,7 @@ fn get_finds_names_patterns_and_aliases() {
 }
 
 #[test]
-fn what_get_shows_set_takes() {
+fn config_set_accepts_every_value_from_config_get() {
     let mut config = Config::default();
     let odd: [(&str, &str, &str); 10] = [
         ("hz", "1000", "500"),
@@ -169,7 +169,7 @@ fn names_are_unique_and_in_lower_case() {
 }
 
 #[test]
-fn what_asks_for_something_that_is_not_there_is_refused() {
+fn enabling_an_unsupported_feature_is_refused() {
     let mut config = Config::default();
     let said = set_one(&mut config, "cluster-compatibility-sample-ratio", "5");
     assert!(said.is_err_and(|text| text.contains("- this server does not have ")));

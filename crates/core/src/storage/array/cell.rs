@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_text_comes_back_as_it_was_written() {
+    fn every_text_round_trips() {
         let long = "x".repeat(300);
         let texts = [
             "",

@@ -15,7 +15,7 @@ fn content(array: &Array) -> Vec<(u64, Vec<u8>)> {
 }
 
 #[test]
-fn slices_change_their_form_as_elements_come_and_go() {
+fn slices_change_their_encoding_on_insertion_and_deletion() {
     let mut array = Array::new(4096);
     (0..10).for_each(|index| assert!(array.set(index * 100, b"x", LIMITS)));
     assert_eq!((array.form().sparse, array.form().sparse_room), (1, 10));
@@ -38,7 +38,7 @@ fn a_window_stays_in_its_slice() {
 }
 
 #[test]
-fn a_clone_keeps_what_it_had() {
+fn a_clone_is_unaffected_by_later_writes() {
     let mut array = Array::new(256);
     (0..2000).for_each(|index| {
         array.set(index * 7, format!("element number {index}").as_bytes(), LIMITS);

@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_returns_all_that_stays_whatever_splits_and_merges() {
+    fn a_scan_returns_every_remaining_field_despite_splits_and_merges() {
         let mut rng = Rng::new(11);
         let size = if cfg!(miri) { 100 } else { 4000 };
         for round in 0..6 {
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_consumed_is_all_that_there_was_whoever_writes_meanwhile() {
+    fn consuming_a_snapshot_yields_its_fields_despite_concurrent_writes() {
         let (mut rng, len) = (Rng::new(8), if cfg!(miri) { 500 } else { 60_000 });
         let mut dict = Dict::new(HashSeed::new(3));
         for number in 0..len {

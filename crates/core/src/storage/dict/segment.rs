@@ -518,7 +518,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deepest_segment_takes_more_than_others() {
+    fn a_segment_at_the_maximum_depth_may_exceed_the_entry_limit() {
         let seed = HashSeed::new(3);
         let mut segment = DictSegment::new();
         let fields = if cfg!(miri) { 80 } else { 300 };

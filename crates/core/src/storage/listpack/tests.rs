@@ -168,7 +168,7 @@ fn the_count_saturates_and_is_then_walked() {
 }
 
 #[test]
-fn validate_refuses_or_the_bytes_can_be_walked() {
+fn any_listpack_that_passes_validation_can_be_traversed() {
     let mut accepted = 0;
     for seed in 0..if cfg!(miri) { 50 } else { 20_000 } {
         let mut rng = Rng::new(seed);

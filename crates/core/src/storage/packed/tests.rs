@@ -87,7 +87,7 @@ fn agrees_with_a_vec_under_random_changes() {
 }
 
 #[test]
-fn scores_come_back_bit_for_bit() {
+fn scores_round_trip_bit_for_bit() {
     let mut rng = Rng::new(3);
     let mut scores = vec![0.0, -0.0, 1.0, -1.5, 1e300, f64::INFINITY, f64::NEG_INFINITY, f64::MIN_POSITIVE];
     scores.extend([2f64.powi(53), 2f64.powi(62), 2f64.powi(63), -(2f64.powi(63)), 2f64.powi(64)]);

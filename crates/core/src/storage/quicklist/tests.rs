@@ -198,7 +198,7 @@ fn one_node_is_a_listpack_again() {
 }
 
 #[test]
-fn removing_in_the_middle_leaves_no_crumbs() {
+fn removing_in_the_middle_leaves_no_tiny_nodes() {
     let limits = NodeLimits::new(16);
     let mut list = Quicklist::new();
     let n = if cfg!(miri) { 200 } else { 4000 };
@@ -214,7 +214,7 @@ fn removing_in_the_middle_leaves_no_crumbs() {
 }
 
 #[test]
-fn removing_values_leaves_no_crumbs() {
+fn removing_values_leaves_no_tiny_nodes() {
     let limits = NodeLimits::new(16);
     let n = if cfg!(miri) { 200 } else { 4000 };
     for order in [Order::Forward, Order::Backward] {

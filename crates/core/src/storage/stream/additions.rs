@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_of_each_producer_are_remembered() {
+    fn the_latest_idempotent_ids_of_each_producer_are_remembered() {
         let mut additions = Additions::default();
         let id = |ms| StreamId::new(ms, 0);
         for n in 0..10u64 {

@@ -194,7 +194,7 @@ fn an_entry_stays_while_a_group_needs_it() {
 }
 
 #[test]
-fn bytes_that_are_no_node_are_refused() {
+fn malformed_nodes_are_refused() {
     let mut rng = Rng::new(4);
     let mut stream = Stream::default();
     let limits = NodeLimits { bytes: 4096, entries: 0 };

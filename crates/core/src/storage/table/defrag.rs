@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_after_random_deletes_moves_into_few_pages() {
+    fn entries_are_compacted_into_few_pages_after_random_deletions() {
         let (mut rng, mut mover) = (Rng::new(3), Mover::default());
         let mut table = Table::new(HashSeed::new(9));
         let keys = if cfg!(miri) { 200 } else { 40_000u64 };

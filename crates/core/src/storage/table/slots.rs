@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_passes_from_one_table_to_another_whatever_cuts_there_were() {
+    fn a_slot_moves_between_tables_regardless_of_earlier_snapshots() {
         let hasher = KeyHasher::new(HashSeed::new(5), KeyOrder::BySlot);
         let (tagged, other) = (Slot::of_key(b"{tag}"), Slot::of_key(b"{other}"));
         for (count, snapshots) in [(3, 0), (3000, 0), (3000, 1), (3000, 2)] {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_goes_on_does_not_show_keys_that_came_from_another_table() {
+    fn a_running_snapshot_omits_keys_moved_in_from_another_table() {
         let hasher = KeyHasher::new(HashSeed::new(5), KeyOrder::BySlot);
         let (mut from, mut to) = (Table::new(hasher), Table::new(hasher));
         (0..500).for_each(|number| add(&mut to, &format!("key:{number}")));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_segments_of_a_slot_are_shown_in_order() {
+    fn the_segments_of_a_slot_are_visited_in_order() {
         let hasher = KeyHasher::new(HashSeed::new(5), KeyOrder::BySlot);
         let mut table = Table::new(hasher);
         for number in 0..3000 {

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_shows_every_entry_once_as_it_was() {
+    fn a_snapshot_yields_every_entry_once_with_its_original_value() {
         let mut rng = Rng::new(23);
         for round in 0..if cfg!(miri) { 2 } else { 30 } {
             let order = if round % 2 == 0 { KeyOrder::ByHash } else { KeyOrder::BySlot };
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_are_shown_a_part_of_a_segment_at_a_time() {
+    fn a_segment_of_large_entries_is_captured_in_several_steps() {
         const LEN: usize = 8000;
         let mut rng = Rng::new(29);
         let mut table = Table::new(HashSeed::new(4));

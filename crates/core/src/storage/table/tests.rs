@@ -87,7 +87,7 @@ fn compare_with_map(order: KeyOrder) {
 }
 
 #[test]
-fn a_scan_returns_all_that_stays_whatever_happens_between() {
+fn a_scan_returns_every_remaining_key_despite_concurrent_changes() {
     let mut rng = Rng::new(11);
     for round in 0..if cfg!(miri) { 1 } else { 12 } {
         let mut table = table(round, ORDERS[round as usize % 2]);
@@ -204,7 +204,7 @@ fn check_samples(order: KeyOrder) {
 }
 
 #[test]
-fn a_table_of_long_use_is_as_a_fresh_one() {
+fn a_table_does_not_degrade_under_churn() {
     for order in ORDERS {
         let mut rng = Rng::new(29);
         let mut used = table(7, order);
@@ -255,7 +255,7 @@ fn check_emptying(order: KeyOrder) {
 }
 
 #[test]
-fn a_slot_with_room_reserved_takes_its_keys_without_growing() {
+fn a_slot_with_reserved_capacity_takes_its_keys_without_growing() {
     let count = if cfg!(miri) { 40_000 } else { 400_000 };
     let mut table = table(8, KeyOrder::BySlot);
     table.reserve(count);
@@ -270,7 +270,7 @@ fn a_slot_with_room_reserved_takes_its_keys_without_growing() {
 }
 
 #[test]
-fn slots_kept_apart_cost_a_few_bytes_a_key() {
+fn ordering_by_slot_costs_a_few_bytes_per_key() {
     if cfg!(miri) {
         return;
     }

@@ -287,7 +287,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn a_rough_product_is_off_by_its_bound_at_most() {
+    fn an_approximate_dot_product_stays_within_its_error_bound() {
         // A power of two has the largest relative error when its lower half is approximated.
         for dim in [1, 4, 16, 64, 1024, 65536] {
             let vector = halves::split(std::iter::repeat_n(1.0 / (dim as f32).sqrt(), dim));

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_exact_up_to_the_greatest_index() {
+    fn record_offsets_are_exact_up_to_the_greatest_index() {
         for stride in [1, 3, 7, 33, 100, 1000, 5000] {
             let records = Records::<u8>::new(stride);
             for index in (0..RECORDS_MAX as u32).step_by(999_983).chain([RECORDS_MAX as u32 - 1]) {

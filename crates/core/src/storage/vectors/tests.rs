@@ -110,7 +110,7 @@ fn a_search_finds_most_of_what_a_scan_finds() {
 }
 
 #[test]
-fn a_filter_is_asked_no_more_often_than_allowed() {
+fn filter_evaluations_stay_within_the_effort_limit() {
     let mut rng = Rng::new(6);
     let mut set = VectorSet::new(shape(8, Quantization::Int8, 8));
     for n in 0..if cfg!(miri) { 100 } else { 3000 } {
@@ -132,7 +132,7 @@ fn a_filter_is_asked_no_more_often_than_allowed() {
 }
 
 #[test]
-fn links_of_a_file_that_lead_nowhere_are_dropped() {
+fn dangling_graph_links_in_a_file_are_dropped() {
     let shape = shape(2, Quantization::Int8, 4);
     let mut loader = Loader::new(shape.clone());
     let stored = shape.stored_of(&[127, 0x80], 1.0, 0.5).expect("two bytes");
@@ -153,7 +153,7 @@ fn links_of_a_file_that_lead_nowhere_are_dropped() {
 }
 
 #[test]
-fn vectors_come_back_as_far_as_they_are_kept() {
+fn vectors_round_trip_within_the_quantization_error() {
     let given = [3.0, -4.0, 0.0, 12.0];
     for (quantization, error) in [(Quantization::F32, 1e-5), (Quantization::Int8, 0.06)] {
         let set = VectorSet::new(shape(4, quantization, 4));
@@ -188,7 +188,7 @@ fn upper_halves_change_no_answer_even_among_vectors_that_are_nearly_equal() {
 }
 
 #[test]
-fn a_site_fits_until_an_element_is_removed() {
+fn an_insertion_site_stays_valid_until_an_element_is_removed() {
     let mut rng = Rng::new(9);
     let mut set = VectorSet::new(shape(8, Quantization::Int8, 4));
     let mut fitted = 0;

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_returns_all_that_stays_whatever_changes() {
+    fn a_scan_returns_every_remaining_member_despite_concurrent_changes() {
         let mut rng = Rng::new(7);
         let size = if cfg!(miri) { 200 } else { 5000 };
         // Test with few distinct scores, and then with many.
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_consumed_is_all_that_there_was_from_the_greatest_on() {
+    fn consuming_a_set_yields_all_members_in_descending_order() {
         let (mut rng, len) = (Rng::new(9), if cfg!(miri) { 300 } else { 30_000 });
         let mut zset = Zset::new(HashSeed::new(5));
         for number in 0..len {

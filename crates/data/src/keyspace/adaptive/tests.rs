@@ -59,7 +59,7 @@ fn keys_in_use_and_fresh_keys_outlast_a_scan_and_the_wrap_of_the_clock() {
 }
 
 #[test]
-fn it_learns_that_keys_are_read_exactly_twice() {
+fn the_policy_learns_that_keys_are_read_exactly_twice() {
     let keyspace = &mut adaptive(KeyOrder::ByHash);
     let mut hits =
         |keys: std::ops::Range<u64>| keys.filter(|key| read(keyspace, key + 1200) | read(keyspace, *key)).count();
@@ -68,7 +68,7 @@ fn it_learns_that_keys_are_read_exactly_twice() {
 }
 
 #[test]
-fn large_keys_go_before_small_ones_of_the_same_age() {
+fn large_keys_are_evicted_before_small_ones_of_the_same_age() {
     let keyspace = &mut adaptive(KeyOrder::ByHash);
     (0..3000).for_each(|key| write(keyspace, DB, key, if key % 2 == 0 { 1000 } else { 10 }));
     assert!(survivors(keyspace, (1..3000).step_by(2)) > 1400);

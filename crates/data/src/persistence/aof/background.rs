@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sync_waits_until_what_was_removed_is_freed() {
+    fn an_fsync_does_not_wait_for_deleted_files_to_be_freed() {
         let (disk, events) = (MemoryDisk::default(), Events::default());
         for name in ["new", "base", "incr"] {
             disk.put(Path::new(name), b"content");
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_counts_although_its_history_stays_in_the_manifest() {
+    fn a_commit_succeeds_even_if_the_manifest_cleanup_fails() {
         let disk = MemoryDisk::default();
         ["new", "base"].iter().for_each(|name| disk.put(Path::new(name), b"content"));
         let (mut background, mut job, _freeing) = Background::new(Arc::new(disk.clone()), Arc::new(|| {}));

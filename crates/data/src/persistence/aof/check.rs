@@ -420,7 +420,7 @@ mod tests {
     const SET: &str = "*3 $3 set $3 foo $5 hello ";
 
     #[test]
-    fn what_is_wrong_is_told_as_redis_check_aof_tells_it() {
+    fn errors_are_reported_as_by_redis_check_aof() {
         let disk = MemoryDisk::default();
         let cases = [
             ("", "a size=33, ok_up_to=33, ok_up_to_line=8, diff=0"),
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_file_of_a_manifest_is_cut() {
+    fn only_the_last_file_of_a_manifest_is_truncated() {
         let disk = MemoryDisk::default();
         disk.put(Path::new("d/m"), b"file b seq 1 type b\nfile i seq 1 type i\n");
         put(&disk, "d/b", &format!("#TS:100 {SET}#TS:200 {SET}"));

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_base_of_a_rewrite_is_known_by_its_name_while_it_is_written() {
+    fn the_temporary_base_of_a_rewrite_is_recognized_by_its_name() {
         let names = Names::new(Path::new("dir"), b"a");
         assert!(names.is_temp_base(&names.temp_base(17, 3)));
         assert!(!names.is_temp_base(&Names::new(Path::new("dir"), b"a.5").temp_base(17, 3)));
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_comes_out_as_it_went_in() {
+    fn a_manifest_round_trips() {
         let texts: [&[u8]; 3] = [
             b"file appendonly.aof.1.base.rdb seq 1 type b\nfile appendonly.aof.1.incr.aof seq 1 type i\n",
             b"file a.7.base.rdb seq 7 type b\nfile a.2.incr.aof seq 2 type h\nfile a.3.incr.aof seq 3 type i startoffset 5 endoffset 9\n",
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_noted_where_they_were_found_and_in_backups() {
+    fn offsets_are_written_only_to_backups_and_to_manifests_that_had_them() {
         let names = Names::new(Path::new("dir"), b"a");
         let mut manifest = Manifest::default();
         manifest.new_incremental(&names, 5);
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_manifest_is_refused_with_its_line() {
+    fn a_malformed_manifest_is_refused_with_its_line() {
         let line = "file a.1.incr.aof seq 1 type i\n";
         assert_eq!(
             refusal(&format!("{line}\n")),
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn rewrites_retire_what_came_before_them() {
+    fn a_rewrite_turns_earlier_files_into_history() {
         let names = Names::new(Path::new("dir"), b"appendonly.aof");
         let mut manifest = Manifest::default();
         manifest.new_base(&names, true);

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_behind_a_line_count_and_notes_do_not() {
+    fn commands_advance_the_replication_offset_and_annotations_do_not() {
         let position = Position { replid: "a".repeat(40), offset: 1000, db: 3 };
         let line = position.line();
         assert_eq!(Position::parse(line.trim_end().as_bytes()), Some(Some(position.clone())));

@@ -557,14 +557,14 @@ mod tests {
     const EXEC: &str = "*1 $4 exec ";
 
     #[test]
-    fn commands_and_transactions_are_read_and_notes_passed_over() {
+    fn commands_and_transactions_are_read_and_annotations_are_skipped() {
         let (commands, stop) = read(&format!("#TS:12 {SET}{MULTI}{SET}{EXEC}#TS:14 "));
         assert_eq!(commands, ["SET k v", "SET k v"]);
         assert!(matches!(stop, Stop::End));
     }
 
     #[test]
-    fn an_unfinished_end_is_told_from_a_broken_one() {
+    fn a_truncated_tail_is_distinguished_from_corruption() {
         let whole = SET.replace(' ', "\r\n").len() as u64;
         for cut in 1..SET.len() - 1 {
             let (commands, stop) = read(&format!("{SET}{}", &SET[..cut]));
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_beyond_the_end_of_the_file_is_not_read_for() {
+    fn a_length_beyond_the_end_of_the_file_is_refused_without_buffering() {
         let file = file(&format!("{SET}*1 $1000000 {}", SET.repeat(30_000)));
         let mut reader = reader(&file);
         assert_eq!(reader.next_batch().unwrap().len(), 1);

@@ -258,7 +258,7 @@ mod tests {
     use crate::base::disk::{Disk, MemoryDisk, read_all};
 
     #[test]
-    fn a_position_is_told_where_commands_are_not_the_streams_own() {
+    fn the_offset_is_annotated_where_the_aof_differs_from_the_replication_stream() {
         let disk = MemoryDisk::default();
         let replid = "r".repeat(40);
         let place = |offset: u64| Some((replid.as_str(), offset, 0));
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_noted_where_they_change() {
+    fn a_timestamp_is_annotated_only_when_it_changes() {
         let disk = MemoryDisk::default();
         let path = Path::new("aof");
         let mut writer = Writer::new(disk.create(path).unwrap(), 0);

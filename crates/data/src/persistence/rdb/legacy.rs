@@ -99,7 +99,7 @@ mod tests {
     const ZIPMAP: &[u8] = b"\x02\x03foo\x03\x00bar\x05hello\x05\x01world.\xff";
 
     #[test]
-    fn elements_come_out() {
+    fn legacy_encodings_yield_their_elements() {
         let text = |all: Vec<Vec<u8>>| all.into_iter().map(|e| String::from_utf8(e).unwrap()).collect::<Vec<_>>();
         assert_eq!(text(ziplist(ZIPLIST).unwrap()), ["hi", "2", "-123", "1000"]);
         assert_eq!(text(zipmap(ZIPMAP).unwrap()), ["foo", "bar", "hello", "world"]);

@@ -683,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_room_is_made_than_the_file_can_need() {
+    fn preallocation_is_bounded_by_the_file_size() {
         let resize = [&[opcode::RESIZE_DB, 0x81][..], &[0x7f; 8], &[0]].concat();
         let bytes = [&b"REDIS0011"[..], &resize.repeat(1000), &[opcode::EOF], &[0; 8]].concat();
         let mut loader = loader(&bytes);
@@ -695,7 +695,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_of_unknown_length_gets_room_within_a_bound() {
+    fn preallocation_is_bounded_for_a_stream_of_unknown_length() {
         let resize = [&[opcode::RESIZE_DB, 0x81][..], &[0x7f; 8], &[0]].concat();
         let bytes = [&b"REDIS0011"[..], &resize.repeat(3), &[opcode::EOF], &[0; 8]].concat();
         let options = convert::load_options(crate::base::hash::HashSeed::new(1), 16, UnixMillis(1_700_000_000_000));
@@ -708,7 +708,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_be_of_any_age() {
+    fn extreme_creation_times_are_accepted() {
         for ctime in [i64::MIN, -1, i64::MAX] {
             let text = ctime.to_string();
             let aux = [&[opcode::AUX, 5][..], b"ctime", &[text.len() as u8], text.as_bytes()].concat();

@@ -396,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_length_is_too_long_to_be_refused() {
+    fn huge_lengths_are_refused() {
         for form in [0x80u8, 0x81, 0xc3] {
             let bytes = [&[form][..], &[0x81], &[0xff; 8], &[0x81], &[0xff; 8]].concat();
             assert!(Reader::of_bytes(&bytes).string().is_err(), "{form:x}");

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_as_ever() {
+    fn strtod_returns_the_number_and_the_unparsed_rest() {
         let blanks = " ".repeat(2 * NUMBER_BYTES);
         for (text, number, rest) in [
             ("1", 1.0, ""),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn long_strings_let_a_machine_stand_still_and_end() {
+    fn operations_on_long_strings_can_be_suspended_and_killed() {
         let text = |byte: u8| CString::new(vec![byte; 4 * WORK_MAX]).expect("no zero");
         let (left, right, digits) = (text(b'x'), text(b'x'), text(b'1'));
         let mut machine = Machine::new(1 << 16, move |yielder, _: bool| {

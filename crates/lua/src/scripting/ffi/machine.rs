@@ -155,7 +155,7 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn it_goes_on_where_it_stood_also_on_another_thread() {
+    fn a_suspended_coroutine_resumes_on_any_thread() {
         let mut machine = Machine::new(1 << 16, |yielder, first: u64| {
             let own = Rc::new(first);
             let mut sum = *own;

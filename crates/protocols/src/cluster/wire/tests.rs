@@ -29,7 +29,7 @@ fn recording(name: &str) -> Packet {
 }
 
 #[test]
-fn what_real_servers_sent_is_read_and_written_again_byte_for_byte() {
+fn recorded_packets_round_trip_byte_for_byte() {
     for (name, bytes) in RECORDINGS {
         assert_eq!(frame(bytes), Ok(Some(bytes.len())), "{name}");
         let packet = Packet::parse(bytes).unwrap_or_else(|error| panic!("{name}: {error:?}"));
@@ -38,7 +38,7 @@ fn what_real_servers_sent_is_read_and_written_again_byte_for_byte() {
 }
 
 #[test]
-fn the_fields_of_recordings_are_what_was_set_up() {
+fn recorded_packets_have_the_expected_fields() {
     let ping = recording("ping-redis-8.10");
     let header = ping.header.expect("a header");
     let slots: Vec<Slot> = header.slots.iter().collect();
@@ -61,7 +61,7 @@ fn the_fields_of_recordings_are_what_was_set_up() {
 }
 
 #[test]
-fn a_stream_that_is_no_bus_is_known_by_its_first_bytes() {
+fn another_protocol_is_detected_by_its_first_bytes() {
     assert_eq!(frame(b""), Ok(None));
     assert_eq!(frame(b"RCm"), Ok(None));
     assert_eq!(frame(b"RX"), Err(Malformed::Stream));
@@ -75,7 +75,7 @@ fn a_stream_that_is_no_bus_is_known_by_its_first_bytes() {
 }
 
 #[test]
-fn a_packet_must_hold_what_it_promises() {
+fn a_packet_must_match_its_declared_lengths() {
     for (name, bytes) in RECORDINGS {
         let mut longer = bytes.to_vec();
         longer.extend_from_slice(&[0; 8]);

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_counted_after_bytes_that_are_no_message() {
+    fn counting_stops_after_a_malformed_message() {
         let mut messages = Messages::default();
         assert_eq!(messages.pass(b"GET / HTTP/1.1\r\n\r\n"), 0);
         assert_eq!(messages.pass(&message(Kind::Ping as u16, 2256)), 0);

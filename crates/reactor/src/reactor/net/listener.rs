@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_an_unknown_family_are_passed_over() {
+    fn addresses_of_an_unsupported_family_are_skipped() {
         let error = io::Error::from_raw_os_error;
         // The error for `::1` on a kernel without IPv6, then the error where IPv6 is turned off.
         assert!(may_be_absent(&error(libc::EAFNOSUPPORT), false));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stands_for_its_address_of_the_older_kind() {
+    fn a_hostname_resolves_to_its_ipv4_address() {
         assert_eq!(address_of("localhost", 1).ok(), Some(SocketAddr::from(([127, 0, 0, 1], 1))));
         assert_eq!(address_of("::1", 1).ok(), Some(SocketAddr::from((Ipv6Addr::LOCALHOST, 1))));
     }

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn serial_number_and_end_are_found() {
+    fn the_serial_number_and_the_expiry_date_are_parsed() {
         let mut params = rcgen::CertificateParams::default();
         params.serial_number = Some(vec![0x82, 0x6f, 0x01, 0x14].into());
         let key = rcgen::KeyPair::generate().expect("a key");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_or_changed_certificate_is_no_danger() {
+    fn a_truncated_or_corrupt_certificate_never_panics() {
         let (certificate, _) = made();
         for end in 0..certificate.len() {
             let torn = &certificate[..end];

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_those_that_are_named() {
+    fn only_the_configured_protocol_versions_are_enabled() {
         assert_eq!(parse_protocols(""), Ok(vec![&version::TLS13, &version::TLS12]));
         assert_eq!(parse_protocols("tlsv1.2"), Ok(vec![&version::TLS12]));
         assert!(parse_protocols("TLSv1.2 TLSv1.1").is_err_and(|why| why.contains("too old")));

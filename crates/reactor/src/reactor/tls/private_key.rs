@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn encrypted_keys_are_what_they_were_before() {
+    fn encrypted_keys_decrypt_to_the_original() {
         let plain = parsed("plain", "").expect("a key");
         for name in ["aes", "scrypt", "des"] {
             assert_eq!(parsed(name, "open").as_ref(), Ok(&plain), "{name}");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_cannot_be_opened_says_why() {
+    fn an_unreadable_key_is_reported_with_the_cause() {
         for name in ["aes", "scrypt", "des", "old-aes256", "old-des3"] {
             let none = parsed(name, "").expect_err("no pass phrase");
             assert_eq!(none, "it is encrypted, and no pass phrase is given");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_or_changed_file_is_no_danger() {
+    fn a_truncated_or_corrupt_key_file_never_panics() {
         for name in ["aes", "old-aes256"] {
             let whole = file(name);
             for at in 0..whole.len() {

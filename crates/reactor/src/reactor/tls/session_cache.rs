@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_are_forgotten_by_number_and_by_time() {
+    fn cached_sessions_are_evicted_by_count_and_by_age() {
         let cache = SessionCache::new(2, Duration::from_secs(3600));
         for id in [b"one", b"two", b"six"] {
             assert!(cache.put(id.to_vec(), b"state".to_vec()));

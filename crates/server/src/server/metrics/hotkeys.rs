@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_requests_of_many_bytes_count_too() {
+    fn a_rarely_requested_large_key_ranks_first_by_bytes() {
         let (mut rng, seed, mut sketch) = (Rng::new(6), HashSeed::new(5), Sketch::default());
         for round in 0..50_000 {
             let (key, bytes) = match round % 500 {

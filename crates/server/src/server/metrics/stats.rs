@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_too_many_kinds_are_not_told_apart() {
+    fn error_statistics_track_a_bounded_number_of_codes() {
         let mut stats = Stats::default();
         let announced = (0..2 * ERROR_KINDS_MAX).filter(|kind| stats.count_error(&format!("E{kind} text"))).count();
         assert_eq!(announced, 1);
