@@ -128,7 +128,8 @@ impl ConnectionOptions {
         if urls.any(|other| other != url) {
             bail!("the URLs have different credentials, but all nodes must accept the same");
         }
-        let (named_user, password) = (url.0.or(self.user.clone().map(String::into_bytes)), url.1.or(self.password()?));
+        let named_user = url.0.or(self.user.clone().map(String::into_bytes));
+        let password = url.1.or(self.password()?);
         let default_user = || b"default".to_vec();
         let user = named_user.clone().unwrap_or_else(default_user);
         let masteruser = if config.masteruser.is_empty() { default_user() } else { config.masteruser.to_vec() };
@@ -147,7 +148,8 @@ impl ConnectionOptions {
                 None => named_user.is_some().then_some((user, Vec::new())),
             },
         };
-        let (mut config, mut tls) = (config.clone(), None);
+        let mut config = config.clone();
+        let mut tls = None;
         self.apply_tls(&mut config)?;
         if self.uses_tls(&config) || endpoints.iter().any(|endpoint| endpoint.tls) {
             let seed_host = endpoints.first().map(|endpoint| endpoint.address.host.as_str());

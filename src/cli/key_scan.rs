@@ -71,7 +71,9 @@ pub(super) async fn pipeline(
     connection: &mut Connection,
     commands: impl Iterator<Item = Vec<&[u8]>>,
 ) -> Result<Vec<Frame>> {
-    let (mut count, mut requests, mut replies) = (0, Vec::new(), Vec::new());
+    let mut count = 0;
+    let mut requests = Vec::new();
+    let mut replies = Vec::new();
     for words in commands {
         write_request(&mut requests, &words);
         count += 1;

@@ -152,7 +152,9 @@ fn version(name: &str) -> String {
         Some("redis") => ("Redis", REDIS_VERSION),
         Some("valkey") => ("Valkey", VALKEY_VERSION),
         _ => {
-            let (own, bits, commit) = (env!("CARGO_PKG_VERSION"), usize::BITS, build_commit());
+            let own = env!("CARGO_PKG_VERSION");
+            let bits = usize::BITS;
+            let commit = build_commit();
             return format!(
                 "Russet server v={own} (compatible with Redis {REDIS_VERSION}) bits={bits} commit={commit}"
             );

@@ -88,7 +88,8 @@ pub(super) fn folded_table(header: &str, rows: &[Vec<String>]) -> String {
         let rows = rows.iter().map(|row| [&row[..1], &row[start..end]].concat());
         table(&[&titles[..1], &titles[start..end]].concat().join(" "), rows.collect())
     };
-    let (mut parts, mut start) = (Vec::new(), 1);
+    let mut parts = Vec::new();
+    let mut start = 1;
     while start < titles.len() {
         let fits = |end: &usize| part(start, *end).lines().all(|line| line.len() <= COLUMNS);
         let end = (start + 1..=titles.len()).take_while(fits).last().unwrap_or(start + 1);
@@ -100,13 +101,16 @@ pub(super) fn folded_table(header: &str, rows: &[Vec<String>]) -> String {
 
 /// Breaks a paragraph at the width of a terminal, and indents the further lines. A `command` stays on one line.
 pub(super) fn wrap(text: &str) -> String {
-    let (mut wrapped, mut width, mut is_command) = (String::new(), 0, false);
+    let mut wrapped = String::new();
+    let mut width = 0;
+    let mut is_command = false;
     for word in text.split_inclusive(|c| {
         is_command ^= c == '`';
         c == ' ' && !is_command
     }) {
         if width > 2 && width + word.trim_end().len() > COLUMNS {
-            (wrapped, width) = (format!("{}\n  ", wrapped.trim_end()), 2);
+            wrapped = format!("{}\n  ", wrapped.trim_end());
+            width = 2;
         }
         wrapped += word;
         width += word.len();

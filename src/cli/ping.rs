@@ -46,7 +46,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
     if arguments.live {
         dialer = dialer.with_credentials(None);
     }
-    let (client, deadline) = (Client::new(Box::new(dialer)), Deadline::after(arguments.wait));
+    let client = Client::new(Box::new(dialer));
+    let deadline = Deadline::after(arguments.wait);
     loop {
         let result = if arguments.ready {
             require_ready(&client, &address).await

@@ -47,7 +47,8 @@ impl Reply {
     pub(super) async fn read(connection: &mut Connection) -> Result<Reply> {
         // `open` holds, for each unfinished aggregate, the index of its token and the number of elements still to be
         // read.
-        let (mut tokens, mut open) = (Vec::new(), Vec::<(usize, usize)>::new());
+        let mut tokens = Vec::new();
+        let mut open = Vec::<(usize, usize)>::new();
         while tokens.is_empty() || !open.is_empty() {
             let token = Token::read(connection).await?;
             if let Some((_, missing)) = open.last_mut().filter(|_| !token.opens(Aggregate::Attributes)) {
@@ -115,7 +116,8 @@ impl Token {
         let line = connection.input.split_to(end + 1).freeze();
         let invalid = |connection: &Connection| connection.failure("invalid reply; is this a client port?");
         let [kind, text @ .., b'\r', b'\n'] = &line[..] else { return Err(invalid(connection)) };
-        let (number, text) = (crate::base::number::parse_i64(text), line.slice_ref(text));
+        let number = crate::base::number::parse_i64(text);
+        let text = line.slice_ref(text);
         Ok(match (kind, number) {
             (b'+', _) => Token::Status(text),
             (b'-', _) => Token::Error(text),

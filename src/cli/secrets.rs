@@ -10,7 +10,8 @@ use crate::config::{Directive, Flags};
 
 /// Reads a line from standard input. A terminal shows the prompt, but not the answer.
 pub(super) fn ask(prompt: &str) -> Result<Vec<u8>> {
-    let (stdin, mut line) = (io::stdin(), Vec::new());
+    let stdin = io::stdin();
+    let mut line = Vec::new();
     let mut read = || {
         let Ok(original) = tcgetattr(&stdin) else { return stdin.lock().read_until(b'\n', &mut line) };
         let mut silent = original.clone();

@@ -119,7 +119,8 @@ impl Session<'_> {
         seed: &Address,
         obstacle: &dyn Fn(&Survey) -> Result<Option<String>>,
     ) -> Result<Survey> {
-        let (mut deadline, mut reported_at) = (self.options.deadline(), Instant::now());
+        let mut deadline = self.options.deadline();
+        let mut reported_at = Instant::now();
         loop {
             let survey = match self.survey(seed).await {
                 // Retry after a timeout, because the node may be blocked while it frees its old data before a full
@@ -202,13 +203,15 @@ impl Deadline {
 
     /// Restarts the time limit, because there was progress.
     pub(super) fn extend(&mut self) {
-        (self.extended, self.remaining) = (Instant::now(), u64::MAX);
+        self.extended = Instant::now();
+        self.remaining = u64::MAX;
     }
 
     /// Restarts the time limit if less work remains than ever before.
     pub(super) fn approach(&mut self, remaining: u64) {
         if remaining < self.remaining {
-            (self.extended, self.remaining) = (Instant::now(), remaining);
+            self.extended = Instant::now();
+            self.remaining = remaining;
         }
     }
 

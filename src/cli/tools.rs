@@ -123,7 +123,8 @@ pub(super) fn convert(arguments: &[String], seed: u64) -> ExitCode {
 /// A node without listeners, to load data files into.
 fn node(seed: u64) -> io::Result<Node> {
     let clock = Clock::new();
-    let (now, host) = (clock.now(), Box::new(RealHost::without_sockets(clock)?));
+    let now = clock.now();
+    let host = Box::new(RealHost::without_sockets(clock)?);
     let config = Config { databases: DATABASES_MAX, ..Config::default() };
     let mut node = Node::new(config, seed, now, Identity::default(), host);
     node.server.keyspace.indexes.is_disabled = true;
@@ -174,9 +175,10 @@ fn convert_files(
     let (files, bytes) = convert::files_of(&RealDisk, input).map_err(failed)?;
     let mut node = node(seed).map_err(|error| reason(&error))?;
     let report = load(&mut node, files, bytes, any_version).map_err(failed)?;
-    let (functions, catalog) =
-        (node.server.scripting.libraries.codes(), node.server.keyspace.indexes.catalog().clone());
-    let (keyspace, now) = (&mut node.server.keyspace, node.server.now.unix());
+    let functions = node.server.scripting.libraries.codes();
+    let catalog = node.server.keyspace.indexes.catalog().clone();
+    let keyspace = &mut node.server.keyspace;
+    let now = node.server.now.unix();
     let mut size = keyspace.begin_snapshot();
     size.pinned = report.pinned;
     if form == Some(Form::Redis70) && size.has_field_expiry {

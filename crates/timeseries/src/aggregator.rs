@@ -104,7 +104,8 @@ impl Accumulator {
             Sum => values.for_each(|value| state.value += value),
             Avg => match samples.iter().fold(state.value, |sum, sample| sum + sample.value) {
                 sum if sum.is_finite() && !state.is_mean => {
-                    (state.value, state.count) = (sum, state.count.wrapping_add(samples.len() as u64))
+                    state.value = sum;
+                    state.count = state.count.wrapping_add(samples.len() as u64);
                 }
                 _ => values.for_each(|value| state.add_to_mean(value)),
             },
@@ -115,7 +116,8 @@ impl Accumulator {
             First => values.take(1).for_each(|value| state.value = value),
             Last => values.rev().take(1).for_each(|value| state.value = value),
             StdP | StdS | VarP | VarS => values.for_each(|value| {
-                (state.value, state.second) = (state.value + value, state.second + value * value);
+                state.value = state.value + value;
+                state.second = state.second + value * value;
                 state.count = state.count.wrapping_add(1);
             }),
             Twa => numbers.clone().for_each(|sample| state.add_area(*sample)),
@@ -129,7 +131,8 @@ impl Accumulator {
 
     /// The value of the bucket. `next` is the sample after it.
     pub fn result(&self, next: Option<Sample>) -> f64 {
-        let (count, next) = (self.count as f64, next.filter(|sample| !sample.value.is_nan()));
+        let count = self.count as f64;
+        let next = next.filter(|sample| !sample.value.is_nan());
         let variance = || match self.count {
             1 => 0.0,
             _ => (self.second - 2.0 * self.value * self.value / count + (self.value / count).powi(2) * count) / count,

@@ -136,7 +136,8 @@ pub fn options(args: Args<'_>, options: &mut Options) -> Result<(Option<Encoding
         if ms < 0 || value < 0.0 {
             return Err(Text("IGNORE arguments cannot be negative"));
         }
-        (options.ignore_ms, options.ignore_value) = (ms as u64, value);
+        options.ignore_ms = ms as u64;
+        options.ignore_value = value;
     }
     Ok((encoding, pairs.map(|pairs| pairs.iter().map(|[name, value]| (*name, *value)).collect())))
 }
@@ -181,7 +182,8 @@ pub fn queries(args: Args<'_>, keys: usize, is_reverse: bool) -> Result<Vec<Quer
     let alignment = match after(args, "ALIGN").map(|rest| rest.first().ok_or(Arity)).transpose()? {
         None => 0,
         Some(word) => {
-            let (is_start, is_end) = (is(word, "start") || is(word, "-"), is(word, "end") || is(word, "+"));
+            let is_start = is(word, "start") || is(word, "-");
+            let is_end = is(word, "end") || is(word, "+");
             let time = if is_start {
                 Some(from)
             } else if is_end {
@@ -260,7 +262,8 @@ pub fn selection(command: &str, args: Args<'_>) -> Result<Selection, Error> {
     let Output::Range(query) = &output else {
         return Ok(Selection { labels, ..plain(Filter::parse(filters)?, output) });
     };
-    let (grouping, excludes_empty) = (after(args, "GROUPBY"), after(args, "EXCLUDEEMPTY").is_some());
+    let grouping = after(args, "GROUPBY");
+    let excludes_empty = after(args, "EXCLUDEEMPTY").is_some();
     let count = filters.len().checked_sub(grouping.map_or(0, |rest| rest.len() + 1));
     let filters = match &filters[..count.ok_or(Text("GROUPBY should always come after filter"))?] {
         [] => return Err(Text("missing labels for filter argument")),
@@ -298,9 +301,10 @@ pub fn default_rules(text: &[u8]) -> Option<Vec<DefaultRule>> {
     };
     let rule = |text: &[u8]| {
         let mut parts = text.split(|byte| *byte == b':');
-        let (aggregator, duration_ms) =
-            (Aggregator::parse(parts.next()?)?, duration(parts.next()?).filter(|ms| *ms > 0)?);
-        let (retention_ms, alignment) = (duration(parts.next()?)?, parts.next().map_or(Some(0), duration)?);
+        let aggregator = Aggregator::parse(parts.next()?)?;
+        let duration_ms = duration(parts.next()?).filter(|ms| *ms > 0)?;
+        let retention_ms = duration(parts.next()?)?;
+        let alignment = parts.next().map_or(Some(0), duration)?;
         parts.next().is_none().then_some(DefaultRule {
             aggregator,
             buckets: Buckets { duration_ms, alignment },
@@ -345,7 +349,8 @@ fn aggregation(args: Args<'_>, rest: Args<'_>, keys: usize) -> Result<Vec<Aggreg
     let (lists, duration_ms) = aggregators(rest, keys)?;
     let is_at =
         |tail: Args<'_>, offsets: [usize; 2]| offsets.iter().any(|offset| tail.len() + keys + offset + 2 == rest.len());
-    let (empty, timestamp) = (after(args, "EMPTY"), after(args, "BUCKETTIMESTAMP"));
+    let empty = after(args, "EMPTY");
+    let timestamp = after(args, "BUCKETTIMESTAMP");
     if empty.is_some_and(|tail| !is_at(tail, [0, 2])) {
         return Err(Text("EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag"));
     }
@@ -361,6 +366,7 @@ fn aggregation(args: Args<'_>, rest: Args<'_>, keys: usize) -> Result<Vec<Aggreg
             _ => return Err(Text("unknown BUCKETTIMESTAMP parameter")),
         },
     };
-    let (buckets, reports_empty) = (Buckets { duration_ms, alignment: 0 }, empty.is_some());
+    let buckets = Buckets { duration_ms, alignment: 0 };
+    let reports_empty = empty.is_some();
     Ok(lists.into_iter().map(|aggregators| Aggregation { aggregators, buckets, offset_ms, reports_empty }).collect())
 }

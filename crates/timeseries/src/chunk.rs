@@ -74,7 +74,8 @@ impl Chunk {
 
     /// Checks serialized samples. `first` matters only if they are compressed. None if they are malformed.
     pub(crate) fn load(encoding: Encoding, first: Sample, count: u32, data: &[u8]) -> Option<Chunk> {
-        let (mut chunk, bits_max) = (Chunk::new(encoding), u32::try_from(data.len() * 8).ok()?);
+        let mut chunk = Chunk::new(encoding);
+        let bits_max = u32::try_from(data.len() * 8).ok()?;
         chunk.end = Position::at(first);
         for index in 0..count {
             let previous = chunk.end.sample.time;
@@ -88,7 +89,8 @@ impl Chunk {
                 return None;
             }
         }
-        let (bytes, spare_bits) = (chunk.end.bits.div_ceil(8) as usize, chunk.end.bits.wrapping_neg() % 8);
+        let bytes = chunk.end.bits.div_ceil(8) as usize;
+        let spare_bits = chunk.end.bits.wrapping_neg() % 8;
         chunk.count = count;
         chunk.resize(chunk.used_bytes());
         chunk.data[..bytes].copy_from_slice(&data[..bytes]);
@@ -129,7 +131,8 @@ impl Chunk {
         }
         let words = self.data.as_chunks_mut::<8>().0;
         for (field, len) in fields.into_iter().filter(|field| field.1 > 0) {
-            let (index, offset) = (end.bits as usize / 64, end.bits % 64);
+            let index = end.bits as usize / 64;
+            let offset = end.bits % 64;
             words[index] = (u64::from_le_bytes(words[index]) | field << offset).to_le_bytes();
             if offset + len > 64 {
                 words[index + 1] = (field >> (64 - offset)).to_le_bytes();
@@ -139,26 +142,31 @@ impl Chunk {
         if self.count == 0 {
             self.first = sample;
         }
-        (self.end, self.count) = (end, self.count + 1);
+        self.end = end;
+        self.count = self.count + 1;
         true
     }
 
     /// Appends the samples from `from` to `to`, inclusive, to `out`.
     pub(crate) fn decode(&self, from: u64, to: u64, out: &mut Vec<Sample>) {
-        let (data, mut position) = (&*self.data, Position::at(self.first));
-        let (is_early, is_due) = (|sample: &Sample| sample.time < from, |sample: &Sample| sample.time <= to);
+        let data = &*self.data;
+        let mut position = Position::at(self.first);
+        let is_early = |sample: &Sample| sample.time < from;
+        let is_due = |sample: &Sample| sample.time <= to;
         out.reserve(self.count());
         if self.encoding == Encoding::Uncompressed || self.count == 0 {
             let samples = (0..self.count).map(|index| position.advance(self.encoding, data, index));
             return out.extend(samples.skip_while(is_early).take_while(is_due));
         }
-        let (mut mask, mut len) = (0, 1);
+        let mut mask = 0;
+        let mut len = 1;
         // Most samples keep both the delta and the window. Whether the value repeats is unpredictable, so that needs no
         // branch here.
         let rest = (1..self.count).map(
             #[inline(always)]
             move |_| {
-                let (bytes, offset) = (bytes_at(data, position.bits), position.bits % 8);
+                let bytes = bytes_at(data, position.bits);
+                let offset = position.bits % 8;
                 let tags = bytes as u64 >> offset;
                 if tags & 1 == 0 && tags & 0b110 != 0b110 {
                     let changes = (tags >> 1 & 1).wrapping_neg();
@@ -168,7 +176,8 @@ impl Chunk {
                     position.bits += 2 + (len & changes as u32);
                 } else {
                     position.decompress(data);
-                    (mask, len) = (low_bits(position.window()) << position.trailing, 1 + position.window());
+                    mask = low_bits(position.window()) << position.trailing;
+                    len = 1 + position.window();
                 }
                 position.sample
             },
@@ -207,17 +216,20 @@ impl Position {
         let change = delta.wrapping_sub(std::mem::replace(&mut self.delta, delta)) as i64;
         let needed = if change == 0 { 0 } else { 65 - (change ^ change >> 63).leading_zeros() };
         let ones = CHANGE_BITS.iter().filter(|bits| **bits < needed).count();
-        let (tag, change) = (((1 << ones) - 1, (ones as u32 + 1).min(6)), change as u64 & low_bits(CHANGE_BITS[ones]));
+        let tag = ((1 << ones) - 1, (ones as u32 + 1).min(6));
+        let change = change as u64 & low_bits(CHANGE_BITS[ones]);
         let xor = self.sample.value.to_bits() ^ previous.value.to_bits();
         if xor == 0 {
             return [tag, (change, CHANGE_BITS[ones]), (0, 1), (0, 0)];
         }
-        let (leading, trailing) = (xor.leading_zeros().min(31) as u8, xor.trailing_zeros() as u8);
+        let leading = xor.leading_zeros().min(31) as u8;
+        let trailing = xor.trailing_zeros() as u8;
         let len = u32::from(64 - leading - trailing);
         let header = if leading >= self.leading && trailing >= self.trailing && self.window() < len + 11 {
             (0b01, 2)
         } else {
-            (self.leading, self.trailing) = (leading, trailing);
+            self.leading = leading;
+            self.trailing = trailing;
             (0b11 | u64::from(leading) << 2 | u64::from(len - 1) << 7, 13)
         };
         [tag, (change, CHANGE_BITS[ones]), header, (xor >> self.trailing, self.window())]
@@ -239,12 +251,15 @@ impl Position {
     fn decompress(&mut self, data: &[u8]) {
         let mut word = peek(data, self.bits);
         if word & 1 == 0 {
-            (word, self.bits) = (word >> 1, self.bits + 1);
+            word = word >> 1;
+            self.bits = self.bits + 1;
         } else {
             let ones = word.trailing_ones().min(6);
-            let (tag_bits, unused) = ((ones + 1).min(6), 64 - CHANGE_BITS[ones as usize]);
+            let tag_bits = (ones + 1).min(6);
+            let unused = 64 - CHANGE_BITS[ones as usize];
             let change = (read(data, self.bits + tag_bits) << unused) as i64 >> unused;
-            (self.delta, self.bits) = (self.delta.wrapping_add(change as u64), self.bits + tag_bits + 64 - unused);
+            self.delta = self.delta.wrapping_add(change as u64);
+            self.bits = self.bits + tag_bits + 64 - unused;
             word = peek(data, self.bits);
         }
         self.sample.time = self.sample.time.wrapping_add(self.delta);

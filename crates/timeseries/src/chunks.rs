@@ -123,7 +123,9 @@ impl Chunks {
 
     /// Removes the samples from `from` to `to`, inclusive. Returns their number.
     pub fn delete(&mut self, from: u64, to: u64, bytes_max: usize) -> usize {
-        let (count, first, last) = (self.count(), self.find(from), self.find(to));
+        let count = self.count();
+        let first = self.find(from);
+        let last = self.find(to);
         self.remove(first + 1..last);
         for index in (first..=last.min(first + 1)).rev() {
             let mut samples = self.get(index).samples();
@@ -146,13 +148,15 @@ impl Chunks {
 
 impl Closed {
     fn insert(&mut self, index: usize, chunk: Chunk) {
-        (self.count, self.bytes) = (self.count + chunk.count(), self.bytes + memory_of(&chunk));
+        self.count = self.count + chunk.count();
+        self.bytes = self.bytes + memory_of(&chunk);
         self.chunks.insert(index, Arc::new(chunk));
     }
 
     fn remove(&mut self, indexes: std::ops::Range<usize>) {
         for chunk in self.chunks.drain(indexes) {
-            (self.count, self.bytes) = (self.count - chunk.count(), self.bytes - memory_of(&chunk));
+            self.count = self.count - chunk.count();
+            self.bytes = self.bytes - memory_of(&chunk);
         }
     }
 }

@@ -101,11 +101,14 @@ impl Range {
     pub fn new(mut query: Query, series: &Series, latest: Option<Sample>) -> Range {
         let retained = series.retained();
         query.from = query.from.max(retained.oldest);
-        let (from, to) = (query.from, query.to);
+        let from = query.from;
+        let to = query.to;
         let is_new = |sample: &Sample| series.last().is_none_or(|last| last.time < sample.time);
-        let (mut previous, mut beyond) = (None, None);
+        let mut previous = None;
+        let mut beyond = None;
         if from <= to && query.aggregation.as_ref().is_some_and(|it| it.aggregators.contains(&Aggregator::Twa)) {
-            (previous, beyond) = (retained.before(from), series.chunks.after(to));
+            previous = retained.before(from);
+            beyond = series.chunks.after(to);
         }
         if query.is_reverse {
             std::mem::swap(&mut previous, &mut beyond);
@@ -134,7 +137,8 @@ impl Range {
     /// budget is the time to decode one sample.
     pub fn run(&mut self, series: &Series, rows: &mut Rows, budget: &mut usize) -> bool {
         while *budget > 0 && self.rows_left > 0 {
-            let (before, is_exhausted) = (rows.len(), self.consumed == self.samples.len());
+            let before = rows.len();
+            let is_exhausted = self.consumed == self.samples.len();
             let cost = if is_exhausted { self.read_chunk(series) } else { None };
             let is_end = is_exhausted && cost.is_none();
             let rows_max = before + self.rows_left.min(STEP_ROWS);

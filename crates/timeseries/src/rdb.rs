@@ -39,7 +39,9 @@ pub fn version_of(series: &Series) -> u64 {
 }
 
 pub fn save(series: &Series, out: &mut dyn Writer) {
-    let (options, last, version) = (series.options, series.last().unwrap_or_default(), version_of(series));
+    let options = series.options;
+    let last = series.last().unwrap_or_default();
+    let version = version_of(series);
     out.string(&series.key);
     let flags = if series.encoding() == Encoding::Uncompressed { 1 } else { 2 };
     numbers(out, [options.retention_ms, options.chunk_bytes as u64, flags, last.time]);
@@ -66,7 +68,8 @@ pub fn load(fields: &mut dyn Reader, version: u64) -> Result<Series> {
         return Err("a time series from before RedisTimeSeries 1.4");
     }
     let key = Key::from(fields.string()?);
-    let (retention_ms, mut chunk_bytes) = (fields.number()?, fields.number()?);
+    let retention_ms = fields.number()?;
+    let mut chunk_bytes = fields.number()?;
     let encoding = if fields.number()? & 1 == 1 { Encoding::Uncompressed } else { Encoding::Compressed };
     // The last sample and the number of samples follow from the chunks.
     let _ = (fields.number()?, fields.double()?, fields.number()?);
@@ -154,14 +157,17 @@ fn load_rule(fields: &mut dyn Reader, version: u64) -> Result<Rule> {
             state.edges = [fields.number()?, fields.number()?];
             state.covered = [fields.number()?, fields.number()?];
             let (is_first, count, _) = (fields.number()? != 0, fields.number()?, fields.number()?);
-            (state.previous, state.count) = ((count > 0 || !is_first).then_some(previous), count);
+            state.previous = (count > 0 || !is_first).then_some(previous);
+            state.count = count;
         }
     }
     Ok(Rule { destination, buckets, open, state })
 }
 
 fn save_chunk(chunk: &Chunk, bytes_min: usize, out: &mut dyn Writer) {
-    let (Chunk { first, end, .. }, count, used) = (chunk, chunk.count.into(), chunk.used_bytes());
+    let Chunk { first, end, .. } = chunk;
+    let count = chunk.count.into();
+    let used = chunk.used_bytes();
     let mut data = chunk.data[..used].to_vec();
     data.resize(used.max(bytes_min), 0);
     if chunk.encoding == Encoding::Uncompressed {
@@ -179,7 +185,8 @@ fn load_chunk(fields: &mut dyn Reader, encoding: Encoding) -> Result<Chunk> {
     for field in &mut header[..if encoding == Encoding::Uncompressed { 3 } else { 10 }] {
         *field = fields.number()?;
     }
-    let (first, count) = (Sample { time: header[4], value: f64::from_bits(header[3]) }, u32::try_from(header[1]));
+    let first = Sample { time: header[4], value: f64::from_bits(header[3]) };
+    let count = u32::try_from(header[1]);
     let data = Some(fields.string()?).filter(|data| data.len() <= LOADED_CHUNK_BYTES_MAX);
     data.zip(count.ok()).and_then(|(data, count)| Chunk::load(encoding, first, count, data)).ok_or(MALFORMED)
 }

@@ -85,7 +85,8 @@ impl Merge {
 
     /// The next time. `values` receives the values of all tables side by side, with NaN where a table lacks the time.
     pub fn join(&mut self, values: &mut Vec<f64>) -> Option<u64> {
-        let (mut done, width) = (0, |tables: &[Rows]| tables.iter().map(Rows::width).sum::<usize>());
+        let mut done = 0;
+        let width = |tables: &[Rows]| tables.iter().map(Rows::width).sum::<usize>();
         values.clear();
         let time = self.advance(|tables, index, row| {
             values.resize(values.len() + width(&tables[done..index]), f64::NAN);
@@ -98,7 +99,8 @@ impl Merge {
 
     /// The next time, with the reduction of its values, and their number.
     pub fn reduce(&mut self, reducer: Aggregator) -> Option<(Sample, usize)> {
-        let (mut state, mut count) = (Accumulator::new(reducer, [0; 2], None), 0);
+        let mut state = Accumulator::new(reducer, [0; 2], None);
+        let mut count = 0;
         let time = self.advance(|_, _, row| {
             row.iter().for_each(|&value| state.add(&[Sample { time: 0, value }]));
             count += 1;
@@ -109,7 +111,8 @@ impl Merge {
 
     /// Visits the rows with the next time, at most one of each table, in the order of the tables.
     fn advance(&mut self, mut visit: impl FnMut(&[Rows], usize, &[f64])) -> Option<u64> {
-        let (order, mut unvisited) = (self.heads.peek()?.0.0, 0);
+        let order = self.heads.peek()?.0.0;
+        let mut unvisited = 0;
         while let Some(&Reverse((_, index, row))) =
             self.heads.peek().filter(|head| head.0.0 == order && head.0.1 >= unvisited)
         {

@@ -40,7 +40,8 @@ impl Rule {
 
     /// Follows the addition of the latest sample.
     pub(crate) fn append(&mut self, sample: Sample) -> Option<Compaction> {
-        let (edges, mut closed) = (self.buckets.edges(sample.time), None);
+        let edges = self.buckets.edges(sample.time);
+        let mut closed = None;
         if self.open.is_none_or(|open| open < edges[0]) {
             let time = self.open.replace(edges[0]).filter(|_| self.state.has_samples);
             closed = time.map(|time| Compaction::Put(Sample { time, value: self.state.result(Some(sample)) }));
@@ -76,7 +77,8 @@ impl Rule {
 
     /// The state of the bucket that contains `time`, and for `twa` the sample after it.
     fn aggregate(&self, samples: Retained<'_>, time: u64) -> (Accumulator, Option<Sample>) {
-        let ([start, end], is_weighted) = (self.buckets.edges(time), self.aggregator() == Aggregator::Twa);
+        let [start, end] = self.buckets.edges(time);
+        let is_weighted = self.aggregator() == Aggregator::Twa;
         let previous = if is_weighted { samples.before(start) } else { None };
         let mut state = Accumulator::new(self.aggregator(), [start, end], previous);
         samples.chunks.visit(start.max(samples.oldest), end - 1, |run| state.add(run));

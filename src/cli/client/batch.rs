@@ -90,7 +90,8 @@ pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &
 
 /// Runs a command per line of standard input.
 pub(super) async fn lines(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
-    let (address, socket) = (link.address.clone(), link.dialer.unix_socket.clone());
+    let address = link.address.clone();
+    let socket = link.dialer.unix_socket.clone();
     for (line, number) in io::stdin().lock().split(b'\n').zip(1u64..) {
         let Some(words) = split_args(&line.map_err(input_error)?) else { bail!("line {number} has unbalanced quotes") };
         match words.first().map(|name| name.to_ascii_lowercase()).as_deref() {
@@ -106,7 +107,8 @@ pub(super) async fn lines(link: &mut Link, printer: &Printer<'_>) -> Result<()> 
                     }
                     note(&format!("-> Returned to {address} for {name}"));
                     link.disconnect();
-                    (link.address, link.dialer.unix_socket) = (address.clone(), socket.clone());
+                    link.address = address.clone();
+                    link.dialer.unix_socket = socket.clone();
                 }
                 link.run(printer, &words).await?;
             }
@@ -122,7 +124,8 @@ fn node_command(words: &[Vec<u8>]) -> Option<&'static str> {
 }
 
 pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arguments) -> Result<()> {
-    let (connection, count) = (link.connection().await?, arguments.count.to_string());
+    let connection = link.connection().await?;
+    let count = arguments.count.to_string();
     let mut cursor = bytes::Bytes::from("0");
     loop {
         reply::send(
@@ -150,7 +153,8 @@ pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arg
 /// have arrived.
 pub(super) async fn pipe(mut link: Link) -> Result<Outcome> {
     let (mut reader, mut writer) = link.take_connection().await?.split();
-    let (mark, replies) = (hex(&random_seed()), std::cell::Cell::new(0u64));
+    let mark = hex(&random_seed());
+    let replies = std::cell::Cell::new(0u64);
     let send = async {
         let mut buffer = vec![0; 64 << 10];
         while let length @ 1.. = io::stdin().read(&mut buffer).map_err(input_error)? {

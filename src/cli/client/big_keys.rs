@@ -31,7 +31,8 @@ pub(super) async fn run(connection: &mut Connection, arguments: &Arguments) -> R
     key_scan::prepare(connection, is_cluster).await?;
     let bar = bar("Scanning", info.key_count(), "{pos} of {len} keys");
     let length_of = |kind: &Frame| length_command(kind.bytes()).filter(|_| arguments.bigkeys);
-    let (mut cursor, mut types) = (Cursor::default(), BTreeMap::<String, Summary>::new());
+    let mut cursor = Cursor::default();
+    let mut types = BTreeMap::<String, Summary>::new();
     let count = arguments.count.to_string();
     let options = [b"MATCH", arguments.pattern.as_bytes(), b"COUNT", count.as_bytes()];
     while let Some(names) = cursor.next_page(connection, &[b"SCAN"], &options).await? {
@@ -60,7 +61,8 @@ pub(super) async fn run(connection: &mut Connection, arguments: &Arguments) -> R
 impl Summary {
     fn add(&mut self, name: &[u8], size: u64) {
         if self.keys == 0 || size > self.largest {
-            (self.largest, self.largest_key) = (size, name.escape_ascii().to_string());
+            self.largest = size;
+            self.largest_key = name.escape_ascii().to_string();
         }
         self.keys += 1;
         self.total = self.total.saturating_add(size);

@@ -83,7 +83,8 @@ impl Printer<'_> {
     }
 
     fn render(&self, tokens: &[Token]) -> Vec<u8> {
-        let (mut out, mut levels) = (Vec::new(), Vec::<Level>::new());
+        let mut out = Vec::new();
+        let mut levels = Vec::<Level>::new();
         for (index, token) in tokens.iter().enumerate() {
             if let Token::Close = token {
                 if let Some(level) = levels.pop().filter(|_| self.format == Format::Json) {

@@ -39,7 +39,8 @@ impl Help {
         if self.is_empty() {
             return "There is no help, because the server has not answered COMMAND DOCS.\n".to_owned();
         }
-        let (prefix, group) = (format!("{} ", topic.to_uppercase()), topic.strip_prefix('@'));
+        let prefix = format!("{} ", topic.to_uppercase());
+        let group = topic.strip_prefix('@');
         let mut text = String::new();
         for (name, entry) in &self.0 {
             if format!("{name} ").starts_with(&prefix)

@@ -65,7 +65,9 @@ impl Link {
 
     /// Closes the connection. The next command reconnects.
     pub(super) fn disconnect(&mut self) {
-        (self.connection, self.is_in_multi, self.is_watching) = (None, false, false);
+        self.connection = None;
+        self.is_in_multi = false;
+        self.is_watching = false;
     }
 
     pub(super) fn is_in_transaction(&self) -> bool {
@@ -157,10 +159,16 @@ impl Link {
             return;
         }
         match (name, &words[1..]) {
-            ("EXEC" | "DISCARD", _) => (self.is_in_multi, self.is_watching) = (false, false),
+            ("EXEC" | "DISCARD", _) => {
+                self.is_in_multi = false;
+                self.is_watching = false;
+            }
             ("RESET", _) => {
-                (self.is_in_multi, self.is_watching) = (false, false);
-                (self.db, self.is_resp3, self.dialer) = (0, false, self.dialer.with_credentials(None));
+                self.is_in_multi = false;
+                self.is_watching = false;
+                self.db = 0;
+                self.is_resp3 = false;
+                self.dialer = self.dialer.with_credentials(None);
             }
             _ if self.is_in_multi => {}
             ("MULTI", _) => self.is_in_multi = true,

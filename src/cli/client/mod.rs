@@ -143,7 +143,8 @@ pub(super) fn mark_address(mut arguments: Vec<OsString>) -> Vec<OsString> {
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
     if arguments.version {
-        let (redis, own) = (crate::server::REDIS_VERSION, env!("CARGO_PKG_VERSION"));
+        let redis = crate::server::REDIS_VERSION;
+        let own = env!("CARGO_PKG_VERSION");
         return Ok(Outcome::message(format!("redis-cli {redis} (Russet {own})")));
     }
     // Reject a URL given as the command: the server would echo it, with any password, in its unknown-command error.
@@ -177,7 +178,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
 
 impl Arguments {
     fn link(&self) -> Result<Link> {
-        let (config, mut endpoint) = (self.connection.server_config()?, self.url.clone());
+        let config = self.connection.server_config()?;
+        let mut endpoint = self.url.clone();
         if self.host.is_some() || self.port.is_some() {
             let address =
                 &mut endpoint.get_or_insert(ping::configured_address(&self.connection, &config).into()).address;

@@ -53,13 +53,20 @@ pub(super) async fn stat(link: &mut Link, arguments: &Arguments) -> Result<()> {
 
 /// Runs `--latency`. On a terminal it keeps updating one line; otherwise it prints one result after the interval.
 pub(super) async fn latency(connection: &mut Connection, arguments: &Arguments) -> Result<()> {
-    let (started, format) = (Instant::now(), arguments.format());
-    let (mut min, mut max, mut sum, mut count) = (f64::INFINITY, 0.0, 0.0, 0u64);
+    let started = Instant::now();
+    let format = arguments.format();
+    let mut min = f64::INFINITY;
+    let mut max = 0.0;
+    let mut sum = 0.0;
+    let mut count = 0u64;
     loop {
         let sent = Instant::now();
         connection.call(&["PING"]).await?;
         let ms = sent.elapsed().as_secs_f64() * 1000.0;
-        (min, max, sum, count) = (ms.min(min), ms.max(max), sum + ms, count + 1);
+        min = ms.min(min);
+        max = ms.max(max);
+        sum = sum + ms;
+        count = count + 1;
         let avg = sum / count as f64;
         let text = match format {
             Format::Terminal => format!("\r\x1b[Kmin: {min:.2}, max: {max:.2}, avg: {avg:.2} ms ({count} samples)"),

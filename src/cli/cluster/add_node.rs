@@ -44,7 +44,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
             bail!("{} has keys or slots, or belongs to another cluster; only empty nodes can be added", node.address);
         }
     }
-    let (mut masters, mut replicas) = (Vec::new(), Vec::new());
+    let mut masters = Vec::new();
+    let mut replicas = Vec::new();
     let master_of = join::form_shards(&new, arguments.replicas)?;
     for (index, node) in new.iter().enumerate() {
         let master = match &arguments.replica_of {

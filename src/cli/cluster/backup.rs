@@ -41,13 +41,15 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (seed, dir) = (arguments.seed.address(), arguments.dir.as_path());
+    let seed = arguments.seed.address();
+    let dir = arguments.dir.as_path();
     let survey = survey(session, seed).await?;
     survey.owners().try_for_each(Node::require_reachable)?;
     if survey.owners().count() == 0 {
         bail!("{seed} has not joined a cluster");
     }
-    let (complete, partial) = (dir.join(manifest::NAME), dir.join(manifest::PARTIAL_NAME));
+    let complete = dir.join(manifest::NAME);
+    let partial = dir.join(manifest::PARTIAL_NAME);
     if complete.exists() || (dir.exists() && !partial.exists() && !shard_files(dir)?.is_empty()) {
         bail!("{} already contains a backup; choose another directory", dir.display());
     }
@@ -108,8 +110,11 @@ fn sync(path: &Path) -> Result<()> {
 
 /// Fetches snapshots until they cover every slot.
 async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Result<Vec<Entry>> {
-    let (mut missing, mut files, mut file_count) = (all_slots(), Vec::new(), 0);
-    let (mut deadline, mut reported) = (None, String::new());
+    let mut missing = all_slots();
+    let mut files = Vec::new();
+    let mut file_count = 0;
+    let mut deadline = None;
+    let mut reported = String::new();
     loop {
         let mut tasks = Vec::new();
         for (node, slots) in assign(&survey, &missing) {
@@ -260,7 +265,8 @@ async fn download(connection: &mut Connection, header: &str, path: &Path, progre
 fn verify(path: &Path, name: String, slots: &SlotSet, source: &Address) -> Result<(Entry, SlotSet)> {
     sync(path)?;
     let bytes = fs::metadata(path).at(path)?.len();
-    let (mut file, mut keys) = (RdbFile::open(path, slots, &bar("verifying", bytes, BYTES))?, 0);
+    let mut file = RdbFile::open(path, slots, &bar("verifying", bytes, BYTES))?;
+    let mut keys = 0;
     while file.next_key()?.is_some() {
         keys += 1;
     }

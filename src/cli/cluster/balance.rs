@@ -36,7 +36,8 @@ pub(super) fn balance(masters: &[(&SlotSet, f64)], loads: &[f64], scope: Scope) 
     let mut moves: BTreeMap<_, SlotSet> = BTreeMap::new();
     let mut current = None;
     for source in sources {
-        let (slots, is_drained): (Vec<Slot>, _) = (masters[source].0.iter().collect(), masters[source].1 == 0.0);
+        let slots: Vec<Slot> = masters[source].0.iter().collect();
+        let is_drained = masters[source].1 == 0.0;
         // Keep one slot unless the master is being drained, because a master that loses its last slot becomes a
         // replica.
         for slot in slots.into_iter().skip(usize::from(!is_drained)).rev() {

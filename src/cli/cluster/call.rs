@@ -61,10 +61,12 @@ pub(in crate::cli) fn has_ambiguous_argument(arguments: &[OsString]) -> bool {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (client, seed) = (&session.client, arguments.seed.address());
+    let client = &session.client;
+    let seed = arguments.seed.address();
     let survey = session.survey(seed).await?;
     let words: Vec<&str> = arguments.command.iter().map(String::as_str).collect();
-    let (name, subcommand) = (words[0].to_lowercase(), words[..words.len().min(2)].join("|").to_lowercase());
+    let name = words[0].to_lowercase();
+    let subcommand = words[..words.len().min(2)].join("|").to_lowercase();
     let info = client.call(seed, &["COMMAND", "INFO", &name, &subcommand]).await?;
     let mut flags = info.elements().iter().filter_map(|command| command.elements().get(2)).flat_map(Frame::elements);
     let is_write = flags.any(|flag| flag.bytes() == b"write");
@@ -109,7 +111,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
             reply => reply,
         }
     }));
-    let (mut text, mut results, mut exit_code) = (String::new(), Vec::new(), 0);
+    let mut text = String::new();
+    let mut results = Vec::new();
+    let mut exit_code = 0;
     for (node, reply) in nodes.iter().zip(replies.await) {
         match reply {
             Ok(reply) => {
@@ -138,7 +142,8 @@ fn to_text(reply: &Reply) -> String {
 }
 
 fn to_json(reply: &Reply) -> Value {
-    let (mut values, mut starts) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut starts = Vec::new();
     for token in &reply.0 {
         match token {
             Token::Open(..) => starts.push(values.len()),

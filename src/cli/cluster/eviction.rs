@@ -48,7 +48,8 @@ fn predict(node: &Node, config: &Fields) -> (u64, f64) {
         None => bytes(value("maxmemory")),
     };
     let overhead = info.number("used_memory_rss").saturating_sub(info.number("allocator_resident"));
-    let (limit, data) = (maxmemory.min(process_limit.saturating_sub(overhead)), info.data_memory());
+    let limit = maxmemory.min(process_limit.saturating_sub(overhead));
+    let data = info.data_memory();
     let excess =
         data.saturating_sub(limit) as f64 / data.saturating_sub(info.number("used_memory_startup")).max(1) as f64;
     let evicts = node.member.is_master() || value("replica-ignore-maxmemory") == "no";

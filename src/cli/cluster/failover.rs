@@ -87,7 +87,8 @@ pub(in crate::cli) async fn promote(
     command: &[&str],
 ) -> Result<()> {
     let client = &session.client;
-    let (mut attempts, mut deadline) = (0, Deadline::after(0));
+    let mut attempts = 0;
+    let mut deadline = Deadline::after(0);
     while !View::fetch(client, &replica.address).await?.myself.is_master() {
         if deadline.pause("not elected").await.is_err() {
             if attempts == ATTEMPTS_MAX {
@@ -97,7 +98,8 @@ pub(in crate::cli) async fn promote(
                 );
             }
             client.call(&replica.address, command).await?;
-            (attempts, deadline) = (attempts + 1, Deadline::after(ATTEMPT_SECONDS));
+            attempts = attempts + 1;
+            deadline = Deadline::after(ATTEMPT_SECONDS);
         }
     }
     let obstacle = |survey: &Survey| {

@@ -36,7 +36,8 @@ struct Repair<'a> {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (seed, (survey, lost)) = (arguments.seed.address(), inspect(session, arguments).await?);
+    let seed = arguments.seed.address();
+    let (survey, lost) = inspect(session, arguments).await?;
     let mut owners: Vec<&Node> = survey.owners().collect();
     owners.sort_by_key(|node| node.member.slots.len());
     let Some(&smallest) = owners.first() else { bail!("{seed} has not joined a cluster") };
@@ -56,7 +57,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         count_keys(session, node, &affected, &mut counts).await?;
         key_counts.push((node, counts));
     }
-    let (mut assignments, mut repairs) = (Vec::<(&Node, SlotSet)>::new(), Vec::new());
+    let mut assignments = Vec::<(&Node, SlotSet)>::new();
+    let mut repairs = Vec::new();
     for slot in affected.iter() {
         let holders: Vec<&Node> =
             key_counts.iter().filter(|(_, counts)| counts[slot.index()] > 0).map(|(node, _)| *node).collect();
@@ -114,7 +116,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 
 /// Returns a survey of the cluster without the nodes to forget, and the list of those nodes.
 async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey, Vec<Node>)> {
-    let (seed, may_forget) = (arguments.seed.address(), arguments.forget_lost_shards);
+    let seed = arguments.seed.address();
+    let may_forget = arguments.forget_lost_shards;
     let obstacle = |survey: &Survey| {
         for master in involved_masters(survey).filter(|node| !may_forget || !lost_shard::is_lost(survey, node)) {
             lost_shard::require_master(survey, master, seed)?;
@@ -134,7 +137,8 @@ async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey
 }
 
 async fn assign(session: &Session<'_>, node: &Node, slots: &SlotSet) -> Result<()> {
-    let (client, address) = (&session.client, &node.address);
+    let client = &session.client;
+    let address = &node.address;
     for range in slots.ranges() {
         let [first, last] = [range.start(), range.end()].map(ToString::to_string);
         match client.call(address, &["CLUSTER", "ADDSLOTSRANGE", &first, &last]).await {
@@ -208,7 +212,9 @@ impl<'a> Repair<'a> {
     }
 
     async fn apply(&self, session: &Session<'_>) -> Result<()> {
-        let (client, owner, slot) = (&session.client, self.owner, &self.slot.to_string());
+        let client = &session.client;
+        let owner = self.owner;
+        let slot = &self.slot.to_string();
         for node in &self.stale {
             client.call(&node.address, &["CLUSTER", "SETSLOT", slot, "STABLE"]).await?;
         }
@@ -216,7 +222,8 @@ impl<'a> Repair<'a> {
         client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id()]).await?;
         let mut connection = session.transfer_connection(&owner.address).await?;
         connection.call(&["CLUSTER", "SETSLOT", slot, "MIGRATING", target.id()]).await?;
-        let (host, port) = (target.address.host.as_bytes(), target.address.port.to_string());
+        let host = target.address.host.as_bytes();
+        let port = target.address.port.to_string();
         for (db, _) in client.fields(&owner.address, &["INFO", "keyspace"]).await?.databases() {
             connection.call(&["SELECT", db]).await?;
             loop {

@@ -19,7 +19,8 @@ const MEETINGS_MAX: usize = 16;
 
 /// Queries new nodes. In the result, `member.address` has the IP address at which other nodes can meet the node.
 pub(in crate::cli) async fn inspect(session: &Session<'_>, addresses: &[Address]) -> Result<Vec<Node>> {
-    let (mut nodes, deadline) = (Vec::<Node>::new(), session.options.explicit_deadline());
+    let mut nodes = Vec::<Node>::new();
+    let deadline = session.options.explicit_deadline();
     for address in addresses {
         let mut node = loop {
             match Node::query(&session.client, address).await {
@@ -154,8 +155,9 @@ pub(in crate::cli) async fn introduce(
     let client = &session.client;
     for (index, node) in nodes.iter().enumerate().skip(first_new) {
         for peer in nodes[..index].iter().take(MEETINGS_MAX) {
-            let (ip, port, bus_port) =
-                (ip_of(peer).await?, peer.member.address.port.to_string(), peer.member.bus_port.to_string());
+            let ip = ip_of(peer).await?;
+            let port = peer.member.address.port.to_string();
+            let bus_port = peer.member.bus_port.to_string();
             client.call(&node.address, &["CLUSTER", "MEET", &ip, &port, &bus_port]).await?;
         }
     }

@@ -46,14 +46,16 @@ pub(super) fn read(path: &Path) -> Result<Vec<(Entry, SlotSet)>> {
     struct Header {
         version: u32,
     }
-    let (bytes, path) = (std::fs::read(path).at(path)?, path.display());
+    let bytes = std::fs::read(path).at(path)?;
+    let path = path.display();
     let invalid = |error| format!("{path} is not a valid manifest: {error}");
     let Header { version } = serde_json::from_slice(&bytes).map_err(invalid)?;
     if version != VERSION {
         bail!("{path} has format version {version}, but this program reads version {VERSION}");
     }
     let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
-    let (mut missing, mut files) = (all_slots(), Vec::new());
+    let mut missing = all_slots();
+    let mut files = Vec::new();
     for entry in manifest.files {
         if entry.name.contains('/') {
             bail!("{path}: {:?} is not a plain file name", entry.name);
@@ -81,7 +83,9 @@ pub(super) fn is_shard_file(path: &Path) -> bool {
 }
 
 pub(super) fn sha256(path: &Path) -> Result<String> {
-    let (mut file, mut digest, mut buffer) = (File::open(path).at(path)?, Context::new(&SHA256), vec![0; 256 << 10]);
+    let mut file = File::open(path).at(path)?;
+    let mut digest = Context::new(&SHA256);
+    let mut buffer = vec![0; 256 << 10];
     loop {
         match file.read(&mut buffer).at(path)? {
             0 => return Ok(hex(digest.finish().as_ref())),

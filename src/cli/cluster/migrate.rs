@@ -67,7 +67,8 @@ impl Move<'_> {
 
 impl fmt::Display for Move<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (slots, keys) = (counted(self.slots.len(), "slot"), counted(self.keys, "key"));
+        let slots = counted(self.slots.len(), "slot");
+        let keys = counted(self.keys, "key");
         write!(
             f,
             "move {slots} ({}; {keys}) from {} to {}",
@@ -131,9 +132,11 @@ pub(super) async fn plan<'a>(
     let loads: Vec<f64> =
         keys.iter().map(|keys| if options.by == Unit::Keys { *keys as f64 + EMPTY_SLOT_LOAD } else { 1.0 }).collect();
     let shares: Vec<(&SlotSet, f64)> = masters.iter().map(|(node, weight)| (&*node.member.slots, *weight)).collect();
-    let (mut moves, mut expected_memory) = (Vec::new(), BTreeMap::new());
+    let mut moves = Vec::new();
+    let mut expected_memory = BTreeMap::new();
     for ((source, target), slots) in balance(&shares, &loads, scope) {
-        let (source, target) = (masters[source].0, masters[target].0);
+        let source = masters[source].0;
+        let target = masters[target].0;
         if let Some(node) = [source, target].into_iter().find(|node| node.dialect().is_none()) {
             let (product, version) = node.product();
             bail!(
@@ -176,7 +179,9 @@ pub(super) async fn count_keys(session: &Session<'_>, node: &Node, slots: &SlotS
 pub(super) fn require_memory(node: &Node, expected: u64) -> Result<()> {
     let maxmemory = node.info.number("maxmemory");
     if (1..expected).contains(&maxmemory) {
-        let (address, expected, maxmemory) = (&node.address, HumanBytes(expected), HumanBytes(maxmemory));
+        let address = &node.address;
+        let expected = HumanBytes(expected);
+        let maxmemory = HumanBytes(maxmemory);
         bail!(
             "{address} would need about {expected}, but its maxmemory is {maxmemory}; raise it, or pass --allow-eviction"
         );

@@ -45,7 +45,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if addresses.is_empty() {
         bail!("no master has slots");
     }
-    let (mut reports, mut errors) = (Vec::new(), Vec::new());
+    let mut reports = Vec::new();
+    let mut errors = Vec::new();
     for reply in join_all(addresses.iter().map(|address| session.client.call(address, &["CACHE.STATS"]))).await {
         match reply {
             Ok(reply) => reports.push(cache_stats::parse(Decoded(&reply))),
@@ -76,7 +77,8 @@ fn prefix_tables(report: &Report) -> String {
         footnotes.push(format!("[{}] {name}", footnotes.len() + 1));
         (format!("{}...[{}]", String::from_iter(name.chars().take(NAME_CHARS_MAX - 8)), footnotes.len()), figures)
     });
-    let (mut traffic, mut causes) = (Vec::new(), Vec::new());
+    let mut traffic = Vec::new();
+    let mut causes = Vec::new();
     for (name, figures) in named.chain([("(total)".into(), total)]) {
         let [reads, cause, memory, evictions] =
             figures.uncertainty(&total).map(|(_, is_uncertain)| if is_uncertain { "~" } else { "" });

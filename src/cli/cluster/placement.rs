@@ -16,7 +16,8 @@ impl Location {
 
 /// Returns the index of each node's master; a master has its own index. Earlier nodes are preferred as masters.
 pub(super) fn place(nodes: &[Location], master_count: usize) -> Vec<usize> {
-    let (mut masters, mut replicas): (Vec<usize>, Vec<usize>) = (Vec::new(), (0..nodes.len()).collect());
+    let mut masters: Vec<usize> = Vec::new();
+    let mut replicas: Vec<usize> = (0..nodes.len()).collect();
     for _ in 0..master_count {
         let overlap = |node: &usize| masters.iter().map(|master| nodes[*master].overlap(&nodes[*node])).sum::<usize>();
         let best = replicas.iter().copied().min_by_key(overlap).expect("at least as many nodes as masters");

@@ -35,7 +35,8 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (name, password) = (arguments.name.as_str(), &new_password(arguments)?[..]);
+    let name = arguments.name.as_str();
+    let password = &new_password(arguments)?[..];
     // Also try the new password, because an earlier run may already have revoked the old one on some nodes.
     let mut dialer = session.dialer.clone();
     let users: Vec<&[u8]> = dialer.credentials.iter().chain(&dialer.fallbacks).map(|(user, _)| &user[..]).collect();
@@ -108,7 +109,9 @@ fn plan(
     password: &[u8],
     options: &ConnectionOptions,
 ) -> Result<Vec<String>> {
-    let (name, mut is_announced, mut has_other_rotation) = (&arguments.name, true, true);
+    let name = &arguments.name;
+    let mut is_announced = true;
+    let mut has_other_rotation = true;
     for settings in &rollout.nodes {
         let address = &settings.node.address;
         let Some(user) = settings.user(name) else {

@@ -31,7 +31,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let changes = parse(&arguments.words)?;
     let survey = session.survey(arguments.seed.address()).await?;
     let mut rollout = Rollout::prepare(session, &survey, Subject::Directives, &arguments.rollout).await?;
-    let (mut old_values, mut new_values) = (vec![BTreeSet::new(); changes.len()], Fields::default());
+    let mut old_values = vec![BTreeSet::new(); changes.len()];
+    let mut new_values = Fields::default();
     for Settings { node, .. } in &rollout.nodes {
         for ([name, _], values) in changes.iter().zip(&mut old_values) {
             let old = session.client.fields(&node.address, &["CONFIG", "GET", name]).await?.0.into_values().next();

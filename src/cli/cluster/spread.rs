@@ -72,7 +72,8 @@ fn improve(
     }
     let masters_in = |domain| by_domain.get(domain).map_or(&[][..], Vec::as_slice);
     for &source in by_domain.keys() {
-        let (mut queue, mut seen) = (VecDeque::from([(source, Vec::<(usize, usize)>::new())]), vec![source]);
+        let mut queue = VecDeque::from([(source, Vec::<(usize, usize)>::new())]);
+        let mut seen = vec![source];
         while let Some((domain, chain)) = queue.pop_front() {
             if masters_in(domain).len() + 2 <= masters_in(source).len() {
                 chain.into_iter().for_each(|(shard, index)| chosen[shard] = index);

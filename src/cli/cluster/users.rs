@@ -66,7 +66,8 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
     if rules.iter().any(|rule| !rule.starts_with(['>', '<']) && [" >", " <"].iter().any(|mark| rule.contains(mark))) {
         bail!("pass each rule as a separate argument");
     }
-    let (name, survey) = (&target.key(), session.survey(target.seed.address()).await?);
+    let name = &target.key();
+    let survey = session.survey(target.seed.address()).await?;
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let words: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
     let words = crate::acl::rules::merge(&words).map_err(|_| "a selector lacks its closing parenthesis".to_owned())?;
@@ -96,7 +97,8 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
 }
 
 pub(super) async fn delete(session: &Session<'_>, target: &Target) -> Result<Outcome> {
-    let (name, survey) = (&target.key(), session.survey(target.seed.address()).await?);
+    let name = &target.key();
+    let survey = session.survey(target.seed.address()).await?;
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let edited = rollout.preview(&|settings| drop(settings.users.0.remove(name)))?;
     require_own_access(session, target, &rollout.nodes, &edited).await?;
@@ -148,7 +150,8 @@ async fn require_own_access(
     after: &[Settings<'_>],
 ) -> Result<()> {
     let whoami = async || session.client.call(target.seed.address(), &["ACL", "WHOAMI"]).await.map(|name| name.text());
-    let (name, dialer) = (&if target.role { whoami().await? } else { target.name.clone() }, &session.dialer);
+    let name = &if target.role { whoami().await? } else { target.name.clone() };
+    let dialer = &session.dialer;
     let abilities = |user: User| {
         let mut logins = dialer.credentials.iter().chain(&dialer.fallbacks);
         let has_password = user.no_password || logins.any(|(_, password)| user.admits(password));

@@ -49,13 +49,15 @@ struct Key<'a> {
 
 pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments: &Arguments) -> Result<()> {
     endpoint.require_no_db()?;
-    let (options, seed) = (&arguments.connection, &endpoint.address);
+    let options = &arguments.connection;
+    let seed = &endpoint.address;
     let client = Client::new(Box::new(options.dialer(&options.server_config()?, &[endpoint])?));
     let info = client.fields(seed, &["INFO"]).await?;
     if info.0.contains_key("sentinel_masters") {
         bail!("{seed} is a sentinel; pass the address of a master or a replica");
     }
-    let (is_cluster, mut nodes) = (info.number("cluster_enabled") == 1, vec![(seed.clone(), info.clone())]);
+    let is_cluster = info.number("cluster_enabled") == 1;
+    let mut nodes = vec![(seed.clone(), info.clone())];
     if is_cluster && arguments.cluster {
         nodes = node_per_shard(&client, seed, &info).await?;
     } else if is_cluster {
@@ -69,12 +71,13 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
         key_scan::complete_databases(&client, address, info).await?;
     }
     let sum = |amount: fn(&Fields) -> u64| nodes.iter().map(|(_, info)| amount(info) as f64).sum::<f64>().max(1.0);
-    let (keys, bytes) =
-        (sum(Fields::key_count), sum(|info| info.number("used_memory").max(info.number("used_memory_uncompressed"))));
+    let keys = sum(Fields::key_count);
+    let bytes = sum(|info| info.number("used_memory").max(info.number("used_memory_uncompressed")));
     let rate = (arguments.samples as f64 / keys).min(SAMPLE_BYTES_MAX as f64 / bytes);
     let bar = bar("Scanning", keys as u64, "{pos} of {len} keys");
     for (address, info) in nodes {
-        let (mut connection, mut shard) = (client.connect(&address).await?, Totals::default());
+        let mut connection = client.connect(&address).await?;
+        let mut shard = Totals::default();
         key_scan::prepare(&mut connection, is_cluster).await?;
         // Scan the largest database first, so that it trains the compression dictionaries. The samples of smaller
         // databases may be too few for that.
@@ -94,7 +97,8 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
 /// Chooses one node to read per shard. If the seed is a replica, replicas are preferred, because the operator evidently
 /// wants to avoid load on the masters.
 async fn node_per_shard(client: &Client, seed: &Address, seed_info: &Fields) -> Result<Vec<(Address, Fields)>> {
-    let (survey, mut nodes) = (Survey::take(client, seed).await?, Vec::new());
+    let survey = Survey::take(client, seed).await?;
+    let mut nodes = Vec::new();
     for master in survey.owners() {
         let replica =
             survey.replicas_of(master).find(|replica| seed_info.text("role") != "master" && replica.is_link_up());
@@ -113,7 +117,8 @@ async fn scan_database(
     bar: &ProgressBar,
 ) -> Result<BTreeMap<u32, Class>> {
     let limits = BuildLimits::new(&Config::default(), HashSeed::new(u128::from_le_bytes(random_seed()) as u64));
-    let (mut cursor, mut classes) = (Cursor::default(), BTreeMap::<u32, Class>::new());
+    let mut cursor = Cursor::default();
+    let mut classes = BTreeMap::<u32, Class>::new();
     let halfway = bar.position() + key_count / 2;
     while let Some(names) = cursor.next_page(connection, &[b"SCAN"], &[b"COUNT", b"200"]).await? {
         let commands =

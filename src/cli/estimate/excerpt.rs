@@ -36,7 +36,9 @@ async fn read_elements(connection: &mut Connection, name: &[u8], bytes: u64) -> 
     if wanted < PAGES {
         return Ok(None);
     }
-    let (mut cursor, mut words, page_size) = (Cursor::default(), Vec::new(), wanted.div_ceil(PAGES));
+    let mut cursor = Cursor::default();
+    let mut words = Vec::new();
+    let page_size = wanted.div_ceil(PAGES);
     let mut read_bytes = 0;
     for page in 0..PAGES {
         let page = if kind == code::LIST {

@@ -113,7 +113,8 @@ impl Estimate {
             notes.push(format!("Extrapolated from the sizes of all keys and the values of {sampled_keys}."));
         }
         if unmeasured_keys > 0 {
-            let (keys, limit) = (counted(unmeasured_keys, "key"), HumanBytes(PIPELINE_BYTES_MAX));
+            let keys = counted(unmeasured_keys, "key");
+            let limit = HumanBytes(PIPELINE_BYTES_MAX);
             notes.push(format!("The server's own size was used for {keys} above {limit} or of an unsupported type."));
         }
         let rows = [("no", plain_bytes), ("yes", compressed_bytes)].map(|(setting, bytes)| {

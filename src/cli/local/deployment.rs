@@ -92,7 +92,8 @@ impl fmt::Display for Layout {
         if let Some(first) = self.sentinel_port {
             write!(f, "{SENTINEL_COUNT} sentinels on ports {first}-{}, ", self.sentinels().end - 1)?;
         }
-        let (masters, replicas) = (counted(self.masters, "master"), counted(self.masters * self.replicas, "replica"));
+        let masters = counted(self.masters, "master");
+        let replicas = counted(self.masters * self.replicas, "replica");
         write!(f, "{masters} and {replicas} on ports {}-{}", self.server_port, self.servers().end - 1)
     }
 }

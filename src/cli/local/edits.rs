@@ -21,7 +21,8 @@ pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(
     if !dir.join(CONFIG).exists() {
         return Ok(generated.to_vec());
     }
-    let (edited, generated) = (load(dir, CONFIG, role)?, config_file::load(None, generated, role)?);
+    let edited = load(dir, CONFIG, role)?;
+    let generated = config_file::load(None, generated, role)?;
     let [baseline, mut merged, new] = [&load(dir, BASELINE, role)?, &edited, &generated].map(|loaded| {
         let mut lines = lines_by_name(loaded, &|name| !is_chosen_port(name));
         lines.insert("port".to_owned(), port_lines(loaded.config.port, loaded.config.tls_port));

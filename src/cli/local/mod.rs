@@ -118,7 +118,9 @@ pub(super) fn separate_directives(arguments: Vec<OsString>, mut root: clap::Comm
         root.find_subcommand(&arguments[1]).and_then(|tool| tool.find_subcommand("local")?.find_subcommand("start"));
     let known: Vec<&str> =
         start.iter().flat_map(|start| start.get_arguments()).filter_map(clap::Arg::get_long).collect();
-    let (mut options, mut directives, mut is_directive) = (Vec::new(), vec![OsString::from("--")], false);
+    let mut options = Vec::new();
+    let mut directives = vec![OsString::from("--")];
+    let mut is_directive = false;
     let mut rest = arguments.into_iter();
     options.extend(rest.by_ref().take(start_index + 1));
     for word in rest.by_ref().take_while(|word| word != "--") {
@@ -147,7 +149,8 @@ async fn run(action: &Action, deployment: &Deployment, options: &Options) -> Res
 async fn status(deployment: &Deployment, options: &Options) -> Result<Outcome> {
     let config = settings::stored(deployment)?.config;
     let session = Session::new(options, &config, &[])?;
-    let (mut rows, mut nodes) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut nodes = Vec::new();
     for port in deployment.layout.ports() {
         let pid = process::find(&deployment.node_dir(port));
         let (role, detail) = match pid {

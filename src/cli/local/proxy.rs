@@ -28,7 +28,8 @@ pub(super) fn choose_ports(
     ports: &[u16],
     http_ports: &[u16],
 ) -> Result<Vec<u16>> {
-    let (layout, first) = (&deployment.layout, first_port(config));
+    let layout = &deployment.layout;
+    let first = first_port(config);
     let mut taken: Vec<u16> = layout.servers().flat_map(|port| [port, port + BUS_PORT_DISTANCE]).collect();
     taken.extend(http_ports);
     let choose = |&port: &u16| {

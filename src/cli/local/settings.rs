@@ -67,7 +67,9 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     if let Some(name) = ["port", "dir", "cluster-port", "replicaof"].into_iter().find(|name| is_given(name)) {
         bail!("the directive {name} cannot be the same for all nodes");
     }
-    let (previous, default, layout) = (stored(deployment)?.config, Config::default(), &deployment.layout);
+    let previous = stored(deployment)?.config;
+    let default = Config::default();
+    let layout = &deployment.layout;
     let base = match &options.config {
         None if deployment.config_path().exists() => render(&stored(deployment)?, &|name| !is_given(name)),
         None if layout.is_cluster() => NEW_CLUSTER.to_vec(),
@@ -90,7 +92,8 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     }
     secure(config, &previous, options)?;
     let uses_tls = options.uses_tls(config) || config.tls_port != 0;
-    (config.tls_cluster, config.tls_replication) = (uses_tls, uses_tls);
+    config.tls_cluster = uses_tls;
+    config.tls_replication = uses_tls;
     (config.port, config.tls_port) = if uses_tls { (0, layout.server_port) } else { (layout.server_port, 0) };
     let proxy_port = match proxy::DIRECTIVES.map(is_given) {
         [true, false] => config.proxy_port,
@@ -125,7 +128,8 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
 fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -> Result<()> {
     match (&options.user, options.password()?) {
         (Some(user), Some(password)) if user != "default" => {
-            (config.masteruser, config.masterauth) = (Text::from(user.as_str()), Text(password))
+            config.masteruser = Text::from(user.as_str());
+            config.masterauth = Text(password);
         }
         (_, Some(password)) => config.requirepass = Text(password),
         (_, None) => {}
@@ -165,7 +169,8 @@ pub(super) fn for_node(
     role: Role,
     is_given: &dyn Fn(&str) -> bool,
 ) -> Result<(Vec<u8>, Vec<u8>)> {
-    let (config, layout) = (&loaded.config, &deployment.layout);
+    let config = &loaded.config;
+    let layout = &deployment.layout;
     let is_for_sentinels = |name: &str| {
         name.starts_with("tls-")
             || name.starts_with("http-")
@@ -209,7 +214,8 @@ fn render(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool) -> Vec<u8> {
 
 /// The lines of `render` for each directive. An ACL user has the name `user NAME`.
 pub(super) fn lines_by_name(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool) -> BTreeMap<String, Vec<u8>> {
-    let (mut lines, default) = (BTreeMap::new(), Config::default());
+    let mut lines = BTreeMap::new();
+    let default = Config::default();
     for directive in DIRECTIVES.iter().filter(|directive| !directive.is_equal(&loaded.config, &default)) {
         if is_selected(directive.name()) && !PER_NODE.contains(&directive.name()) {
             let text = lines.entry(directive.name().to_owned()).or_default();

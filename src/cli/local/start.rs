@@ -21,12 +21,14 @@ use crate::config::file::{Loaded, Role};
 use crate::config::{Config, ProtectedFrom};
 
 pub(super) async fn run(deployment: &Deployment, directives: &[OsString], options: &Options) -> Result<Outcome> {
-    let (dir, mut layout) = (&deployment.dir, deployment.layout);
+    let dir = &deployment.dir;
+    let mut layout = deployment.layout;
     if deployment.config_path().exists() && !deployment.layout_path().exists() {
         bail!("{} was not created by this command; choose another --dir", deployment.config_path().display());
     }
     let loaded = settings::resolve(deployment, directives, &options.connection)?;
-    let (config, session) = (&loaded.config, Session::new(options, &loaded.config, &[])?);
+    let config = &loaded.config;
+    let session = Session::new(options, &loaded.config, &[])?;
     if options.dry_run
         && let Some(dry_run) = options.confirm(&[format!("start {layout} in {}", dir.display())])?
     {
@@ -125,7 +127,8 @@ struct Launcher<'a> {
 
 impl Launcher<'_> {
     async fn start(&self) -> Result<()> {
-        let (layout, client) = (&self.deployment.layout, &self.session.client);
+        let layout = &self.deployment.layout;
+        let client = &self.session.client;
         let servers: Vec<Address> = layout.servers().map(|port| own_address(&self.loaded.config, port)).collect();
         self.launch(&servers, Role::Server).await?;
         if layout.is_cluster() && !layout.is_formed {
@@ -200,7 +203,8 @@ impl Launcher<'_> {
     }
 
     async fn await_ready(&self, servers: &[Address]) -> Result<()> {
-        let (client, mut deadline) = (&self.session.client, self.session.options.deadline());
+        let client = &self.session.client;
+        let mut deadline = self.session.options.deadline();
         for address in servers {
             let is_removed = self.deployment.layout.is_cluster()
                 && client.fields(address, &["CLUSTER", "INFO"]).await?.number("cluster_slots_assigned") == 0;
@@ -217,7 +221,8 @@ impl Launcher<'_> {
 
 fn next_steps(deployment: &Deployment, config: &Config, port: u16) -> String {
     let layout = &deployment.layout;
-    let (address, tool) = (own_address(config, port), if layout.is_cluster() { "cluster" } else { "sentinel" });
+    let address = own_address(config, port);
+    let tool = if layout.is_cluster() { "cluster" } else { "sentinel" };
     let url = http::url(deployment, config, port).filter(|_| config.http_console != ProtectedFrom::No);
     let console = url.map(|url| format!("Console:  {url}\n")).unwrap_or_default();
     let url = proxy::url(deployment, config, port);

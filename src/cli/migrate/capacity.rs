@@ -72,14 +72,16 @@ pub(super) fn check_source(source: &Node, findings: &mut Findings) {
 
 /// The percentage of the process's limit that `maxmemory` was set to. CONFIG GET reports only the resulting bytes.
 pub(super) fn maxmemory_percent(info: &Fields) -> Option<u64> {
-    let (limit, maxmemory) = (info.number("process_memory_limit"), info.number("maxmemory"));
+    let limit = info.number("process_memory_limit");
+    let maxmemory = info.number("maxmemory");
     (1..=100).find(|percent| maxmemory > 0 && limit.saturating_mul(*percent) / 100 == maxmemory)
 }
 
 /// Checks the memory of a target that is about to become a replica with this `maxmemory`. The exact requirement is
 /// known only after the sync.
 pub(super) fn check(arguments: &Arguments, source: &Node, target: &Node, maxmemory: u64, findings: &mut Findings) {
-    let (needed, address) = (needed(source, target), &target.address);
+    let needed = needed(source, target);
+    let address = &target.address;
     let form = if source.compresses_values() && !target.compresses_values() { " uncompressed" } else { "" };
     let problem = format!("{address} cannot hold the{form} data, about {}", HumanBytes(needed));
     let may_shrink = target.compresses_values() && !source.compresses_values();

@@ -34,7 +34,8 @@ struct Pair<'a> {
 
 /// Compares all targets with their masters. Returns the total number of compared keys.
 pub(super) async fn all(migration: &Migration<'_>) -> Result<u64> {
-    let (session, shards) = (migration.session, &migration.layout.shards);
+    let session = migration.session;
+    let shards = &migration.layout.shards;
     let pairs = || {
         shards
             .iter()
@@ -66,7 +67,8 @@ impl Pair<'_> {
     async fn compare_keys(&self, db: u16, bar: &ProgressBar) -> Result<()> {
         let open =
             || [self.master, self.target].map(|node| Database::new(self.session, std::slice::from_ref(node), db));
-        let (mut sides, mut paused_sides) = (open(), open());
+        let mut sides = open();
+        let mut paused_sides = open();
         // Use larger pages while paused, because only a few round trips fit into one pause of the master's writes.
         paused_sides.iter_mut().for_each(|side| side.page_bytes *= 8);
         let mut scan = Scan::default();
@@ -110,7 +112,8 @@ impl Pair<'_> {
 
     /// Runs `work` while the master's writes are paused and the target has reached the master's replication offset.
     async fn paused<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let (client, address) = (&self.session.client, &self.master.address);
+        let client = &self.session.client;
+        let address = &self.master.address;
         catch_up(self.session, self.master, self.target).await?;
         client.call(address, &["CLIENT", "PAUSE", PAUSE_MS_MAX, "WRITE"]).await?;
         catch_up(self.session, self.master, self.target).await?;

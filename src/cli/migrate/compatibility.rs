@@ -42,7 +42,8 @@ struct Feature {
 }
 
 pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &mut Findings) -> Result<()> {
-    let (session, master) = (migration.session, &shard.master);
+    let session = migration.session;
+    let master = &shard.master;
     check_configuration(migration, shard, findings).await?;
     let Some(successor) = shard.successor() else { return Ok(()) };
     check_permissions(session, master, findings).await?;
@@ -52,8 +53,8 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
     let mut features = stored_features(migration, master).await?;
     for name in indexes(migration, master).await? {
         if master.is_standalone() || master.product().0 == successor.product().0 {
-            let (description, remedy) =
-                (format!("the search index {name}"), Some(format!("drop it, or pass --skip {name}")));
+            let description = format!("the search index {name}");
+            let remedy = Some(format!("drop it, or pass --skip {name}"));
             features.push(Feature { description, command: "ft.create".to_owned(), remedy });
         } else {
             findings.obstacles.push(format!("the search index {name} of {} does not work in a mixed cluster; pass --skip {name}, and recreate it afterwards", master.address));
@@ -95,7 +96,9 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
 /// Describes what is required to migrate this shard back to its old servers later.
 pub(super) fn rollback_requirements(migration: &Migration<'_>, shard: &Shard) -> Vec<String> {
     let (old, Some(new)) = (&shard.master, shard.successor()) else { return Vec::new() };
-    let ((product, release), info, mut needs) = (old.product(), &old.info, Vec::new());
+    let (product, release) = old.product();
+    let info = &old.info;
+    let mut needs = Vec::new();
     if product != "Russet" {
         needs.push(format!("clients that use only the commands and types of {product} {release}"));
     }
@@ -124,7 +127,8 @@ pub(super) fn rollback_requirements(migration: &Migration<'_>, shard: &Shard) ->
 
 /// The names of a server's search indexes, except for skipped ones.
 pub(super) async fn indexes(migration: &Migration<'_>, node: &Node) -> Result<BTreeSet<String>> {
-    let (client, address) = (&migration.session.client, &node.address);
+    let client = &migration.session.client;
+    let address = &node.address;
     // Avoid FT._LIST if there are no indexes: in a cluster it involves every master, and fails while they run different
     // server products.
     if client.fields(address, &["INFO", "search"]).await?.text("search_number_of_indexes") == "0" {
@@ -142,7 +146,8 @@ pub(super) async fn indexes(migration: &Migration<'_>, node: &Node) -> Result<BT
 
 /// Checks the directives that the operator must set before the migration.
 async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings: &mut Findings) -> Result<()> {
-    let (session, master) = (migration.session, &shard.master);
+    let session = migration.session;
+    let master = &shard.master;
     let source = session.client.fields(&master.address, &["CONFIG", "GET", "*"]).await?;
     let databases = if master.is_standalone() { "databases" } else { "cluster-databases" };
     let tls = match master.is_standalone() {
@@ -234,9 +239,11 @@ pub(super) fn has_field_ttls(node: &Node) -> bool {
 
 /// The number of keys of each type, with an example key.
 async fn count_types(session: &Session<'_>, master: &Node) -> Result<BTreeMap<Bytes, (u64, String)>> {
-    let (mut types, bar) = (BTreeMap::new(), bar("inspecting", master.info.key_count(), "{pos} of {len} keys"));
+    let mut types = BTreeMap::new();
+    let bar = bar("inspecting", master.info.key_count(), "{pos} of {len} keys");
     for db in databases(&master.info) {
-        let (mut database, mut scan) = (Database::new(session, std::slice::from_ref(master), db), Scan::default());
+        let mut database = Database::new(session, std::slice::from_ref(master), db);
+        let mut scan = Scan::default();
         while let Some(keys) = scan.next(&mut database).await? {
             for (name, key) in
                 database.each("TYPE", &keys).await?.iter().map(shared).zip(&keys).filter(|(name, _)| name != "none")
@@ -250,7 +257,8 @@ async fn count_types(session: &Session<'_>, master: &Node) -> Result<BTreeMap<By
 }
 
 async fn used_commands(migration: &Migration<'_>, master: &Node) -> Result<Vec<Feature>> {
-    let (client, mut features) = (&migration.session.client, Vec::new());
+    let client = &migration.session.client;
+    let mut features = Vec::new();
     for (name, counters) in client.fields(&master.address, &["INFO", "commandstats"]).await?.0 {
         let command = name.trim_start_matches("cmdstat_").to_lowercase();
         // These commands are optional, because servers, client libraries and this tool send them automatically.

@@ -21,7 +21,8 @@ pub(super) struct Files<'a> {
 }
 
 pub(super) async fn inspect<'a>(session: &Session<'_>, nodes: Vec<&'a Node>) -> Result<Vec<Files<'a>>> {
-    let (client, mut all) = (&session.client, Vec::new());
+    let client = &session.client;
+    let mut all = Vec::new();
     for node in nodes {
         let config = optional(client.fields(&node.address, &["CONFIG", "GET", "*"]).await)?.unwrap_or_default();
         let line = optional(client.call(&node.address, &["CLIENT", "INFO"]).await)?.map(|line| line.text());

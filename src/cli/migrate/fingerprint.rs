@@ -55,7 +55,8 @@ pub(super) async fn of(
     depth: Depth,
     throttle: &Throttle,
 ) -> Result<Vec<Fingerprint>> {
-    let (values, mut all) = (value::measure(database, keys).await?, Vec::with_capacity(keys.len()));
+    let values = value::measure(database, keys).await?;
+    let mut all = Vec::with_capacity(keys.len());
     for batch in value::batches(&values, database.page_bytes) {
         let contents = hash_contents(database, batch, depth, throttle).await?;
         for (value, content) in batch.iter().zip(contents) {

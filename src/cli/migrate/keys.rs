@@ -179,7 +179,8 @@ impl Scan {
         if self.node == database.nodes.len() {
             return Ok(None);
         }
-        let (cursor, count) = (self.cursor.as_deref().unwrap_or(b"0"), self.count.max(10));
+        let cursor = self.cursor.as_deref().unwrap_or(b"0");
+        let count = self.count.max(10);
         database.push_to(self.node, &[b"SCAN", cursor], &[b"COUNT", count.to_string().as_bytes()]);
         let replies = database.run().await?;
         let [cursor, keys] = replies[0].elements() else {

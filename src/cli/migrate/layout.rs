@@ -39,7 +39,8 @@ impl Layout {
         targets: &[Address],
         findings: &mut Findings,
     ) -> Result<Layout> {
-        let (mut source, mut sentinel) = (query(session, &arguments.source.address).await?, None);
+        let mut source = query(session, &arguments.source.address).await?;
+        let mut sentinel = None;
         if source.is_sentinel() {
             let found =
                 sentinel.insert(Sentinel::find(session, &source.address, arguments.master_name.as_deref()).await?);
@@ -268,7 +269,8 @@ async fn cluster(
     targets: &[Address],
     findings: &mut Findings,
 ) -> Result<Vec<Shard>> {
-    let (survey, targets) = (settled(session, seed).await?, join::inspect(session, targets).await?);
+    let survey = settled(session, seed).await?;
+    let targets = join::inspect(session, targets).await?;
     let is_target = |id: &str| targets.iter().any(|target| target.id() == id);
     for target in &targets {
         let is_foreign = target.view.iter().any(|known| survey.node(&known.id).is_none() && !is_target(&known.id));

@@ -31,7 +31,8 @@ pub(super) fn session<'a>(arguments: &Arguments, options: &'a Options) -> Result
 /// The distinct credentials to try, in order: those of the source's URL, of the options and of the targets' URLs, and
 /// finally no credentials.
 pub(super) fn credentials(arguments: &Arguments, options: &Options) -> Result<Vec<Credentials>> {
-    let (config, mut all) = (options.connection.server_config()?, Vec::new());
+    let config = options.connection.server_config()?;
+    let mut all = Vec::new();
     for endpoint in [Some(&arguments.source), None].into_iter().chain(arguments.targets.iter().map(Some)) {
         let credentials = options.connection.dialer(&config, endpoint.as_slice())?.credentials;
         if credentials.is_some() && !all.contains(&credentials) {

@@ -116,7 +116,8 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
 }
 
 async fn replicate(arguments: &Arguments, options: &Options) -> Result<Outcome> {
-    let (session, mut findings) = (&login::session(arguments, options)?, Findings::default());
+    let session = &login::session(arguments, options)?;
+    let mut findings = Findings::default();
     let layout = Layout::discover(session, arguments, &addresses(&arguments.targets), &mut findings).await?;
     let migration = Migration { session, arguments, layout };
     let mut changes = Vec::new();
@@ -137,9 +138,12 @@ async fn replicate(arguments: &Arguments, options: &Options) -> Result<Outcome> 
 
 impl Migration<'_> {
     fn describe(&self) -> Vec<String> {
-        let (arguments, layout, mut plan) = (self.arguments, &self.layout, Vec::new());
+        let arguments = self.arguments;
+        let layout = &self.layout;
+        let mut plan = Vec::new();
         for shard in layout.shards.iter().filter(|shard| !shard.targets.is_empty()) {
-            let (master, (product, version)) = (&shard.master, shard.master.product());
+            let master = &shard.master;
+            let (product, version) = shard.master.product();
             let keys = counted(master.info.key_count(), "key");
             plan.push(format!(
                 "replicate {} ({product} {version}, {keys}) to {}",
@@ -180,7 +184,8 @@ impl Migration<'_> {
     }
 
     async fn apply(&self, changes: &[Changes<'_>]) -> Result<Outcome> {
-        let (arguments, shards) = (self.arguments, &self.layout.shards);
+        let arguments = self.arguments;
+        let shards = &self.layout.shards;
         self.layout.require_unchanged(self.session).await?;
         // Complete an interrupted switchover first, because clients may be waiting for it.
         for shard in shards.iter().filter(|shard| shard.is_switched && shard.master.is_standalone()) {

@@ -56,7 +56,8 @@ impl Sentinel {
 
     /// Makes the sentinels adopt the new master, which they know at `address`, and returns once they report it.
     pub(super) async fn adopt(&self, session: &Session<'_>, master: &Node, address: &Address) -> Result<()> {
-        let (client, deadline) = (&session.client, session.options.deadline());
+        let client = &session.client;
+        let deadline = session.options.deadline();
         let adopted = loop {
             let named = self.master(session).await?;
             // Close idle connections, because a sentinel disconnects the clients of the servers that it reconfigures.

@@ -50,7 +50,9 @@ pub(super) async fn plan<'a>(
     shard: &'a Shard,
     findings: &mut Findings,
 ) -> Result<Vec<Changes<'a>>> {
-    let (client, arguments, master) = (&migration.session.client, migration.arguments, &shard.master);
+    let client = &migration.session.client;
+    let arguments = migration.arguments;
+    let master = &shard.master;
     let source = Settings::fetch(&mut client.connect(&master.address).await?).await?;
     let login = replication_login(migration, shard, &source).await?;
     let missing_login = |own: &Settings| {
@@ -93,7 +95,8 @@ async fn replication_login(
     shard: &Shard,
     source: &Settings,
 ) -> Result<Vec<(&'static str, Vec<u8>)>> {
-    let (session, address) = (migration.session, &shard.master.address);
+    let session = migration.session;
+    let address = &shard.master.address;
     let configured =
         |settings: &Settings| (settings.value("masteruser").to_vec(), settings.value("masterauth").to_vec());
     let mut candidates = vec![configured(source)];
@@ -152,7 +155,8 @@ pub(super) async fn set_candidacy(migration: &Migration<'_>, node: &Node, candid
         true => ("replica-priority", "100", "0"),
         false => ("cluster-replica-no-failover", "no", "yes"),
     };
-    let (client, exclude) = (&migration.session.client, matches!(candidacy, Candidacy::Excluded));
+    let client = &migration.session.client;
+    let exclude = matches!(candidacy, Candidacy::Excluded);
     if migration.layout.has_elections()
         && (client.fields(&node.address, &["CONFIG", "GET", name]).await?.text(name) == excluded) != exclude
     {
@@ -168,7 +172,8 @@ pub(super) enum Candidacy {
 
 impl Changes<'_> {
     pub(super) async fn apply(&self, migration: &Migration<'_>) -> Result<()> {
-        let (session, address) = (migration.session, &self.node.address);
+        let session = migration.session;
+        let address = &self.node.address;
         let mut commands: Vec<Vec<&[u8]>> =
             self.directives.iter().map(|(name, value)| config_set(name, value)).collect();
         commands.extend(self.users.iter().map(|(name, rules)| set_user(name, rules)));
@@ -208,7 +213,8 @@ impl Changes<'_> {
         own: &Settings,
         findings: &mut Findings,
     ) {
-        let (defaults, address) = (Config::default(), &self.node.address);
+        let defaults = Config::default();
+        let address = &self.node.address;
         let exceeds_process = |bytes: &[u8]| {
             String::from_utf8_lossy(bytes)
                 .parse()
@@ -311,8 +317,8 @@ fn set_user<'a>(name: &'a [u8], rules: &'a Words) -> Vec<&'a [u8]> {
 
 impl Settings {
     async fn fetch(connection: &mut Connection) -> Result<Settings> {
-        let (config, users) =
-            (connection.call(&["CONFIG", "GET", "*"]).await?, connection.call(&["ACL", "LIST"]).await?);
+        let config = connection.call(&["CONFIG", "GET", "*"]).await?;
+        let users = connection.call(&["ACL", "LIST"]).await?;
         let directives =
             config.elements().as_chunks().0.iter().map(|[name, value]| (name.text(), value.bytes().to_vec()));
         let users = users.elements().iter().filter_map(|line| {

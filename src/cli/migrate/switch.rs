@@ -22,7 +22,8 @@ const FAILOVER_SECONDS: u32 = 15;
 /// Fails if the successor would lose data or refuse writes as a master.
 pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> Result<()> {
     let Some(successor) = shard.successor() else { return Ok(()) };
-    let (session, address) = (migration.session, &successor.address);
+    let session = migration.session;
+    let address = &successor.address;
     catch_up(session, &shard.current_master(session).await?, successor).await?;
     let current = Node::query_any(&session.client, address).await?;
     let info = &current.info;
@@ -45,12 +46,14 @@ pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> R
     let used = capacity::used(info);
     let can_evict = info.text("maxmemory_policy") != "noeviction";
     if (1..used).contains(&info.number("maxmemory")) && !(can_evict && migration.arguments.allow_eviction) {
-        let (used, limit) = (HumanBytes(used), HumanBytes(info.number("maxmemory")));
+        let used = HumanBytes(used);
+        let limit = HumanBytes(info.number("maxmemory"));
         let alternative = if can_evict { ", or pass --allow-eviction" } else { "" };
         bail!("{address} needs {used}, but its maxmemory is {limit}; raise it and pass --skip maxmemory{alternative}");
     }
     if used > capacity::process_capacity(info) && !(can_evict && migration.arguments.allow_eviction) {
-        let (used, limit) = (HumanBytes(used), HumanBytes(info.number("process_memory_limit")));
+        let used = HumanBytes(used);
+        let limit = HumanBytes(info.number("process_memory_limit"));
         bail!("{address} needs {used} for the data alone, but its process is limited to {limit}; give it more memory");
     }
     Ok(())
@@ -106,7 +109,8 @@ async fn swap_roles(migration: &Migration<'_>, shard: &Shard, successor: &Node) 
 
 /// Without cluster mode, directs the other servers and the sentinels to the new master at `address`.
 pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: &Address) -> Result<()> {
-    let (session, master) = (migration.session, shard.new_master());
+    let session = migration.session;
+    let master = shard.new_master();
     // Save the roles early, because until then a restart restores the old ones. `finish` tries again and reports
     // failures.
     for node in [master].into_iter().chain(shard.old_servers().next()) {
@@ -131,7 +135,8 @@ pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: 
 
 /// Saves the final roles. Returns a warning for each old server that could not save its role.
 pub(super) async fn finish(migration: &Migration<'_>, shard: &Shard) -> Result<Vec<String>> {
-    let (master, mut warnings) = (shard.new_master(), Vec::new());
+    let master = shard.new_master();
+    let mut warnings = Vec::new();
     persist(migration, master).await?;
     for replica in shard.new_replicas() {
         catch_up(migration.session, master, replica).await?;
@@ -167,7 +172,9 @@ async fn listed_address(session: &Session<'_>, shard: &Shard, replica: &Node) ->
 }
 
 async fn fail_over(session: &Session<'_>, master: &Node, successor: &Node, address: &Address) -> Result<()> {
-    let (client, old, deadline) = (&session.client, &master.address, Deadline::after(FAILOVER_SECONDS));
+    let client = &session.client;
+    let old = &master.address;
+    let deadline = Deadline::after(FAILOVER_SECONDS);
     let state = async |node: &Node| Node::query_any(client, &node.address).await;
     client.call(old, &["FAILOVER", "TO", &address.host, &address.port.to_string(), "TIMEOUT", CATCH_UP_MS]).await?;
     while is_failing_over(&state(master).await?) {

@@ -19,8 +19,10 @@ const FULL_SYNCS_MAX: u64 = 4;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
-    let (session, shards) = (migration.session, &migration.layout.shards);
-    let (mut nodes, mut joining): (Vec<&Node>, _) = (shards.iter().map(|shard| &shard.master).collect(), Vec::new());
+    let session = migration.session;
+    let shards = &migration.layout.shards;
+    let mut nodes: Vec<&Node> = shards.iter().map(|shard| &shard.master).collect();
+    let mut joining = Vec::new();
     nodes.extend(shards.iter().flat_map(|shard| &shard.old_replicas));
     for Shard { master, targets, .. } in shards {
         for target in targets {
@@ -112,7 +114,8 @@ pub(super) async fn suspend(migration: &Migration<'_>, mut error: Error) -> Erro
 
 /// Makes `replica` replicate the server at `master`, unless it already does.
 pub(super) async fn follow(session: &Session<'_>, replica: &Node, master: &Address) -> Result<()> {
-    let (client, port) = (&session.client, master.port.to_string());
+    let client = &session.client;
+    let port = master.port.to_string();
     let info = client.fields(&replica.address, &["INFO", "replication"]).await?;
     if (info.text("master_host"), info.text("master_port")) != (&master.host, &port) {
         session.options.deadline().call(session, &replica.address, &["REPLICAOF", &master.host, &port]).await?;
@@ -123,7 +126,8 @@ pub(super) async fn follow(session: &Session<'_>, replica: &Node, master: &Addre
 /// Waits until the replica has every write that the master has now.
 pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Node) -> Result<()> {
     let state = async |node: &Node| session.client.fields(&node.address, &["INFO", "replication"]).await;
-    let (goal, mut deadline) = (state(master).await?, session.options.deadline());
+    let goal = state(master).await?;
+    let mut deadline = session.options.deadline();
     loop {
         // Poll a few times without sleeping: writes may be paused, and the replica is usually less than a round trip
         // behind.
@@ -144,7 +148,8 @@ pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Nod
 
 /// Waits until a target has synced. The time limit applies only while there is no progress.
 async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Result<()> {
-    let (address, mut deadline) = (&target.address, session.options.deadline());
+    let address = &target.address;
+    let mut deadline = session.options.deadline();
     let bar = bar("syncing", shard.master.info.key_count(), "{prefix}, {pos} of {len} keys");
     loop {
         let master = shard.current_master(session).await?;
@@ -156,7 +161,8 @@ async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Resu
                 continue;
             }
         };
-        let (info, reason) = (&current.info, current.info.text("master_link_down_reason"));
+        let info = &current.info;
+        let reason = current.info.text("master_link_down_reason");
         // Also wait for the AOF: until its first rewrite completes, the data would not survive a restart.
         let is_rewriting = info.number("aof_rewrite_in_progress") == 1;
         if current.is_link_up() && !is_rewriting && info.number("aof_rewrite_scheduled") == 0 {

@@ -47,7 +47,8 @@ pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Resu
     // error in the server's statistics.
     if database.expects_strings {
         for (value, length) in values.iter_mut().zip(database.each("STRLEN", keys).await?) {
-            (value.length, value.bytes) = (length.count(), length.count());
+            value.length = length.count();
+            value.bytes = length.count();
         }
     }
     let mut rest: Vec<&mut Value> = values.iter_mut().filter(|value| value.length == 0).collect();
@@ -58,7 +59,8 @@ pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Resu
     rest.retain(|value| value.kind != "none");
     rest.iter().for_each(|value| database.push(length_command(&value.kind), &value.key, &[]));
     for (value, length) in rest.iter_mut().zip(database.run().await?) {
-        (value.length, value.bytes) = (length.count(), length.count());
+        value.length = length.count();
+        value.bytes = length.count();
     }
     rest.retain(|value| value.kind != "string");
     rest.iter().for_each(|value| database.push("MEMORY USAGE", &value.key, &[b"SAMPLES", b"10000"]));
@@ -100,7 +102,8 @@ pub(super) async fn run_with_expiry(database: &mut Database<'_>, values: &[Value
             database.push_to(database.owner(key), &[b"TIME"], &[]);
         }
     }
-    let (mut replies, width) = (database.run().await?, if is_exact { 1 } else { 2 });
+    let mut replies = database.run().await?;
+    let width = if is_exact { 1 } else { 2 };
     let times = replies.split_off(replies.len() - width * values.len());
     let times = times.chunks(width).map(|replies| match replies {
         [Frame::Integer(ttl @ 0..), time] => ttl.saturating_add(unix_ms(time)),
@@ -159,7 +162,8 @@ impl Value {
         const INDEX_BYTES: u64 = 24;
         // Allocators have four sizes between powers of two.
         let allocation = |bytes: u64| bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16));
-        let (key, length) = (self.key.len() as u64 + HEADER_BYTES, self.length.min(u64::MAX / 8));
+        let key = self.key.len() as u64 + HEADER_BYTES;
+        let length = self.length.min(u64::MAX / 8);
         let own = allocation(key + length).min(allocation(key + HEADER_BYTES) + allocation(length));
         (if self.usage > 0 { self.usage } else { own }).saturating_add(INDEX_BYTES)
     }
@@ -185,9 +189,10 @@ impl<'a> Pages<'a> {
     pub(super) fn request(&mut self, database: &mut Database<'_>) {
         self.count = self.count.min(self.end.saturating_sub(self.offset)).max(1);
         let [first, last, count] = &mut [itoa::Buffer::new(); 3];
-        let (first, last) =
-            (first.format(self.offset).as_bytes(), last.format(self.offset + self.count - 1).as_bytes());
-        let (key, count) = (&self.value.key, count.format(self.count).as_bytes());
+        let first = first.format(self.offset).as_bytes();
+        let last = last.format(self.offset + self.count - 1).as_bytes();
+        let key = &self.value.key;
+        let count = count.format(self.count).as_bytes();
         match (&self.value.kind[..], self.value.bytes <= self.page_bytes) {
             (b"string", _) => database.push("GETRANGE", key, &[first, last]),
             (b"list", _) => database.push("LRANGE", key, &[first, last]),
@@ -209,7 +214,8 @@ impl<'a> Pages<'a> {
             _ => (self.value, Vec::new()),
         };
         if let [Frame::BulkString(cursor), Frame::Array(elements)] = &mut page[..] {
-            (self.cursor, self.is_done) = (cursor.clone(), *cursor == "0");
+            self.cursor = cursor.clone();
+            self.is_done = *cursor == "0";
             page = std::mem::take(elements);
         } else {
             self.offset += self.count;

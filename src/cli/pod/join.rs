@@ -53,7 +53,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         bail!("{myself} is not one of the first {} pods of {pods}", addresses.len());
     }
     session.options.confirm(&[format!("make {myself} a member of a cluster with {shards} shards")])?;
-    let (mut joiner, mut reported) = (Joiner { session, arguments, addresses, is_growing: false }, String::new());
+    let mut joiner = Joiner { session, arguments, addresses, is_growing: false };
+    let mut reported = String::new();
     let mut _announcement;
     for attempts in 1u64.. {
         // Each attempt renews it, because the server may have restarted.
@@ -78,7 +79,8 @@ impl Joiner<'_> {
     async fn attempt(&mut self) -> Result<bool> {
         let client = &self.session.client;
         let pods = self.query().await?;
-        let (myself, is_first) = (self.myself(&pods), self.arguments.myself == self.addresses[0]);
+        let myself = self.myself(&pods);
+        let is_first = self.arguments.myself == self.addresses[0];
         lost_nodes::forget(client, &pods).await?;
         for pod in pods.iter().filter(|pod| is_renamed(myself, pod)) {
             self.meet(pod).await?;
@@ -109,7 +111,8 @@ impl Joiner<'_> {
     }
 
     async fn join(&mut self, pods: &[Node], seed: &Node) -> Result<()> {
-        let (client, myself) = (&self.session.client, self.myself(pods));
+        let client = &self.session.client;
+        let myself = self.myself(pods);
         if has_role(myself) && !self.is_growing {
             for pod in pods.iter().filter(|pod| myself.view.len() == 1 && pod.view.len() > 1) {
                 self.meet(pod).await?;
@@ -150,7 +153,8 @@ impl Joiner<'_> {
     async fn meet(&self, pod: &Node) -> Result<()> {
         // A node reports its former IP address until a peer has contacted it.
         let ip = cluster::join::resolve(pod).await?;
-        let (port, bus_port) = (pod.member.address.port.to_string(), pod.member.bus_port.to_string());
+        let port = pod.member.address.port.to_string();
+        let bus_port = pod.member.bus_port.to_string();
         let command = ["CLUSTER", "MEET", &ip, &port, &bus_port];
         self.session.client.call(&self.arguments.myself, &command).await.map(drop)
     }

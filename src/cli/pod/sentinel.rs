@@ -46,7 +46,8 @@ pub(in crate::cli) struct FindArguments {
 }
 
 pub(super) async fn find_master(session: &Session<'_>, arguments: &FindArguments) -> Result<Outcome> {
-    let (deadline, mut reported) = (session.options.deadline(), String::new());
+    let deadline = session.options.deadline();
+    let mut reported = String::new();
     loop {
         let cause = match current_master(&session.client, arguments).await {
             Ok(host) => return Ok(Outcome::message(host)),
@@ -87,7 +88,8 @@ async fn current_master(client: &Client, FindArguments { group, bootstrap }: &Fi
 
 /// Runs `step-down`, and waits until the sentinels have reconfigured the other replicas too.
 pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Outcome> {
-    let (client, deadline) = (&session.client, session.options.deadline());
+    let client = &session.client;
+    let deadline = session.options.deadline();
     loop {
         let views = group.views(client).await;
         let info = match client.fields(&Address::loopback(group.servers.port), &["INFO", "replication"]).await {

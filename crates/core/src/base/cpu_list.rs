@@ -9,7 +9,8 @@ pub fn parse_cpu_list(list: &str) -> Option<Vec<usize>> {
     for part in list.split(',') {
         let (range, step) = part.split_once(':').unwrap_or((part, "1"));
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last): (usize, usize) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        let first: usize = first.trim().parse().ok()?;
+        let last: usize = last.trim().parse().ok()?;
         let step: usize = step.trim().parse().ok()?;
         if step == 0 || first > last || last >= CPUS_MAX {
             return None;

@@ -364,7 +364,8 @@ impl MemoryDisk {
 
     /// The disk after a power failure at this moment: only synced directory entries and content remain.
     pub fn after_crash(&self) -> MemoryDisk {
-        let (disk, dirs) = (MemoryDisk::default(), locked(&self.dirs));
+        let disk = MemoryDisk::default();
+        let dirs = locked(&self.dirs);
         for (path, file) in locked(&self.durable).iter().filter(|(path, _)| dirs.get(parent(path)) != Some(&false)) {
             disk.put(path, &locked(file).synced);
         }
@@ -510,7 +511,8 @@ impl Disk for MemoryDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.inject_sync_failure()?;
         {
-            let (files, mut durable) = (locked(&self.files), locked(&self.durable));
+            let files = locked(&self.files);
+            let mut durable = locked(&self.durable);
             durable.retain(|name, _| parent(name) != path);
             for (name, file) in files.iter().filter(|(name, _)| parent(name) == path) {
                 durable.insert(name.clone(), file.clone());

@@ -49,7 +49,8 @@ pub struct SpillBudget {
 impl DiskBudget {
     /// Checks that `bytes` more may be written to a disk with `free` bytes, which is None if unknown.
     pub(super) fn admit(&self, content: Content, free: Option<u64>, bytes: u64) -> io::Result<()> {
-        let (free, margin) = (free.unwrap_or(u64::MAX), self.replication.margin());
+        let free = free.unwrap_or(u64::MAX);
+        let margin = self.replication.margin();
         let is_admitted = match content {
             Content::Log | Content::Snapshot if self.replication.is_suspended.load(Relaxed) => false,
             Content::Log => self.fits_or_claims(free, margin + bytes),

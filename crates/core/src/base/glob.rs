@@ -18,7 +18,8 @@ const STARS_MAX: usize = 1000;
 /// Whether the whole of `text` matches `pattern`. A pattern of only stars matches an empty text; in Redis, only an
 /// empty pattern does.
 pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
-    let (mut p, mut t) = (0, 0);
+    let mut p = 0;
+    let mut t = 0;
     // The backtracking point: the pattern index after the last star, and the text index from which the rest of the
     // pattern is being tried.
     let mut retry: Option<(usize, usize)> = None;
@@ -44,7 +45,8 @@ pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
         if p < pattern.len() {
             let (is_equal, next) = match_one(pattern, p, text[t], case);
             if is_equal {
-                (p, t) = (next, t + 1);
+                p = next;
+                t = t + 1;
                 continue;
             }
         }
@@ -52,7 +54,8 @@ pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
             return false;
         };
         retry = Some((after_star, tried_at + 1));
-        (p, t) = (after_star, tried_at + 1);
+        p = after_star;
+        t = tried_at + 1;
     }
 }
 
@@ -90,7 +93,8 @@ fn match_class(pattern: &[u8], mut p: usize, byte: u8, case: Case) -> (bool, usi
                 break;
             }
             [first, b'-', last, ..] => {
-                let (first, last) = (fold(*first, case), fold(*last, case));
+                let first = fold(*first, case);
+                let last = fold(*last, case);
                 is_member |= (first.min(last)..=first.max(last)).contains(&fold(byte, case));
                 p += 3;
             }

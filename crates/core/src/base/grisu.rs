@@ -31,7 +31,9 @@ pub(super) fn digits(value: f64) -> (Vec<u8>, i32) {
     let shift = if own.mantissa == HIDDEN_BIT { 2 } else { 1 };
     let lower = Wide { mantissa: (own.mantissa << shift) - 1, exponent: own.exponent - shift }.at(upper.exponent);
     let (power, ten_exponent) = scaling_power(upper.exponent);
-    let (own, upper, lower) = (own.normalized().times(power), upper.times(power), lower.times(power));
+    let own = own.normalized().times(power);
+    let upper = upper.times(power);
+    let lower = lower.times(power);
     // Narrow the interval by one unit on each side, to cover the multiplication's rounding error.
     let (digits, kappa) = generate(own.mantissa, lower.mantissa + 1, upper.mantissa - 1, -upper.exponent as u32);
     (digits, kappa - ten_exponent)
@@ -74,9 +76,11 @@ fn scaling_power(exponent: i32) -> (Wide, i32) {
 /// All three are fixed-point numbers with `point` fractional bits. Returns the digits, and the decimal exponent of the
 /// last one.
 fn generate(own: u64, lower: u64, upper: u64, point: u32) -> (Vec<u8>, i32) {
-    let (to_own, mut room) = (upper - own, upper - lower);
+    let to_own = upper - own;
+    let mut room = upper - lower;
     let one = 1u64 << point;
-    let (mut whole, mut part) = (upper >> point, upper & (one - 1));
+    let mut whole = upper >> point;
+    let mut part = upper & (one - 1);
     let mut digits = Vec::with_capacity(20);
     let push = |digit: u64, digits: &mut Vec<u8>| {
         if digit != 0 || !digits.is_empty() {
@@ -93,7 +97,8 @@ fn generate(own: u64, lower: u64, upper: u64, point: u32) -> (Vec<u8>, i32) {
             return (digits, kappa as i32);
         }
     }
-    let (mut kappa, mut scale) = (0, 1u64);
+    let mut kappa = 0;
+    let mut scale = 1u64;
     loop {
         part *= 10;
         room *= 10;

@@ -308,7 +308,8 @@ fn parse_decimal(text: &[u8]) -> Option<(u128, i64, Sticky)> {
     let split = text.iter().position(|byte| byte | 0x20 == b'e').unwrap_or(text.len());
     let power = if split < text.len() { parse_exponent(&text[split + 1..])? } else { 0 };
     let mut parts = text[..split].split(|byte| *byte == b'.');
-    let (whole, fraction) = (parts.next()?, parts.next().unwrap_or_default());
+    let whole = parts.next()?;
+    let fraction = parts.next().unwrap_or_default();
     let is_number = whole.len() + fraction.len() > 0
         && parts.next().is_none()
         && whole.iter().chain(fraction).all(u8::is_ascii_digit);

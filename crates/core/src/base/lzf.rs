@@ -101,7 +101,8 @@ impl<'a> Decompressor<'a> {
     pub fn fill(&mut self, out: &mut [u8]) -> Result<(), BadLzf> {
         let obsolete = self.returned.saturating_sub(OFFSET_MAX);
         self.window.drain(..obsolete);
-        let (start, end) = (self.returned - obsolete, self.returned - obsolete + out.len());
+        let start = self.returned - obsolete;
+        let end = self.returned - obsolete + out.len();
         while self.window.len() < end {
             self.input = unpack_item(self.input, &mut self.window, 0)?;
         }
@@ -119,11 +120,15 @@ impl<'a> Decompressor<'a> {
 /// Compresses `input` into `out`, and returns the compressed length. Three-byte matches are not searched for, because
 /// they save too little.
 fn pack(out: &mut [u8], last_seen: &mut [u32; 1 << HASH_BITS], base: u32, input: &[u8]) -> usize {
-    let (mut position, mut literals_from, mut written) = (0, 0, 0);
+    let mut position = 0;
+    let mut literals_from = 0;
+    let mut written = 0;
     while let Some(words) = array_at(input, position).map(u64::from_le_bytes) {
         let found = (0..STEP).find_map(|index| {
-            let (word, position) = ((words >> (8 * index)) as u32, position + index);
-            let (here, hash) = (base + position as u32, word.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS));
+            let word = (words >> (8 * index)) as u32;
+            let position = position + index;
+            let here = base + position as u32;
+            let hash = word.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
             let back = (here - std::mem::replace(&mut last_seen[hash as usize], here)) as usize;
             (back <= OFFSET_MAX && array_at(input, position - back) == Some(word.to_le_bytes()))
                 .then_some((index, back))
@@ -177,7 +182,8 @@ fn write_literals(out: &mut [u8], mut written: usize, input: &[u8], count: usize
 #[inline(always)]
 fn write_copy(out: &mut [u8], written: usize, offset: usize, len: usize) -> usize {
     debug_assert!(offset < OFFSET_MAX && (3..=COPY_MAX).contains(&len));
-    let (item, is_long) = (&mut out[written..][..3], usize::from(len > 8));
+    let item = &mut out[written..][..3];
+    let is_long = usize::from(len > 8);
     item[0] = ((len - 2).min(7) << 5 | offset >> 8) as u8;
     item[1] = (len as u8).wrapping_sub(9);
     item[1 + is_long] = offset as u8;
@@ -211,13 +217,15 @@ pub(super) fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usiz
     while let [control, second, third, ..] = *rest {
         let control = usize::from(control);
         if control < LITERALS_MAX {
-            let (source, target) = (&rest[1..], &mut out[written..]);
+            let source = &rest[1..];
+            let target = &mut out[written..];
             match source.len().min(target.len()) {
                 BLOCK.. => target[..BLOCK].copy_from_slice(&source[..BLOCK]),
                 available if control < available => target[..=control].copy_from_slice(&source[..=control]),
                 _ => break,
             }
-            (written, rest) = (written + control + 1, &rest[control + 2..]);
+            written = written + control + 1;
+            rest = &rest[control + 2..];
             continue;
         }
         let is_long = control >> 5 == 7;
@@ -236,7 +244,8 @@ pub(super) fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usiz
         } else {
             break;
         }
-        (written, rest) = (end, &rest[2 + usize::from(is_long)..]);
+        written = end;
+        rest = &rest[2 + usize::from(is_long)..];
     }
     *input = rest;
     written

@@ -19,7 +19,8 @@ impl LzfStream {
     /// If the first item is malformed.
     pub fn step(&mut self, input: &[u8]) -> Result<(usize, &[u8]), BadLzf> {
         self.window.drain(..self.window.len().saturating_sub(OFFSET_MAX));
-        let (start, mut rest) = (self.window.len(), input);
+        let start = self.window.len();
+        let mut rest = input;
         self.window.resize(start + STEP_BYTES, 0);
         let end = unpack_blocks(&mut rest, &mut self.window, start);
         self.window.truncate(end);

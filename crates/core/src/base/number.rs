@@ -101,8 +101,10 @@ fn parse_hex_f64(digits: &[u8]) -> Option<f64> {
 /// Splits hexadecimal digits with an optional point and `p` exponent into a mantissa (its lowest bit sticky when digits
 /// were dropped) and a binary exponent, which is clamped to a bound beyond the range of every float format.
 pub(super) fn parse_hex_parts(digits: &[u8]) -> Option<(u128, i64)> {
-    let (mut mantissa, mut exponent) = (0u128, 0i64);
-    let (mut point, mut any) = (false, false);
+    let mut mantissa = 0u128;
+    let mut exponent = 0i64;
+    let mut point = false;
+    let mut any = false;
     let mut rest = digits;
     while let [byte, tail @ ..] = rest {
         if *byte == b'.' && !point {

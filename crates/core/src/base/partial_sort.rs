@@ -52,7 +52,10 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
     items.swap(0, pivot(items, compare));
     // Elements equal to the pivot gather at both ends: before `left_end`, and from `right_start` on. Smaller elements
     // are before `low`, and greater ones start at `high`.
-    let (mut left_end, mut low, mut high, mut right_start) = (1, 1, len, len);
+    let mut left_end = 1;
+    let mut low = 1;
+    let mut high = len;
+    let mut right_start = len;
     loop {
         while low < high {
             match compare(&items[low], &items[0]) {
@@ -83,7 +86,8 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
         low += 1;
         high -= 1;
     }
-    let (less, greater) = (low - left_end, right_start - high);
+    let less = low - left_end;
+    let greater = right_start - high;
     let moved = left_end.min(less);
     swap_runs(items, 0, low - moved, moved);
     let moved = greater.min(len - right_start);
@@ -93,7 +97,8 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
 
 /// Returns the index of the pivot: the middle element of a short slice, otherwise a median of sampled elements.
 fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
-    let (len, middle) = (items.len(), items.len() / 2);
+    let len = items.len();
+    let middle = items.len() / 2;
     let median = |a: usize, b: usize, c: usize| {
         let is_less = |x: usize, y: usize| compare(&items[x], &items[y]) == Ordering::Less;
         if is_less(a, b) {

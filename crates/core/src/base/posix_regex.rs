@@ -116,7 +116,8 @@ impl Translation<'_> {
             match byte {
                 b'|' => {
                     self.out.push('|');
-                    (last, atom_at) = (Last::Start, self.out.len());
+                    last = Last::Start;
+                    atom_at = self.out.len();
                     continue;
                 }
                 b')' if depth > 0 => return Ok(()),
@@ -230,7 +231,8 @@ impl Translation<'_> {
             }
         };
         let mut parts = inside.split(|byte| *byte == b',');
-        let (least, most) = (number(parts.next().unwrap_or_default())?, parts.next().map(number).transpose()?);
+        let least = number(parts.next().unwrap_or_default())?;
+        let most = parts.next().map(number).transpose()?;
         match (least, most, parts.next()) {
             (_, _, Some(_)) | (None, None, _) => Err(INVALID),
             (Some(times), None, _) => Ok(format!("{{{times}}}")),
@@ -294,12 +296,14 @@ impl Translation<'_> {
     /// Parses the operand of `\x`: up to two hexadecimal digits, or a hexadecimal number in braces.
     fn hexadecimal(&mut self) -> Result<Option<u8>, &'static str> {
         let is_long = self.take(b"{");
-        let (mut code, mut count) = (0u32, 0);
+        let mut code = 0u32;
+        let mut count = 0;
         while let Some(digit) = self.rest.first().and_then(|byte| char::from(*byte).to_digit(16)) {
             if count == if is_long { 8 } else { 2 } {
                 break;
             }
-            (code, count) = (code << 4 | digit, count + 1);
+            code = code << 4 | digit;
+            count = count + 1;
             self.rest = &self.rest[1..];
         }
         if is_long && !self.take(b"}") {

@@ -154,12 +154,14 @@ pub(crate) fn load_with_overrides(
     files: &mut dyn ConfigFiles,
 ) -> Result<(Loaded, Vec<&'static str>), LoadError> {
     let has_file = sources.path.is_some() || sources.stdin.is_some();
-    let (seen, overridden) = (Vec::new(), Vec::new());
+    let seen = Vec::new();
+    let overridden = Vec::new();
     let mut loader =
         Loader { loaded: Loaded::default(), seen, overridden, role, has_file, files_left: FILES_MAX, files };
     if role == Role::Sentinel {
         // Clients expect sentinels on this port, and a sentinel must be reachable from other machines.
-        (loader.loaded.config.port, loader.loaded.config.protected_mode) = (SENTINEL_PORT, false);
+        loader.loaded.config.port = SENTINEL_PORT;
+        loader.loaded.config.protected_mode = false;
     }
     let mut text = Vec::new();
     if let Some(path) = sources.path {
@@ -339,7 +341,8 @@ impl Loader<'_> {
         }
         match (entry.words[0].as_slice(), entry.words.len()) {
             (b"include", 2) => {
-                let (before, users) = (self.seen.clone(), self.loaded.users.len());
+                let before = self.seen.clone();
+                let users = self.loaded.users.len();
                 self.include(&entry, depth)?;
                 let replaced = before.iter().zip(&self.seen).filter(|(before, after)| after.1 > before.1);
                 self.overridden.extend(replaced.map(|((directive, _), _)| directive.name()));
@@ -421,7 +424,8 @@ impl Loader<'_> {
 
     fn add_user(&mut self, entry: Entry) -> Result<(), LoadError> {
         if self.loaded.users.iter().any(|known| known.words[..2] == entry.words[..2]) {
-            let (noun, name) = (entry.words[0].escape_ascii(), String::from_utf8_lossy(&entry.words[1]));
+            let noun = entry.words[0].escape_ascii();
+            let name = String::from_utf8_lossy(&entry.words[1]);
             let found = format!("Duplicate {noun} found. A {noun} can only be defined once in config files");
             return Err(entry.error(format!("Error in {noun} declaration '{name}': {found}")));
         }

@@ -45,7 +45,8 @@ fn parse(stream: &[u8], depth: usize, bulk_bytes_max: usize) -> Result<Option<(R
     let Some(end) = stream.windows(2).position(|bytes| bytes == b"\r\n") else {
         return if stream.len() > REPLY_BYTES_MAX { Err(BrokenReply) } else { Ok(None) };
     };
-    let (line, after) = (&stream[..end], end + 2);
+    let line = &stream[..end];
+    let after = end + 2;
     let Some((kind, rest)) = line.split_first() else { return Err(BrokenReply) };
     let number = || crate::base::number::parse_i64(rest).ok_or(BrokenReply);
     let reply = match kind {
@@ -69,7 +70,8 @@ fn parse(stream: &[u8], depth: usize, bulk_bytes_max: usize) -> Result<Option<(R
             if count > ELEMENTS_MAX || depth == DEPTH_MAX {
                 return Err(BrokenReply);
             }
-            let (mut elements, mut at) = (Vec::new(), after);
+            let mut elements = Vec::new();
+            let mut at = after;
             for _ in 0..count {
                 let Some((element, length)) = parse(&stream[at..], depth + 1, bulk_bytes_max)? else { return Ok(None) };
                 elements.push(element);

@@ -199,7 +199,8 @@ impl Output {
 
     /// Removes and returns the last `count` bytes. They must not include a long reply or spilled bytes.
     pub(super) fn split_off_last(&mut self, count: usize) -> Vec<u8> {
-        let (mut index, mut covered) = (self.pieces.len(), self.tail.len());
+        let mut index = self.pieces.len();
+        let mut covered = self.tail.len();
         while covered < count {
             index -= 1;
             covered += self.pieces[index].bytes().len();
@@ -230,7 +231,8 @@ impl Output {
     }
 
     fn measure_borrowed(&self) -> usize {
-        let (count, half) = (self.pieces.len(), MEASURED_PIECES_MAX / 2);
+        let count = self.pieces.len();
+        let half = MEASURED_PIECES_MAX / 2;
         let measured = self.pieces.iter().take(half).chain(self.pieces.iter().skip(half).rev().take(half));
         let (shared, borrowed) = measured.fold((0, 0), |(shared, borrowed), piece| match piece {
             Piece::Blob(blob) => (shared + blob.len(), borrowed + blob.len() - blob.share()),
@@ -456,7 +458,8 @@ impl Output {
     /// are filled.
     pub fn slices<const N: usize>(&self, len_max: usize) -> ([IoSlice<'_>; N], usize) {
         let mut slices = [IoSlice::new(&[]); N];
-        let (mut count, mut left) = (0, len_max);
+        let mut count = 0;
+        let mut left = len_max;
         let tail = (!self.tail.is_empty()).then_some(self.tail.as_slice());
         let sendable = self.sendable_pieces(N);
         let pieces_max = if sendable == self.pieces.len() { N } else { sendable };

@@ -334,10 +334,12 @@ fn write_header(tail: &mut Vec<u8>, kind: u8, number: i64) {
     const LINE_END: usize = 21;
     let mut line = [b'\r'; LINE_END + 2];
     line[LINE_END + 1] = b'\n';
-    let (mut start, mut rest) = (LINE_END - 1, number.unsigned_abs());
+    let mut start = LINE_END - 1;
+    let mut rest = number.unsigned_abs();
     loop {
         line[start] = b'0' + (rest % 10) as u8;
-        (start, rest) = (start - 1, rest / 10);
+        start = start - 1;
+        rest = rest / 10;
         if rest == 0 {
             break;
         }

@@ -375,7 +375,8 @@ pub struct Run {
 pub(super) unsafe fn runs_of<const N: usize>(addresses: &[usize; N]) -> [Run; N] {
     static MIB: OnceLock<[usize; 3]> = OnceLock::new();
     let mib = MIB.get_or_init(|| {
-        let (mut mib, mut len) = ([0; 3], 3);
+        let mut mib = [0; 3];
+        let mut len = 3;
         // SAFETY: the name has three components, and `mib` has three elements.
         unsafe { ffi::mallctlnametomib(c"experimental.utilization.batch_query".as_ptr(), mib.as_mut_ptr(), &mut len) };
         mib
@@ -442,7 +443,8 @@ pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u
 #[cfg(not(any(miri, fuzzing)))]
 pub(super) fn grow_in_place(bytes: &mut Vec<u8>, capacity: usize) -> bool {
     assert!((1..capacity).contains(&bytes.capacity()));
-    let (pointer, len) = (bytes.as_mut_ptr(), bytes.len());
+    let pointer = bytes.as_mut_ptr();
+    let len = bytes.len();
     // SAFETY: a vector with a capacity owns an allocation of jemalloc, the global allocator.
     let is_grown = unsafe { ffi::xallocx(pointer.cast(), capacity, 0, 0) } >= capacity;
     if is_grown {

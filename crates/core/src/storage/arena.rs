@@ -124,7 +124,8 @@ unsafe extern "C" fn purge_forced(
 /// `T` must be the type of the control, and the new value must be valid for it.
 #[cfg(not(any(miri, fuzzing)))]
 unsafe fn control<T>(name: &CStr, old: *mut T, new: *mut T) -> bool {
-    let (mut old_len, new_len) = (size_of::<T>(), if new.is_null() { 0 } else { size_of::<T>() });
+    let mut old_len = size_of::<T>();
+    let new_len = if new.is_null() { 0 } else { size_of::<T>() };
     let old_len = if old.is_null() { null_mut() } else { &raw mut old_len };
     // SAFETY: each pointer is null or refers to a `T`.
     unsafe { super::alloc::ffi::mallctl(name.as_ptr(), old.cast(), old_len, new.cast(), new_len) == 0 }

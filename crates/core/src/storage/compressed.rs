@@ -106,10 +106,12 @@ impl Encoder {
             shrinkDictMaxRegression: 0,
             zParams: zstd_sys::ZDICT_params_t { compressionLevel: LEVEL, notificationLevel: 0, dictID: 0 },
         };
-        let (mut content, count) = (vec![0u8; bytes_max], u32::try_from(lengths.len()).ok()?);
+        let mut content = vec![0u8; bytes_max];
+        let count = u32::try_from(lengths.len()).ok()?;
         // SAFETY: the buffers have the stated lengths, and `lengths` adds up to the length of `samples`.
         let len = unsafe {
-            let (into, from) = (content.as_mut_ptr().cast(), samples.as_ptr().cast());
+            let into = content.as_mut_ptr().cast();
+            let from = samples.as_ptr().cast();
             zstd_sys::ZDICT_trainFromBuffer_fastCover(into, bytes_max, from, lengths.as_ptr(), count, parameters)
         };
         // zstd returns an error as a small negative number. As a `usize` it is out of range, so `get` returns None.
@@ -119,7 +121,8 @@ impl Encoder {
     /// Creates an encoder from the bytes of a trained dictionary, to which arbitrary bytes may have been appended.
     /// `charge` is released when the dictionary is freed.
     pub(crate) fn with_content(totals: &Arc<Totals>, content: &[u8], charge: Option<Charge>) -> Option<Encoder> {
-        let (compressing, decompressing) = (tables_of(content)?, DDict::try_create(content)?);
+        let compressing = tables_of(content)?;
+        let decompressing = DDict::try_create(content)?;
         let content = (frame_of(content, Some(&compressing))?.into(), content.len());
         totals.dictionaries.fetch_add(1, Relaxed);
         let dictionary =
@@ -302,7 +305,9 @@ impl<'a> CompressedRef<'a> {
 
     /// Appends the decompressed string to `out`.
     pub fn decompress_to(self, out: &mut Vec<u8>) {
-        let (dictionary, frame, start) = (self.dictionary(), &self.0[HEADER_BYTES..], out.len());
+        let dictionary = self.dictionary();
+        let frame = &self.0[HEADER_BYTES..];
+        let start = out.len();
         out.resize(start + self.plain_len(), 0);
         dictionary.decompress(frame, &mut out[start..]);
         dictionary.totals.decompressions.fetch_add(1, Relaxed);

@@ -98,13 +98,15 @@ impl<S: Segment> Directory<S> {
 
     /// Returns the segment that covers `hash`, and its depth: the number of leading bits that all its hashes share.
     pub fn covering(&self, hash: u64) -> (&S, u32) {
-        let (mut child, mut depth) = (&self.root, 0);
+        let mut child = &self.root;
+        let mut depth = 0;
         loop {
             match child {
                 Child::Segment(segment) => return (segment, depth),
                 Child::Node(node) => {
                     let index = node.slot(hash);
-                    (child, depth) = (&node.children[index], node.child_depth(index));
+                    child = &node.children[index];
+                    depth = node.child_depth(index);
                 }
             }
         }
@@ -222,7 +224,9 @@ impl<S: Segment> Directory<S> {
 
     /// Bytes of all allocations: exact up to a few hundred segments, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
-        let (mut bytes, mut elements, mut segments) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut elements = 0;
+        let mut segments = 0;
         for segment in self.segments_from(0).take(MEMORY_SAMPLES) {
             bytes += segment.memory_bytes() + size_of::<Child<S>>() + size_of::<u64>() + 2;
             elements += segment.count();
@@ -495,7 +499,10 @@ impl<S: Segment> Child<S> {
         assert!((1..=BITS_MAX).contains(&node.bits));
         assert_eq!(node.map.len(), 1 << node.bits);
         assert_eq!(node.children.len(), node.counts.len());
-        let (mut at, mut seen, mut height, mut total) = (0, vec![false; node.children.len()], None, 0);
+        let mut at = 0;
+        let mut seen = vec![false; node.children.len()];
+        let mut height = None;
+        let mut total = 0;
         while at < node.map.len() {
             let index = usize::from(node.map[at]);
             assert!(!seen[index], "the slots of a child lie together");

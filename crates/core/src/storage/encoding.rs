@@ -59,7 +59,8 @@ impl Type {
     pub(super) fn of_tag(tag: u8) -> Type {
         /// A table takes fewer instructions than `type_number`. Tags of unknown types are never stored.
         const TYPES: [Type; 256] = {
-            let (mut types, mut tag) = ([Type::String; 256], 0);
+            let mut types = [Type::String; 256];
+            let mut tag = 0;
             while tag < types.len() {
                 types[tag] = Type::from_number(type_number(tag as u8), Type::String);
                 tag += 1;

@@ -152,7 +152,8 @@ impl ExpiryIndex {
             return;
         }
         // Removing a leaf shifts only later leaves, so `position` stays valid.
-        let (next, records) = (self.leaves.remove(next), &mut self.leaves[position].records);
+        let next = self.leaves.remove(next);
+        let records = &mut self.leaves[position].records;
         records.reserve_exact(next.records.len());
         records.extend(unpack_all(&next).map(|(at, hash)| record(at, base, hash)));
     }

@@ -75,7 +75,8 @@ impl Incoming {
     /// Calls `read` with a buffer for the next bytes. That buffer is empty only if no bytes are missing. Returns the
     /// result of `read`, which is the number of bytes that it wrote.
     pub fn read<E>(&mut self, read: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<usize, E> {
-        let (filled, space) = (self.filled, self.reserve());
+        let filled = self.filled;
+        let space = self.reserve();
         let count = if space == 0 {
             let line_end = &mut [0; LINE_END][..self.missing()];
             read(line_end).inspect(|&count| self.trailer.extend_from_slice(&line_end[..count]))?

@@ -52,7 +52,8 @@ pub fn random(set: &[u8], rng: &mut Rng) -> Option<i64> {
 /// The index at which `value` would be inserted, if it is not a member.
 pub fn find(set: &[u8], value: i64) -> Result<usize, usize> {
     let width = width(set);
-    let (mut low, mut high) = (0, len(set));
+    let mut low = 0;
+    let mut high = len(set);
     while low < high {
         let middle = low + (high - low) / 2;
         match member(set, width, middle).cmp(&value) {
@@ -91,7 +92,8 @@ pub fn insert<R: ByteRegion>(region: &mut R, value: i64) -> bool {
     let Err(index) = find(set, value) else {
         return false;
     };
-    let (width, members) = (width(set), len(set));
+    let width = width(set);
+    let members = len(set);
     let at = HEADER + index * width;
     region.splice(at, 0, width);
     let set = region.bytes_mut();
@@ -113,7 +115,8 @@ pub fn remove<R: ByteRegion>(region: &mut R, value: i64) -> bool {
 
 /// Removes up to `n` members from index `index`; returns how many there were.
 pub fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> usize {
-    let (width, members) = (width(region.bytes()), len(region.bytes()));
+    let width = width(region.bytes());
+    let members = len(region.bytes());
     let removed = n.min(members.saturating_sub(index));
     if removed > 0 {
         region.splice(HEADER + index * width, removed * width, 0);
@@ -189,7 +192,8 @@ fn write_len(set: &mut [u8], members: usize) {
 
 /// Re-encodes all members with a width of `to` bytes.
 fn widen<R: ByteRegion>(region: &mut R, to: usize) {
-    let (from, members) = (width(region.bytes()), len(region.bytes()));
+    let from = width(region.bytes());
+    let members = len(region.bytes());
     let end = region.bytes().len();
     region.splice(end, 0, members * (to - from));
     let set = region.bytes_mut();

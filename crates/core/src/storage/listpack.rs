@@ -285,11 +285,13 @@ pub fn push_back_all<'e, R: ByteRegion>(region: &mut R, elements: impl Iterator<
     let len = region.bytes().len();
     region.splice(len, 0, bytes);
     let lp = region.bytes_mut();
-    let (mut at, mut added) = (len - 1, 0);
+    let mut at = len - 1;
+    let mut added = 0;
     for element in elements {
         let end = at + entry_bytes(element);
         write_entry(&mut lp[at..end], element);
-        (at, added) = (end, added + 1);
+        at = end;
+        added = added + 1;
     }
     lp[at] = END;
     let total = lp.len();
@@ -323,7 +325,8 @@ pub fn replace<R: ByteRegion>(region: &mut R, at: usize, element: Element<'_>) {
 /// removed. The next element is then at `at`.
 pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
     let lp = region.bytes();
-    let (mut to, mut removed) = (at, 0);
+    let mut to = at;
+    let mut removed = 0;
     while removed < n && to < end(lp) {
         to = skip(lp, to);
         removed += 1;
@@ -387,7 +390,8 @@ pub enum Order {
 
 /// Appends all elements of the listpack `other`.
 pub fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
-    let (count, more) = (header_count(region.bytes()), header_count(other));
+    let count = header_count(region.bytes());
+    let more = header_count(other);
     let entries = &other[HEADER..end(other)];
     let at = end(region.bytes());
     region.splice(at, 0, entries.len());
@@ -401,14 +405,17 @@ pub fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
 
 /// A new listpack of these elements.
 pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> Vec<u8> {
-    let (mut lp, mut len, mut count) = (vec![0; 1024], HEADER, 0);
+    let mut lp = vec![0; 1024];
+    let mut len = HEADER;
+    let mut count = 0;
     elements.for_each(|element| {
         let end = len + entry_bytes(element);
         if end >= lp.len() {
             lp.resize((end + 1).max(2 * lp.len()), 0);
         }
         write_entry(&mut lp[len..end], element);
-        (len, count) = (end, count + 1);
+        len = end;
+        count = count + 1;
     });
     finish(lp, len, count)
 }
@@ -420,20 +427,25 @@ pub(crate) fn from_packed(items: &[u8]) -> Vec<u8> {
     let count = packed::count(items);
     // An entry is at most seven bytes longer than its item.
     let mut lp = vec![0; HEADER + items.len() + 7 * count + BLOCK];
-    let (mut at, mut len) = (packed::start(items), HEADER);
+    let mut at = packed::start(items);
+    let mut len = HEADER;
     while at < items.len() {
         // The first byte of a short string's item is its length.
         if let Some(block) = items[at..].first_chunk::<BLOCK>().filter(|block| usize::from(block[0]) < BLOCK) {
-            let (entry, body) = (&mut lp[len..][..=BLOCK], block[0] + 1);
+            let entry = &mut lp[len..][..=BLOCK];
+            let body = block[0] + 1;
             entry[..BLOCK].copy_from_slice(block);
-            (entry[0], entry[usize::from(body)]) = (0x80 | block[0], body);
-            (at, len) = (at + usize::from(body), len + usize::from(body) + 1);
+            entry[0] = 0x80 | block[0];
+            entry[usize::from(body)] = body;
+            at = at + usize::from(body);
+            len = len + usize::from(body) + 1;
             continue;
         }
         let element = packed::get(items, at).element().unwrap_or(Element::Str(&[]));
         let end = len + entry_bytes(element);
         write_entry(&mut lp[len..end], element);
-        (at, len) = (packed::next(items, at), end);
+        at = packed::next(items, at);
+        len = end;
     }
     finish(lp, len, count)
 }
@@ -475,7 +487,8 @@ pub fn validate(bytes: &[u8]) -> Result<usize, Malformed> {
     if bytes[end] != END {
         return fail(end, "listpack without end mark");
     }
-    let (mut at, mut elements) = (HEADER, 0);
+    let mut at = HEADER;
+    let mut elements = 0;
     while at < end {
         let rest = &bytes[at..end];
         let Some(body) = checked_body_bytes(rest) else {

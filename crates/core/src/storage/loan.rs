@@ -45,7 +45,8 @@ impl LentString {
         if string.len() <= SHARED_BYTES_MAX {
             return object.clone_for_snapshot();
         }
-        let (address, len) = (address_of(string), string.len());
+        let address = address_of(string);
+        let len = string.len();
         let loan = Arc::new(Mutex::new(Loan { string: Some(string.clone()), len, originals: BTreeMap::new() }));
         locked(&LOANS).entry(address).or_default().push(loan.clone());
         Object::Module(Box::new(LentString(Arc::new(Borrower { address, len, loan }))))

@@ -103,7 +103,8 @@ impl Mover {
             return;
         }
         let mut old = ManuallyDrop::new(std::mem::take(vec));
-        let (len, capacity) = (old.len(), old.capacity());
+        let len = old.len();
+        let capacity = old.capacity();
         let Ok(layout) = Layout::array::<T>(capacity) else { unreachable!("the vector has this layout") };
         // SAFETY: the vector owns its buffer, which has this layout. The items are moved bytewise, and the old vector
         // is neither used nor dropped afterwards.

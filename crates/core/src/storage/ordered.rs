@@ -266,7 +266,9 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     /// The memory of the nodes, excluding allocations owned by keys and values. It is exact for a map with few leaves,
     /// and estimated otherwise.
     pub fn memory_bytes(&self) -> usize {
-        let (mut bytes, mut items, mut leaves) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut items = 0;
+        let mut leaves = 0;
         let mut run = self.run_from(Bound::Unbounded::<&K>);
         while let Some((last, _)) = run.last()
             && leaves < MEMORY_SAMPLES

@@ -62,7 +62,8 @@ impl OwnedEntry {
 
     /// Consumes the entry and passes its value to `store`.
     pub fn into_value<R>(mut self, store: impl FnOnce(NewValue<'_>) -> R) -> R {
-        let (type_, encoding) = (self.read().value_type(), self.read().encoding());
+        let type_ = self.read().value_type();
+        let encoding = self.read().encoding();
         let taken = match self.read().value() {
             Value::Object(_) => self.edit().replace_value(type_, NewValue::Int(0)),
             _ => None,
@@ -78,8 +79,10 @@ impl OwnedEntry {
 
     /// Returns an entry with the same value and metadata under another key.
     pub fn with_key(self, key: &[u8]) -> OwnedEntry {
-        let (type_, expire, lru, raw) =
-            (self.read().value_type(), self.read().expire_at(), self.read().lru(), self.read().is_raw());
+        let type_ = self.read().value_type();
+        let expire = self.read().expire_at();
+        let lru = self.read().lru();
+        let raw = self.read().is_raw();
         let is_blessed = self.read().is_blessed();
         let mut renamed = self.into_value(|value| OwnedEntry(entry::create(key, value, type_, expire, lru)));
         renamed.edit().set_raw(raw);

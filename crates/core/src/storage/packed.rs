@@ -162,7 +162,8 @@ pub fn seek(packed: &[u8], index: usize) -> Option<usize> {
 
 /// The number of items before offset `at`.
 pub fn index_of(packed: &[u8], at: usize) -> usize {
-    let (mut here, mut index) = (start(packed), 0);
+    let mut here = start(packed);
+    let mut index = 0;
     while here < at {
         here = next(packed, here);
         index += 1;
@@ -304,7 +305,8 @@ pub fn replace<R: ByteRegion>(region: &mut R, at: usize, item: Item<'_>) {
 /// item, which is `at` unless the count in the header now needs fewer bytes.
 pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
     let packed = region.bytes();
-    let (mut to, mut removed) = (at, 0);
+    let mut to = at;
+    let mut removed = 0;
     while removed < n && to < packed.len() {
         to = next(packed, to);
         removed += 1;
@@ -316,7 +318,8 @@ pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
 
 /// Asserts that `packed` is a valid sequence of whole groups of `stride`; for tests.
 pub fn check_invariants(packed: &[u8], stride: usize) {
-    let (mut at, mut items) = (start(packed), 0);
+    let mut at = start(packed);
+    let mut items = 0;
     while at < packed.len() {
         let item = get(packed, at);
         let mut again = vec![0; item_bytes(item)];

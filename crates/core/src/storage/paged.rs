@@ -90,7 +90,8 @@ impl PagedBytes {
             let mut bytes = zeroed_slice(len).map_err(|_| no_memory)?;
             return fill(&mut bytes).map(|()| PagedBytes(Repr::Small(bytes)));
         }
-        let (mut large, mut buffer) = (Large { len: 0, extents: Vec::new() }, vec![0; CHUNK_BYTES]);
+        let mut large = Large { len: 0, extents: Vec::new() };
+        let mut buffer = vec![0; CHUNK_BYTES];
         while large.len < len {
             let mut extent = zeroed_slice(EXTENT_BYTES.min(len - large.len)).map_err(|_| no_memory)?;
             for chunk in extent.chunks_mut(CHUNK_BYTES) {
@@ -156,7 +157,8 @@ impl PagedBytes {
         while !out.is_empty() {
             let (part, rest) = out.split_at_mut(out.len().min(EXTENT_BYTES - offset % EXTENT_BYTES));
             large.extents[offset / EXTENT_BYTES].read(offset % EXTENT_BYTES, part);
-            (offset, out) = (offset + part.len(), rest);
+            offset = offset + part.len();
+            out = rest;
         }
     }
 
@@ -169,7 +171,8 @@ impl PagedBytes {
         while !bytes.is_empty() {
             let (part, rest) = bytes.split_at(bytes.len().min(EXTENT_BYTES - offset % EXTENT_BYTES));
             large.extents[offset / EXTENT_BYTES].write(offset % EXTENT_BYTES, part);
-            (offset, bytes) = (offset + part.len(), rest);
+            offset = offset + part.len();
+            bytes = rest;
         }
     }
 
@@ -260,7 +263,8 @@ impl Extent {
     /// Writes to an extent that is shared, or was shared at the last write.
     #[cold]
     fn write_shared(&mut self, offset: usize, bytes: &[u8]) {
-        let (len, count) = (self.base.len(), self.patches.as_ref().map_or(0, |patches| patches.count));
+        let len = self.base.len();
+        let count = self.patches.as_ref().map_or(0, |patches| patches.count);
         let is_cheaper = bytes.len() <= PATCHED_WRITE_BYTES_MAX && count * size_of::<u32>() < len / 4;
         if is_cheaper && !self.base.is_unique() {
             let empty = || Shared::new(Patches { count: 0, pages: vec![Vec::new(); len.div_ceil(PAGE_BYTES)] });
@@ -277,7 +281,8 @@ impl Extent {
 
 impl Patches {
     fn insert(&mut self, offset: usize, byte: u8) {
-        let (page, patch) = (&mut self.pages[offset / PAGE_BYTES], (offset as u32) << 8 | u32::from(byte));
+        let page = &mut self.pages[offset / PAGE_BYTES];
+        let patch = (offset as u32) << 8 | u32::from(byte);
         match page.binary_search_by_key(&(offset as u32), |patch| patch >> 8) {
             Ok(index) => page[index] = patch,
             Err(index) => {

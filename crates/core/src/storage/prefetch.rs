@@ -20,7 +20,8 @@ pub fn prefetch(address: *const u8) {
 /// Prefetches every cache line of a slice.
 #[inline]
 pub(super) fn prefetch_slice<T>(slice: &[T]) {
-    let (start, end) = (slice.as_ptr().cast::<u8>(), slice.as_ptr_range().end.addr());
+    let start = slice.as_ptr().cast::<u8>();
+    let end = slice.as_ptr_range().end.addr();
     (start.addr() & !63..end).step_by(64).for_each(|line| prefetch(start.with_addr(line)));
 }
 

@@ -94,7 +94,8 @@ pub fn memory_bytes<L: Layout>(block: &Block<L>) -> usize {
 /// Defragments a block and its out-of-line elements.
 pub fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
     let Some(bytes) = block.relocate(mover) else { return };
-    let (start, mut places) = (bytes.as_ptr().addr(), Vec::new());
+    let start = bytes.as_ptr().addr();
+    let mut places = Vec::new();
     L::for_each_large(bytes, |at| places.push(at.as_ptr().addr() - start));
     for place in places {
         // SAFETY: a pointer to an out-of-line element begins at `place`, and the block is unshared.

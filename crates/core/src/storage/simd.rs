@@ -107,8 +107,8 @@ mod avx2 {
 
     #[target_feature(enable = "avx2")]
     pub(super) fn count_ones(blocks: &[Block]) -> u64 {
-        let (table, low) =
-            (load(&std::array::from_fn(|nibble| (nibble % 16).count_ones() as u8)), _mm256_set1_epi8(15));
+        let table = load(&std::array::from_fn(|nibble| (nibble % 16).count_ones() as u8));
+        let low = _mm256_set1_epi8(15);
         let count = |bits: __m256i| {
             let lows = _mm256_shuffle_epi8(table, _mm256_and_si256(bits, low));
             let highs = _mm256_shuffle_epi8(table, _mm256_and_si256(_mm256_srli_epi16::<4>(bits), low));
@@ -128,9 +128,12 @@ mod avx2 {
         for group in octets.chunks(31) {
             let mut eights = _mm256_setzero_si256();
             for [a, b, c, d, e, f, g, h] in group {
-                let (ab, cd) = (add(&mut ones, load(a), load(b)), add(&mut ones, load(c), load(d)));
-                let (ef, gh) = (add(&mut ones, load(e), load(f)), add(&mut ones, load(g), load(h)));
-                let (first, second) = (add(&mut twos, ab, cd), add(&mut twos, ef, gh));
+                let ab = add(&mut ones, load(a), load(b));
+                let cd = add(&mut ones, load(c), load(d));
+                let ef = add(&mut ones, load(e), load(f));
+                let gh = add(&mut ones, load(g), load(h));
+                let first = add(&mut twos, ab, cd);
+                let second = add(&mut twos, ef, gh);
                 eights = _mm256_add_epi8(eights, count(add(&mut fours, first, second)));
             }
             total += 8 * sum(eights);
@@ -169,7 +172,8 @@ mod avx2 {
         for group in blocks.chunks(128) {
             let mut left = 32 * group.len() as u64;
             for (value, total) in histogram.iter_mut().enumerate() {
-                let (wanted, mut counts) = (_mm256_set1_epi8(value as i8), _mm256_setzero_si256());
+                let wanted = _mm256_set1_epi8(value as i8);
+                let mut counts = _mm256_setzero_si256();
                 for block in group {
                     let six = _mm256_and_si256(load(block), _mm256_set1_epi8(63));
                     counts = _mm256_sub_epi8(counts, _mm256_cmpeq_epi8(six, wanted));

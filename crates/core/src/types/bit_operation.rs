@@ -16,7 +16,8 @@ pub fn combine_bits(operation: Operation, strings: &[impl Deref<Target = [u8]>])
 fn combine(operation: Operation, strings: &[&[u8]]) -> Vec<u8> {
     let operation = if operation == Operation::One && strings.len() == 2 { Operation::Xor } else { operation };
     let len = strings.iter().map(|string| string.len()).max().unwrap_or(0);
-    let (mut result, mut scratch) = (Vec::with_capacity(len), Vec::new());
+    let mut result = Vec::with_capacity(len);
+    let mut scratch = Vec::new();
     for start in (0..len).step_by(BLOCK_BYTES) {
         let end = len.min(start + BLOCK_BYTES);
         let mut parts = strings.iter().map(|string| &string[start.min(string.len())..end.min(string.len())]);
@@ -55,7 +56,8 @@ fn combine_block<'a>(
             scratch.extend_from_slice(block);
             for other in others {
                 for ((once, any), byte) in block.iter_mut().zip(scratch.iter_mut()).zip(other) {
-                    (*once, *any) = (*once & !byte | byte & !*any, *any | byte);
+                    *once = *once & !byte | byte & !*any;
+                    *any = *any | byte;
                 }
             }
         }

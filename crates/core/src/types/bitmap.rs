@@ -27,13 +27,15 @@ pub fn bit_range(len_bytes: usize, start: i64, end: i64, unit: Unit) -> Option<R
     let scale = if unit == Unit::Byte { 8 } else { 1 };
     let total = (len_bytes * 8 / scale) as i64;
     let clip = |bound: i64| if bound < 0 { (bound + total).max(0) } else { bound };
-    let (start, end) = (clip(start), clip(end).min(total - 1));
+    let start = clip(start);
+    let end = clip(end).min(total - 1);
     (start <= end).then(|| start as usize * scale..(end as usize + 1) * scale)
 }
 
 /// Counts the set bits in a range, which must be within `bytes`.
 pub fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
-    let (first, last) = (bits.start / 8, (bits.end - 1) / 8);
+    let first = bits.start / 8;
+    let last = (bits.end - 1) / 8;
     let head = 0xffu8 >> (bits.start % 8);
     let tail = !(0x7fu8 >> ((bits.end - 1) % 8));
     if first == last {

@@ -194,7 +194,9 @@ impl Codec {
             let better = self.train_better(&samples, &current);
             let extended = self.extend(better.as_ref().unwrap_or(&current), &samples);
             let Some(class) = &mut *lock(slot) else { continue };
-            (class.window, class.trained_ratio, class.windows) = ((0, 0), None, 0);
+            class.window = (0, 0);
+            class.trained_ratio = None;
+            class.windows = 0;
             class.windows_max = (class.windows_max * 2).clamp(WINDOWS_MIN, WINDOWS_MAX);
             // If the dictionary was extended, these samples may have missed other recurring passages, so collect
             // another batch.
@@ -202,7 +204,8 @@ impl Codec {
                 class.samples = Some(self.new_samples());
             }
             if let Some(encoder) = extended.or(better) {
-                (class.encoder, class.windows_max) = (encoder, WINDOWS_MIN);
+                class.encoder = encoder;
+                class.windows_max = WINDOWS_MIN;
                 self.has_new_dictionary.store(true, Relaxed);
             }
         }
@@ -266,7 +269,8 @@ impl Codec {
     }
 
     fn new_class(&self) -> Class {
-        let (encoder, samples) = (Encoder::untrained(&self.totals), Some(self.new_samples()));
+        let encoder = Encoder::untrained(&self.totals);
+        let samples = Some(self.new_samples());
         Class { encoder, samples, window: (0, 0), trained_ratio: None, windows: 0, windows_max: 0, is_idle: false }
     }
 
@@ -308,7 +312,8 @@ impl Codec {
         let (tested, trained) = samples.lengths.split_at(samples.lengths.len() / HELD_OUT);
         let (mut rest, training) = samples.bytes.split_at(tested.iter().sum());
         let candidate = Encoder::train(&self.totals, training, trained, dictionary_bytes)?;
-        let (mut old_bytes, mut new_bytes) = (0, 0);
+        let mut old_bytes = 0;
+        let mut new_bytes = 0;
         for &len in tested {
             let sample = rest.split_off(..len)?;
             old_bytes += current.compress(sample)?.read().stored_len();
@@ -401,7 +406,8 @@ mod tests {
     }
 
     fn ratio(codec: &Codec, schema: u64, count: usize) -> f64 {
-        let (mut plain, mut stored) = (0, 0);
+        let mut plain = 0;
+        let mut stored = 0;
         for value in records(schema).take(count) {
             plain += value.len();
             stored += codec.compress(0, value.as_bytes(), None).map_or(value.len(), |value| value.read().stored_len());
@@ -444,7 +450,8 @@ mod tests {
 
     #[test]
     fn at_the_limit_only_unchanged_content_keeps_its_dictionary() {
-        let (codec, plain) = (Codec::default(), records(1).next().unwrap());
+        let codec = Codec::default();
+        let plain = records(1).next().unwrap();
         ratio(&codec, 1, 12_000);
         let old = codec.compress(0, plain.as_bytes(), None).unwrap();
         ratio(&codec, 2, 12_000);
@@ -476,7 +483,8 @@ mod tests {
         const PAGES: u64 = 1500;
         let templates: Vec<String> = (0..50).map(|seed| Rng::new(seed).hex_digits(8000)).collect();
         let stored_bytes = |generation_of: fn(u64) -> u64| {
-            let (codec, mut rng) = (Codec::default(), Rng::new(99));
+            let codec = Codec::default();
+            let mut rng = Rng::new(99);
             let store = |number| {
                 let template = &templates[(generation_of(number) * 10 + rng.below(10)) as usize];
                 let page = template.replace("00", &rng.below(100_000).to_string());
@@ -487,7 +495,8 @@ mod tests {
             };
             (0..5 * PAGES).map(store).sum::<usize>()
         };
-        let (successive, interleaved) = (stored_bytes(|number| number / PAGES), stored_bytes(|number| number % 5));
+        let successive = stored_bytes(|number| number / PAGES);
+        let interleaved = stored_bytes(|number| number % 5);
         assert!(interleaved <= successive, "{interleaved} against {successive}");
     }
 

@@ -122,7 +122,8 @@ impl Filter {
                 Step::Attribute(name) => attribute(attributes, name)?,
                 Step::Apply(Operator::Not) => Value::truth(!values.pop()?.is_true()),
                 Step::Apply(operator) => {
-                    let (right, left) = (values.pop()?, values.pop()?);
+                    let right = values.pop()?;
+                    let left = values.pop()?;
                     operator.apply(&left, &right)
                 }
             };
@@ -339,7 +340,8 @@ impl Value<'_> {
 
 impl Operator {
     fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Value<'static> {
-        let (a, b) = (left.number(), right.number());
+        let a = left.number();
+        let b = right.number();
         let is_true = match self {
             Operator::Or => left.is_true() || right.is_true(),
             Operator::And => left.is_true() && right.is_true(),
@@ -415,7 +417,8 @@ fn skip_value(text: &[u8]) -> Option<&[u8]> {
     match text.first()? {
         b'"' => raw_string(text).map(|(_, rest)| rest),
         b'[' | b'{' => {
-            let (mut left, mut depth) = (text, 0usize);
+            let mut left = text;
+            let mut depth = 0usize;
             loop {
                 match left.first()? {
                     b'"' => {
@@ -440,7 +443,8 @@ fn json_value(text: &[u8]) -> Option<Value<'_>> {
     if text.first() != Some(&b'[') {
         return scalar(text).map(|(value, _)| value);
     }
-    let (mut left, mut items) = (text[1..].trim_ascii_start(), Vec::new());
+    let mut left = text[1..].trim_ascii_start();
+    let mut items = Vec::new();
     while left.first()? != &b']' {
         if left.first() == Some(&b'[') {
             // A nested list never equals any value, so skip its content and store an empty placeholder.
@@ -473,7 +477,8 @@ fn unescape(raw: &[u8]) -> Cow<'_, [u8]> {
     if !raw.contains(&b'\\') {
         return Cow::Borrowed(raw);
     }
-    let (mut text, mut at) = (Vec::with_capacity(raw.len()), 0);
+    let mut text = Vec::with_capacity(raw.len());
+    let mut at = 0;
     let unit = |at: usize| -> Option<u32> {
         let digits = std::str::from_utf8(raw.get(at..at + 4)?).ok()?;
         u32::from_str_radix(digits, 16).ok()

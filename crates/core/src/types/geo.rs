@@ -61,7 +61,8 @@ impl Point {
     pub fn from_score(score: f64) -> Point {
         let bits = score as u64;
         let cell = Cell { longitude: squash(bits >> 1), latitude: squash(bits), step: STEP_MAX };
-        let (longitude, latitude) = (cell.longitudes(), cell.latitudes());
+        let longitude = cell.longitudes();
+        let latitude = cell.latitudes();
         Point {
             longitude: ((longitude.start + longitude.end) / 2.0).clamp(-LONGITUDE_MAX, LONGITUDE_MAX),
             latitude: ((latitude.start + latitude.end) / 2.0).clamp(-LATITUDE_MAX, LATITUDE_MAX),
@@ -151,7 +152,8 @@ impl Shape {
             cell = centre.cell(step, LATITUDE_MAX);
         }
         let is_fine = step >= 2;
-        let (columns, rows) = (cell.longitudes(), cell.latitudes());
+        let columns = cell.longitudes();
+        let rows = cell.latitudes();
         let is_needed = |east: i32, north: i32| {
             !is_fine
                 || !((north < 0 && rows.start < latitudes.start)
@@ -212,7 +214,8 @@ fn estimate_step(reach: f64, latitude: f64) -> u32 {
     if reach == 0.0 {
         return STEP_MAX;
     }
-    let (mut reach, mut step) = (reach, 1i32);
+    let mut reach = reach;
+    let mut step = 1i32;
     while reach < MERCATOR_MAX_M {
         reach *= 2.0;
         step += 1;

@@ -26,7 +26,8 @@ impl Circle {
     #[inline]
     pub fn contains(&self, point: Point) -> Option<bool> {
         let half = |a: f64, b: f64| (b.to_radians() - a.to_radians()).abs() / 2.0;
-        let (u, v) = (half(self.centre.latitude, point.latitude), half(self.centre.longitude, point.longitude));
+        let u = half(self.centre.latitude, point.latitude);
+        let v = half(self.centre.longitude, point.longitude);
         let haversine = |u: f64, v: f64, cos: f64| u * u + self.cos_latitude * cos * v * v;
         // The sine of x lies between x - x^3/6 and x, and a cosine changes by less than its argument.
         let sin_min = |x: f64| (x - x * x * x * (1.0 / 6.0)).max(0.0);

@@ -11,7 +11,8 @@ impl Polygon {
     /// the polygon.
     pub fn bounds(&self) -> (Point, Shape) {
         let [x, y, z] = self.0.iter().fold([0.0; 3], |[x, y, z]: [f64; 3], vertex| {
-            let (longitude, latitude) = (vertex.longitude.to_radians(), vertex.latitude.to_radians());
+            let longitude = vertex.longitude.to_radians();
+            let latitude = vertex.latitude.to_radians();
             [x + latitude.cos() * longitude.cos(), y + latitude.cos() * longitude.sin(), z + latitude.sin()]
         });
         // The centre must lie within a cell of the grid, which excludes its upper bounds.

@@ -174,7 +174,8 @@ impl<'a> Iterator for Fields<'a> {
                 Some(field)
             }
             Fields::Template(template, place, values) => {
-                let (name, value) = (template.name(*place)?, values.next()?);
+                let name = template.name(*place)?;
+                let value = values.next()?;
                 *place += 1;
                 let value = value.element().unwrap_or(Element::Str(&[]));
                 Some(Field { name: Element::from_text(name), value, expire_at: None })
@@ -323,7 +324,8 @@ pub fn pop_due(entry: &mut EntryMut<'_>, now: i64, limit: usize, mut visit: impl
         return;
     }
     let mut region = entry.region();
-    let (mut at, mut count) = (packed::start(region.bytes()), 0);
+    let mut at = packed::start(region.bytes());
+    let mut count = 0;
     let mut digits = itoa::Buffer::new();
     while at < region.bytes().len() && count < limit {
         let field = field_at(region.bytes(), at, Stride::Triple);
@@ -458,7 +460,8 @@ fn make_triples(entry: &mut EntryMut<'_>) {
 
 fn make_dict(entry: &mut EntryMut<'_>, seed: HashSeed) {
     let mut dict = Dict::new(seed);
-    let (mut name_digits, mut value_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+    let mut name_digits = itoa::Buffer::new();
+    let mut value_digits = itoa::Buffer::new();
     for field in HashRef::of(entry.read()).into_iter().flat_map(HashRef::iter) {
         dict.insert(field.name.as_bytes(&mut name_digits), field.value.as_bytes(&mut value_digits), field.expire_at);
     }

@@ -23,7 +23,8 @@ impl TemplateRange {
 
     /// The range for files and RESTORE.
     pub fn for_loading(config: &Config) -> TemplateRange {
-        let (min, max) = (config.hash_rdb_load_min_template_entries, config.hash_rdb_load_max_template_entries);
+        let min = config.hash_rdb_load_min_template_entries;
+        let max = config.hash_rdb_load_max_template_entries;
         TemplateRange { min: min as u64, max: max as u64 }
     }
 

@@ -71,13 +71,15 @@ pub fn register_of(element: &[u8]) -> (usize, u8) {
 }
 
 fn dense_get(registers: &[u8], index: usize) -> u8 {
-    let (byte, shift) = (index * 6 / 8, index * 6 % 8);
+    let byte = index * 6 / 8;
+    let shift = index * 6 % 8;
     let next = registers.get(byte + 1).copied().unwrap_or(0);
     ((u16::from(registers[byte]) | u16::from(next) << 8) >> shift) as u8 & 63
 }
 
 fn dense_set(registers: &mut [u8], index: usize, value: u8) {
-    let (byte, shift) = (index * 6 / 8, index * 6 % 8);
+    let byte = index * 6 / 8;
+    let shift = index * 6 % 8;
     let mask = 63u16 << shift;
     let value = u16::from(value) << shift;
     registers[byte] = registers[byte] & !(mask as u8) | value as u8;
@@ -136,14 +138,16 @@ pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
         simd::raise_to_sixes(union, &bytes[HEADER..]);
         return Ok(());
     }
-    let (mut at, mut index) = (HEADER, 0);
+    let mut at = HEADER;
+    let mut index = 0;
     while at < bytes.len() {
         let run = run_at(bytes, at).ok_or(Invalid::Corrupted)?;
         let values = union.get_mut(index..index + run.len).ok_or(Invalid::Corrupted)?;
         if run.value > 0 {
             values.iter_mut().for_each(|value| *value = run.value.max(*value));
         }
-        (at, index) = (at + run.bytes, index + run.len);
+        at = at + run.bytes;
+        index = index + run.len;
     }
     if index == REGISTERS { Ok(()) } else { Err(Invalid::Corrupted) }
 }
@@ -198,7 +202,9 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
         to_dense(bytes)?;
         return Ok(raise_dense(bytes, index, value));
     }
-    let (mut at, mut first, mut previous) = (HEADER, 0, None);
+    let mut at = HEADER;
+    let mut first = 0;
+    let mut previous = None;
     let run = loop {
         let run = run_at(bytes, at).ok_or(Invalid::Corrupted)?;
         if index < first + run.len {
@@ -213,7 +219,8 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
     }
     // Splits the run into the part before the register, the register, and the part after it.
     let mut parts = Vec::with_capacity(5);
-    let (before, after) = (index - first, first + run.len - 1 - index);
+    let before = index - first;
+    let after = first + run.len - 1 - index;
     let put = |out: &mut Vec<u8>, len: usize| {
         if run.value == 0 { put_zeros(out, len) } else { put_values(out, run.value, len) }
     };
@@ -281,7 +288,8 @@ fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
     }
-    let (mut y, mut z) = (1.0, x);
+    let mut y = 1.0;
+    let mut z = x;
     loop {
         x *= x;
         let before = z;
@@ -297,7 +305,8 @@ fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;
     }
-    let (mut y, mut z) = (1.0, 1.0 - x);
+    let mut y = 1.0;
+    let mut z = 1.0 - x;
     loop {
         x = x.sqrt();
         let before = z;

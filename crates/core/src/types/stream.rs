@@ -143,7 +143,8 @@ pub fn count_read(stream: &Stream, last: StreamId, entries_read: Option<u64>, id
 pub fn radix_nodes(mut keys: impl Iterator<Item = StreamId>) -> usize {
     const KEY_BYTES: usize = 16;
     let Some(first) = keys.next() else { return 1 };
-    let (mut last, mut nodes) = (first.to_bytes(), 0);
+    let mut last = first.to_bytes();
+    let mut nodes = 0;
     // The depths of the branching nodes on the path to the previous key, deepest last.
     let mut branches: Vec<usize> = Vec::new();
     // An edge longer than one byte counts as a node. The edge starts one byte after the branch at depth `from`, and

@@ -60,7 +60,8 @@ impl Suggestions {
         let weight = weight + old.filter(|_| increments).map_or(0.0, |old| old.weight);
         let payload = old.filter(|_| payload.is_empty()).map_or(payload, Suggestion::payload);
         let own = if text == folded.as_bytes() { &[][..] } else { text };
-        let (folded_len, end) = (folded.len() as u16, (folded.len() + own.len()) as u16);
+        let folded_len = folded.len() as u16;
+        let end = (folded.len() + own.len()) as u16;
         let bytes = [folded.as_bytes(), own, payload].concat().into();
         let entry = Suggestion { bytes, text: end - text.len() as u16..end, folded_len, weight };
         let replaced = old.map(Suggestion::memory_bytes);
@@ -103,14 +104,16 @@ impl Suggestions {
     /// The best `count` completions of a prefix with their scores, best first. With `is_fuzzy`, the prefix may have one
     /// wrong, missing or extra character.
     pub fn complete(&self, prefix: &[u8], is_fuzzy: bool, count: usize) -> Vec<(&Suggestion, f32)> {
-        let (folded, lower) = (fold(prefix), String::from_utf8_lossy(prefix).to_lowercase());
+        let folded = fold(prefix);
+        let lower = String::from_utf8_lossy(prefix).to_lowercase();
         let wanted: Vec<char> = folded.chars().collect();
         // The top of the heap is the worst result.
         let mut best = BinaryHeap::new();
         let (mut page, mut at) = if is_fuzzy { (0, 0) } else { self.seek(|entry| entry.folded() < folded.as_bytes()) };
         while let Some(entries) = self.pages.get(page) {
             let Some(entry) = entries.get(at) else {
-                (page, at) = (page + 1, 0);
+                page = page + 1;
+                at = 0;
                 continue;
             };
             match if is_fuzzy { distance(&wanted, entry.folded()) } else { Ok(0) } {
@@ -216,10 +219,12 @@ impl ModuleValue for Suggestions {
 /// Version 1 added the payload, and version 2 a count of documents that suggestions do not use. Each string has one
 /// extra byte.
 fn load(fields: &mut dyn FieldReader, version: u64, _: u64) -> Result<Box<dyn ModuleValue>, &'static str> {
-    let (mut suggestions, mut text, mut payload) = (Suggestions::default(), Vec::new(), Vec::new());
+    let mut suggestions = Suggestions::default();
+    let mut text = Vec::new();
+    let mut payload = Vec::new();
     for _ in 0..fields.number()? {
-        let (text, weight) =
-            (fields.string(&mut text)?.split_last().map_or(&[][..], |parts| parts.1), fields.double()?);
+        let text = fields.string(&mut text)?.split_last().map_or(&[][..], |parts| parts.1);
+        let weight = fields.double()?;
         let payload = if version >= 1 { fields.string(&mut payload)?.split_last() } else { None };
         if version >= 2 {
             fields.number()?;
@@ -256,9 +261,11 @@ fn distance<'t>(wanted: &[char], text: &'t [u8]) -> Result<u8, Option<&'t [u8]>>
         return Ok((wanted.len() - common) as u8);
     }
     // The first difference is a substitution, or a character that one side lacks.
-    let (mut dead_len, mut is_short) = (0, false);
+    let mut dead_len = 0;
+    let mut is_short = false;
     for (skip_wanted, skip_text) in [(1, 1), (1, 0), (0, 1)] {
-        let (wanted, text) = (&wanted[common + skip_wanted..], rest.clone().skip(skip_text));
+        let wanted = &wanted[common + skip_wanted..];
+        let text = rest.clone().skip(skip_text);
         match text.clone().zip(wanted).find(|((_, found), wanted)| found != *wanted) {
             Some(((at, found), _)) => dead_len = dead_len.max(at + found.len_utf8()),
             None if text.take(wanted.len()).count() == wanted.len() => return Ok(1),

@@ -44,7 +44,8 @@ impl ModuleValue for Series {
     }
 
     fn defragment(&mut self, cursor: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
-        let (first, count) = (cursor.tree as usize * DEFRAGMENTED_CHUNKS, self.chunks().len());
+        let first = cursor.tree as usize * DEFRAGMENTED_CHUNKS;
+        let count = self.chunks().len();
         for index in first..count.min(first + DEFRAGMENTED_CHUNKS) {
             self.unshared_data(index).into_iter().for_each(|data| mover.relocate_slice(data));
         }

@@ -136,7 +136,8 @@ impl<'a> ZsetRef<'a> {
     /// The range of ranks that starts at the first member for which `below` is false, and ends before the next member
     /// for which `within` is false.
     fn packed_range(self, below: impl Fn(&[u8], f64) -> bool, within: impl Fn(&[u8], f64) -> bool) -> Range<usize> {
-        let (mut start, mut end) = (0, 0);
+        let mut start = 0;
+        let mut end = 0;
         let mut digits = itoa::Buffer::new();
         for (member, score) in self.range(0..self.len(), Direction::Forward) {
             let text = member.as_bytes(&mut digits);

@@ -67,7 +67,8 @@ impl AccessScan {
         self.current.get_or_insert(Pass { meaning, clock: clocks[0], accesses });
         let since = self.previous.map(|pass| meaning.age(clocks[0], pass.clock));
         while let Some(table) = keyspace.dbs.get(self.db).map(|db| db.table()) {
-            let (mut batch, mut visited) = (vec![meaning as u8], 0);
+            let mut batch = vec![meaning as u8];
+            let mut visited = 0;
             batch.extend(clocks.iter().flat_map(|clock| clock.to_le_bytes()).chain((self.db as u16).to_le_bytes()));
             let mut next = Some(self.hash).filter(|_| !table.is_empty());
             while let Some(hash) = next.filter(|_| batch.len() < BATCH_BYTES && visited < BATCH_KEYS) {

@@ -136,7 +136,8 @@ impl Db<'_> {
         }
         self.expire_if_due(hash, key);
         self.keyspace.no_touch = touch;
-        let (now, on_due) = (self.keyspace.now.0, self.keyspace.policy.on_due);
+        let now = self.keyspace.now.0;
+        let on_due = self.keyspace.policy.on_due;
         let entry = self.keyspace.dbs[index].table().get(hash, key)?;
         (on_due != OnDue::Hide || !is_due(entry.expire_at(), now)).then_some(entry)
     }
@@ -161,7 +162,8 @@ impl Db<'_> {
         const TABLE_KEYS_MIN: usize = 50_000;
         /// Further keys would displace the first ones from that cache.
         const KEYS_MAX: usize = 512;
-        let (keyspace, db) = (&*self.keyspace, self.index);
+        let keyspace = &*self.keyspace;
+        let db = self.index;
         if arguments.len() <= 2 * step || keyspace.dbs[usize::from(db.0)].table().len() < TABLE_KEYS_MIN {
             return;
         }

@@ -243,7 +243,8 @@ impl Keyspace {
     /// Samples every database into the pool; false if none holds an evictable key.
     fn fill_pool(&mut self, policy: EvictionPolicy) -> bool {
         let mut any = false;
-        let (now, keep) = (self.now, self.policy);
+        let now = self.now;
+        let keep = self.policy;
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt) {
             let eligible = db.evictable(policy.volatile_only);
             if eligible == 0 {
@@ -251,7 +252,8 @@ impl Keyspace {
             }
             any = true;
             let pool = &mut self.evict_pool;
-            let (wanted, mut seen) = (policy.samples * VICTIMS_PER_BATCH, 0);
+            let wanted = policy.samples * VICTIMS_PER_BATCH;
+            let mut seen = 0;
             // The size of a batch varies around `wanted`, so accept two thirds of it as enough.
             let enough = (wanted * 2 / 3).min(eligible);
             for _ in 0..table_attempts(db, policy.volatile_only) {
@@ -295,7 +297,8 @@ impl Keyspace {
                 self.evict_pool.hold_key(entry.key());
                 return self.evict_chosen(DbIndex(index as u16));
             }
-            let (pool, mut is_found) = (&mut self.evict_pool, false);
+            let pool = &mut self.evict_pool;
+            let mut is_found = false;
             for _ in (0..BLESSED_BATCHES_MAX).filter(|_| db.blessed(volatile_only) > 0) {
                 db.table().sample_batch(pool.next_place(db.table()), 64, |_, entry| {
                     if is_evictable(entry, volatile_only) && !pool.spared.contains(|| db.table().hash(entry.key())) {

@@ -29,7 +29,8 @@ impl Keyspace {
     /// expired key is left.
     pub(crate) fn active_expire_step(&mut self, limit: usize) -> (usize, bool) {
         // A key has expired when its expiry time lies before `now`.
-        let (mut removed, last) = (0, self.now.0 - 1);
+        let mut removed = 0;
+        let last = self.now.0 - 1;
         let databases = if self.policy.on_due == OnDue::Delete { self.occupied.0.len() } else { 0 };
         for position in 0..databases {
             let db = self.occupied.0[position];
@@ -63,13 +64,17 @@ impl Keyspace {
 
     /// Estimates the share of the keys with an expiry that have expired but are not deleted yet.
     pub(crate) fn expired_share(&self) -> f64 {
-        let (mut rng, mut expired, mut expiring) = (Rng::new(self.now.0 as u64), 0.0, 0);
+        let mut rng = Rng::new(self.now.0 as u64);
+        let mut expired = 0.0;
+        let mut expiring = 0;
         for (_, db) in self.occupied.of(&self.dbs) {
             expiring += db.expiring();
             if db.table().next_due().is_some_and(|at| at < self.now.0) {
-                let (mut due, mut seen) = (0, 0);
+                let mut due = 0;
+                let mut seen = 0;
                 db.table().sample_expiring(&mut rng, 64, |entry| {
-                    (due, seen) = (due + u32::from(is_due(entry.expire_at(), self.now.0)), seen + 1);
+                    due = due + u32::from(is_due(entry.expire_at(), self.now.0));
+                    seen = seen + 1;
                 });
                 expired += db.expiring() as f64 * f64::from(due) / f64::from(seen.max(1));
             }

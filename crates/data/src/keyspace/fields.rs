@@ -86,7 +86,8 @@ impl Db<'_> {
         if !self.has_expiring_sets() {
             return None;
         }
-        let (now, may_delete) = (self.field_clock().0, self.keyspace.policy.on_due == OnDue::Delete);
+        let now = self.field_clock().0;
+        let may_delete = self.keyspace.policy.on_due == OnDue::Delete;
         let entry =
             self.peek(key).filter(|&entry| entry.value_type() == Type::Set && is_due(next_field_expiry(entry), now))?;
         if may_delete {

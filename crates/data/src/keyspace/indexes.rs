@@ -207,7 +207,8 @@ impl Keyspace {
             let bytes = live.index.stats().memory_bytes;
             self.garbage.push_sized(live.index, 1, bytes);
         }
-        (self.indexes.catalog, self.indexes.stamp) = (catalog, None);
+        self.indexes.catalog = catalog;
+        self.indexes.stamp = None;
         self.indexes.sort_prefixes();
     }
 
@@ -246,7 +247,8 @@ impl Keyspace {
             None => all.iter().position(LiveIndex::is_backfilling),
         };
         let Some(live) = position.map(|position| &mut all[position]) else { return };
-        let (schema, is_by_slot) = (live.index.schema().clone(), self.hasher.order() == KeyOrder::BySlot);
+        let schema = live.index.schema().clone();
+        let is_by_slot = self.hasher.order() == KeyOrder::BySlot;
         while !budget.is_spent()
             && let Some(range) = live.backfill.pop_front()
         {

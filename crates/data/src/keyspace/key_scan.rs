@@ -145,7 +145,8 @@ impl KeyScans {
 
 impl State {
     fn advance(&mut self, table: &Table, keys_max: usize) {
-        let (mut count, mut skipped) = (0, Vec::new());
+        let mut count = 0;
+        let mut skipped = Vec::new();
         while let Some(from) = self.next.filter(|_| count < keys_max) {
             let hashes = table.segment_hashes(from);
             skipped.clear();

@@ -30,7 +30,9 @@ impl SeriesAndSuggestions {
         let key = entry.read().key().to_vec();
         let Some(series) = module::write::<Series>(entry) else { return };
         if *series.key != *key {
-            (series.key, series.source, series.rules) = (key.into(), None, Vec::new());
+            series.key = key.into();
+            series.source = None;
+            series.rules = Vec::new();
         }
         self.labels.insert(&series.key, &series.labels);
     }

@@ -83,7 +83,8 @@ pub struct Garbage {
 
 impl Garbage {
     pub(super) fn new(ledger: Ledger, seed: HashSeed) -> Garbage {
-        let (retention, bin) = (Retention::new(ledger, seed), Bin::default());
+        let retention = Retention::new(ledger, seed);
+        let bin = Bin::default();
         Garbage { retention, waiting: Vec::new(), bin, thrown: 0, done: Arc::default(), done_before: 0 }
     }
 
@@ -153,7 +154,8 @@ impl Garbage {
 
     pub(super) fn push_db(&mut self, db: DbState) {
         self.retention.note_flush();
-        let (keys, bytes) = (db.table().len() as u64, db.estimated_bytes());
+        let keys = db.table().len() as u64;
+        let bytes = db.estimated_bytes();
         self.push_sized(db, keys, bytes);
     }
 

@@ -209,7 +209,8 @@ impl Keyspace {
     /// keys in the order of their slots.
     pub fn new(databases: usize, seed: u64, order: KeyOrder) -> Keyspace {
         let hash_seed = HashSeed::new(seed);
-        let (hasher, ledger) = (KeyHasher::new(hash_seed, order), Ledger::default());
+        let hasher = KeyHasher::new(hash_seed, order);
+        let ledger = Ledger::default();
         Keyspace {
             dbs: (0..databases).map(|_| DbState::new(hasher, None)).collect(),
             occupied: occupied::Occupied::new(),
@@ -386,7 +387,8 @@ impl Keyspace {
     pub fn flush(&mut self, which: Option<DbIndex>, lazy: bool) -> usize {
         self.complete_key_scans(which);
         self.clear_leases(which);
-        let (mut removed, total_keys) = (0, self.total_keys());
+        let mut removed = 0;
+        let total_keys = self.total_keys();
         self.flushes += 1;
         if which.is_none() {
             // No keys are left whose access bits need resetting, so stop that scan. New keys get the bits of the

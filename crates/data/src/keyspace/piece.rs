@@ -90,7 +90,8 @@ impl SnapshotPiece {
 
     /// Moves the content into a new piece, and leaves this piece empty.
     pub(crate) fn take(&mut self) -> SnapshotPiece {
-        let (entries, hold) = (EntryCopies::default(), self.hold.clone());
+        let entries = EntryCopies::default();
+        let hold = self.hold.clone();
         std::mem::replace(self, SnapshotPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None })
     }
 
@@ -153,7 +154,8 @@ impl Pieces {
         let untrimmed = piece.entries.allocated_bytes();
         piece.entries.trim();
         piece.hold.subtract(untrimmed - piece.entries.allocated_bytes());
-        let (copies, shared) = (piece.entries.bytes(), piece.shared);
+        let copies = piece.entries.bytes();
+        let shared = piece.shared;
         self.in_flight.copies.fetch_add(copies, Ordering::Relaxed);
         self.in_flight.shared.fetch_add(shared, Ordering::Relaxed);
         piece.queued = Some(Queued { in_flight: self.in_flight.clone(), copies, shared });
@@ -166,7 +168,8 @@ impl Pieces {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.filling, self.full) = (None, Vec::new());
+        self.filling = None;
+        self.full = Vec::new();
     }
 
     /// For the piece that is being filled, returns the bytes of its copied entries and the bytes of its shared values.

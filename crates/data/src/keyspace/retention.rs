@@ -67,7 +67,8 @@ struct Holder {
 
 impl Retention {
     pub(super) fn new(ledger: Ledger, seed: HashSeed) -> Retention {
-        let (holds, strings) = (BTreeMap::new(), VecDeque::new());
+        let holds = BTreeMap::new();
+        let strings = VecDeque::new();
         let queue = ledger.charge_to(Account::ClientOutput, 0);
         Retention { ledger, seed, holds, prune_at: PRUNED_MIN, strings, strings_added: 0, queue }
     }

@@ -50,7 +50,8 @@ impl SizeHistograms {
                 return;
             }
             if table.is_empty() {
-                (*db, *cursor) = (*db + 1, 0);
+                *db = *db + 1;
+                *cursor = 0;
                 continue;
             }
             steps += 1;

@@ -80,7 +80,8 @@ impl Keyspace {
         let (db, hash) = walk.next;
         let table = self.dbs[usize::from(db)].table();
         let SlotWalk { taken, pieces, now, .. } = walk;
-        let (mut shown, mut of_this_step) = (0, Vec::new());
+        let mut shown = 0;
+        let mut of_this_step = Vec::new();
         let next = table.visit_segment(hash, |hash, entry| {
             if !taken.is_empty() && taken.contains(&(db, hash)) {
                 return true;

@@ -167,7 +167,8 @@ impl Keyspace {
         assert!(!self.is_snapshotting(), "a snapshot ends before the next begins");
         let mut snapshot =
             self.snapshot.take().unwrap_or_else(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
-        (snapshot.is_running, snapshot.discarding) = (true, false);
+        snapshot.is_running = true;
+        snapshot.discarding = false;
         let mut size = SnapshotSize {
             dbs: Vec::new(),
             has_field_expiry: false,
@@ -191,10 +192,14 @@ impl Keyspace {
             // Imported keys are copied first, because they may soon be merged into the visible databases.
             for (number, db, state) in self.arrivals.with_keys() {
                 state.begin_snapshot();
-                let (keys, expiring) = (state.table().len(), state.expiring());
+                let keys = state.table().len();
+                let expiring = state.expiring();
                 size.has_field_expiry |= state.with_expiring_fields() > state.expiring_sets();
                 match size.dbs.iter_mut().find(|(known, ..)| *known == db) {
-                    Some(known) => (known.1, known.2) = (known.1 + keys, known.2 + expiring),
+                    Some(known) => {
+                        known.1 = known.1 + keys;
+                        known.2 = known.2 + expiring;
+                    }
                     None => size.dbs.push((db, keys, expiring)),
                 }
                 snapshot.parts.push(Part { db, place: Location::Arriving(number, db), cursor: 0 });
@@ -267,7 +272,8 @@ impl Keyspace {
         }
         snapshot.pieces.complete();
         self.snapshot_pieces.extend(snapshot.pieces.take_full());
-        (snapshot.is_running, snapshot.discarding) = (false, false);
+        snapshot.is_running = false;
+        snapshot.discarding = false;
         if snapshot.is_idle() {
             self.snapshot = None;
         }

@@ -77,11 +77,13 @@ impl DbState {
     /// The memory of the whole database, extrapolated from a sample of its keys.
     pub(super) fn estimated_bytes(&self) -> usize {
         const SAMPLES: u64 = 16;
-        let (mut bytes, mut keys) = (0, 0);
+        let mut bytes = 0;
+        let mut keys = 0;
         for index in 0..SAMPLES {
             self.table.sample(index * (u64::MAX / SAMPLES), 4, |entry| {
                 let value = if let Value::Object(object) = entry.value() { object.memory_bytes() } else { 0 };
-                (bytes, keys) = (bytes + entry.allocated_bytes() + value, keys + 1);
+                bytes = bytes + entry.allocated_bytes() + value;
+                keys = keys + 1;
             });
         }
         let entries = (bytes / keys.max(1)).saturating_mul(self.table.len());

@@ -105,7 +105,8 @@ impl RunFiles {
 
 /// The size and the last bytes of a snapshot file. None if it cannot be read.
 pub fn fingerprint(disk: &dyn Disk, path: &Path) -> Option<String> {
-    let (size, mut tail) = (disk.size(path).ok()?, Vec::new());
+    let size = disk.size(path).ok()?;
+    let mut tail = Vec::new();
     disk.open_at(path, size.saturating_sub(TAIL_BYTES)).ok()?.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
     Some(format!("{size}:{}", hex(&tail)))
 }

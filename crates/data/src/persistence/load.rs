@@ -153,7 +153,8 @@ impl RdbSource {
 
 impl LoadSource for RdbSource {
     fn next(&mut self) -> Loaded {
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         while self.next.is_none() && keys.len() < BATCH_KEYS && bytes < BATCH_BYTES && !self.submit() {
             let other = match self.loader.next_item() {
                 Ok(Some(Item::Key(key))) => {

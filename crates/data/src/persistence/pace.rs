@@ -47,7 +47,8 @@ impl Pace {
         if self.window_us >= WINDOW_US {
             let load = self.busy_us * WHOLE / self.window_us;
             self.share = if load < LOW_LOAD { WHOLE } else { (WHOLE.saturating_sub(load) / 2).max(SHARE_MIN) };
-            (self.window_us, self.busy_us) = (0, 0);
+            self.window_us = 0;
+            self.busy_us = 0;
         }
         let owed = if self.share == WHOLE { CREDIT_MAX_US } else { (passed * self.share / WHOLE) as i64 };
         let credit_max_us = ((turn_us * SHARE_MIN / WHOLE) as i64).clamp(CREDIT_MAX_US, SLICE_MAX_US);

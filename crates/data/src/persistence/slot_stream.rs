@@ -59,7 +59,8 @@ impl SlotStream {
 
     /// Like `new`, with the buffers charged to `ledger`.
     pub fn with_ledger(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
-        let ((requests, received), (sender, output)) = (channel(), channel());
+        let (requests, received) = channel();
+        let (sender, output) = channel();
         let sink = CommandSink::new(
             Box::new(ChunkSender { sender: sender.clone(), ledger: ledger.clone() }),
             None,
@@ -147,7 +148,8 @@ impl StreamJob {
     fn write(&mut self, request: Request) -> io::Result<()> {
         let _charge = match request {
             Request::Piece(mut piece) => {
-                let (sleep, delay) = (&self.sleep, self.key_delay_us);
+                let sleep = &self.sleep;
+                let delay = self.key_delay_us;
                 write_charged(&mut self.sink, &mut piece, &mut self.buffers, &mut || {
                     if delay > 0 {
                         sleep(delay);

@@ -26,7 +26,8 @@ pub(super) fn write_charged(
     charge: &mut Charge,
     after_key: &mut dyn FnMut(),
 ) -> io::Result<()> {
-    let (mut kept, mut temporary) = (charge.bytes().max(BASE_BYTES), 0);
+    let mut kept = charge.bytes().max(BASE_BYTES);
+    let mut temporary = 0;
     for entry in piece.shared_entries() {
         kept = kept.max(BASE_BYTES + 2 * entry.shared_bytes().min(BUFFERED_STRING_MAX));
         if let Value::Compressed(value) = entry.value() {
@@ -272,7 +273,8 @@ impl SnapshotJob {
     fn take(&mut self, piece: &mut SnapshotPiece) {
         self.discard_if_aborted();
         let Some(sink) = &mut self.sink else { return };
-        let (shared, sleep) = (&self.shared, &self.sleep);
+        let shared = &self.shared;
+        let sleep = &self.sleep;
         let mut after_key = || {
             let done = shared.keys.fetch_add(1, Ordering::Relaxed) as u64 + 1;
             shared.delay(done, sleep);

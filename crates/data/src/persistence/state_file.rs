@@ -45,7 +45,8 @@ impl StateFile {
     /// # Errors
     /// If the system cannot start a thread.
     pub fn open(host: &mut dyn Host, job: &'static str, path: PathBuf, waiting: &'static str) -> io::Result<StateFile> {
-        let ((requests, receiver), results) = (channel(), Arc::new(Results::default()));
+        let (requests, receiver) = channel();
+        let results = Arc::new(Results::default());
         let writing = WriteJob {
             requests: receiver,
             results: results.clone(),
@@ -133,7 +134,9 @@ impl Job for WriteJob {
                     match contain_panic(|| self.write(&request)).flatten() {
                         Ok(()) => self.results.written.store(request.number, Ordering::Release),
                         Err(error) => {
-                            let (path, why, waiting) = (self.path.display(), reason(&error), self.waiting);
+                            let path = self.path.display();
+                            let why = reason(&error);
+                            let waiting = self.waiting;
                             log::warning(&format!("Writing {path}: {why}. {waiting} wait until it can be written."));
                             self.results.failed.store(request.number, Ordering::Release);
                         }

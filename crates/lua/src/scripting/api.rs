@@ -253,7 +253,8 @@ pub(super) fn call_of(lua: &Lua, args: &MultiValue, words: Words) -> Result<Call
     if args.is_empty() {
         return fail_table(words.no_argument());
     }
-    let (mut argv, built_max) = (Texts::default(), bounds::built_max(lua));
+    let mut argv = Texts::default();
+    let built_max = bounds::built_max(lua);
     for arg in args {
         match arg {
             Value::String(text) => argv.push(&text.as_bytes()),
@@ -266,7 +267,8 @@ pub(super) fn call_of(lua: &Lua, args: &MultiValue, words: Words) -> Result<Call
         }
     }
     let mode = mode_of(lua);
-    let (proto, repeated) = (mode.borrow().proto, mode.borrow().repeated);
+    let proto = mode.borrow().proto;
+    let repeated = mode.borrow().repeated;
     Ok(Call { exchange: Box::new(Exchange { argv, reply: Vec::new() }), proto, repeated, words })
 }
 
@@ -326,7 +328,9 @@ fn text_of(lua: &Lua, value: &Value) -> Result<Option<Vec<u8>>> {
 }
 
 fn named_arguments(lua: &Lua, named: &Table, registration: &mut Registration) -> Result<Function> {
-    let (table, mut has_name, mut callback) = (registration.words.table(), false, None);
+    let table = registration.words.table();
+    let mut has_name = false;
+    let mut callback = None;
     for pair in named.pairs::<Value, Value>() {
         let (name, value) = pair?;
         let Some(name) = text_of(lua, &name)? else {

@@ -41,7 +41,8 @@ pub fn library(lua: &Lua) -> Result<Table> {
     ];
     for (name, f) in shifts {
         let shift = move |lua: &Lua, args: MultiValue| {
-            let (bits, by) = (bits_arg(lua, &args, 0)?, bits_arg(lua, &args, 1)?);
+            let bits = bits_arg(lua, &args, 0)?;
+            let by = bits_arg(lua, &args, 1)?;
             Ok(signed(f(bits, by & 31)))
         };
         table.raw_set(name, lua.create_function(shift)?)?;

@@ -78,7 +78,8 @@ pub fn library(lua: &Lua) -> Result<Table> {
             flag(lua, args, 0, &mut options.sparse_convert)?;
             integer(lua, args, 1, (0, i64::from(i32::MAX)), &mut options.sparse_ratio)?;
             integer(lua, args, 2, (0, i64::from(i32::MAX)), &mut options.sparse_safe)?;
-            let (ratio, safe) = (Value::Integer(options.sparse_ratio), Value::Integer(options.sparse_safe));
+            let ratio = Value::Integer(options.sparse_ratio);
+            let safe = Value::Integer(options.sparse_safe);
             Ok(MultiValue::from_iter([Value::Boolean(options.sparse_convert), ratio, safe]))
         }),
         ("encode_max_depth", |lua, args, options| depth(lua, args, &mut options.encode_max_depth)),
@@ -97,7 +98,8 @@ pub fn library(lua: &Lua) -> Result<Table> {
         ("decode_invalid_numbers", |lua, args, options| invalid_numbers(lua, args, &mut options.decode_invalid, false)),
     ];
     for (name, set) in setters {
-        let (own, changed) = (options.clone(), changed.clone());
+        let own = options.clone();
+        let changed = changed.clone();
         let function = lua.create_function(move |lua, args: MultiValue| {
             changed.raw_set(1, true)?;
             let mut options = own.get();
@@ -259,7 +261,8 @@ impl Encoder<'_> {
 
     /// The length of the table as a JSON array, or None if it must be encoded as an object.
     fn array_len(&self, table: &Table) -> Result<Option<i64>> {
-        let (mut count, mut last) = (0, 0);
+        let mut count = 0;
+        let mut last = 0;
         for pair in table.pairs::<Value, Value>() {
             match pair?.0 {
                 Value::Integer(index) if index > 0 => {
@@ -639,7 +642,8 @@ fn hex_len(text: &[u8]) -> Option<usize> {
     let mut count = end;
     if text.get(end) == Some(&b'.') {
         let fraction = digits(end + 1, u8::is_ascii_hexdigit);
-        (count, end) = (count + fraction, end + 1 + fraction);
+        count = count + fraction;
+        end = end + 1 + fraction;
     }
     if count == 0 {
         return None;

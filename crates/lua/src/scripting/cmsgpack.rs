@@ -123,7 +123,9 @@ fn write_number(out: &mut Vec<u8>, number: f64) {
 }
 
 fn write_table(out: &mut Vec<u8>, table: &Table, depth: usize, bounds: &mut Bounds<'_>) -> Result<()> {
-    let (mut count, mut last, mut is_array) = (0usize, 0, true);
+    let mut count = 0usize;
+    let mut last = 0;
+    let mut is_array = true;
     for pair in table.pairs::<Value, Value>() {
         count += 1;
         match pair?.0 {
@@ -278,7 +280,8 @@ impl<'a> Reader<'a> {
         }
         let table = self.lua.create_table()?;
         for _ in 0..count {
-            let (key, value) = (self.value(depth + 1)?, self.value(depth + 1)?);
+            let key = self.value(depth + 1)?;
+            let value = self.value(depth + 1)?;
             let bad = match key {
                 Value::Nil => Some("table index is nil"),
                 Value::Number(number) if number.is_nan() => Some("table index is NaN"),

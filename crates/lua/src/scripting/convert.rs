@@ -94,7 +94,8 @@ impl<'a> Reader<'a> {
             (b'%', Some(count)) => {
                 let table = self.lua.create_table()?;
                 for _ in 0..count.min(count_max) {
-                    let (key, value) = (self.value(depth + 1)?, self.value(depth + 1)?);
+                    let key = self.value(depth + 1)?;
+                    let value = self.value(depth + 1)?;
                     if key != Value::Nil {
                         table.raw_set(key, value)?;
                     }
@@ -279,7 +280,8 @@ impl Writer<'_> {
             _ => {}
         }
         if let Value::Table(map) = field("map") {
-            let (mark, mut count) = (self.reply.mark(), 0);
+            let mark = self.reply.mark();
+            let mut count = 0;
             for (key, value) in map.pairs::<Value, Value>().flatten() {
                 self.write(&key, depth + 1)?;
                 self.write(&value, depth + 1)?;
@@ -289,7 +291,8 @@ impl Writer<'_> {
             return Ok(());
         }
         if let Value::Table(set) = field("set") {
-            let (mark, mut count) = (self.reply.mark(), 0);
+            let mark = self.reply.mark();
+            let mut count = 0;
             for (member, _) in set.pairs::<Value, Value>().flatten() {
                 self.write(&member, depth + 1)?;
                 count += 1;

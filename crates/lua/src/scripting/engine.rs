@@ -545,7 +545,8 @@ impl machine::Outside for Server<'_> {
     fn call(&self, table: usize, mut exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>> {
         let Some(words) = TABLES.get(table).copied() else { return Err(exchange) };
         let mode = self.mode.borrow();
-        let (is_usual, repeated) = (mode.proto == Proto::Resp2 && mode.killed.is_none(), mode.repeated);
+        let is_usual = mode.proto == Proto::Resp2 && mode.killed.is_none();
+        let repeated = mode.repeated;
         drop(mode);
         if !is_usual {
             return Err(exchange);
@@ -576,7 +577,8 @@ fn suspend_for_tick(lua: &Lua, yielder: &Yielder<Request, Pause>) -> bool {
     if is_killed {
         let place = raise::script_location(lua, 0);
         let mut mode = mode.borrow_mut();
-        (mode.killed, mode.killed_at) = (Some(why), place);
+        mode.killed = Some(why);
+        mode.killed_at = place;
     }
     // From now on every instruction fails, so that `pcall` cannot keep the script alive.
     let watcher = lua.app_data_ref::<Rc<Watch>>().map(|watcher| Rc::clone(&watcher));

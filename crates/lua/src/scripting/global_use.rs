@@ -105,7 +105,8 @@ fn function(reader: &mut Reader<'_>, depth: usize) -> Option<Use> {
 
 /// How an instruction uses the globals, judging by the next instruction.
 fn use_by(word: u32, next: Option<&u32>, constants: &[Option<&[u8]>]) -> Use {
-    let (operation, register) = (word & 0x3f, word >> 6 & 0xff);
+    let operation = word & 0x3f;
+    let register = word >> 6 & 0xff;
     match operation {
         SETGLOBAL => Use::Any,
         GETGLOBAL => {

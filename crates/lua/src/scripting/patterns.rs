@@ -101,7 +101,8 @@ impl<'a> Matcher<'a> {
     fn new(lua: &'a Lua, level: usize, text: &'a [u8], pattern: &'a [u8]) -> Matcher<'a> {
         // As in C, the pattern ends at the first NUL.
         let pattern = up_to_nul(pattern);
-        let (captures, bounds) = ([Capture::default(); CAPTURES_MAX], Bounds::at(lua, level));
+        let captures = [Capture::default(); CAPTURES_MAX];
+        let bounds = Bounds::at(lua, level);
         Matcher { lua, text, pattern, captures, count: 0, bounds, depth: 0, level }
     }
 
@@ -395,14 +396,17 @@ fn is_plain(pattern: &[u8]) -> bool {
 }
 
 fn search(lua: &Lua, args: &MultiValue, is_find: bool) -> Result<MultiValue> {
-    let (text, pattern) = (string_arg(lua, args, 0)?, string_arg(lua, args, 1)?);
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = string_arg(lua, args, 0)?;
+    let pattern = string_arg(lua, args, 1)?;
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let start = start_of(optional_integer(lua, args, 2, 1)?, text.len());
     let is_literal = args.get(3).is_some_and(|plain| !matches!(plain, Value::Nil | Value::Boolean(false)));
     let nothing = || Ok(MultiValue::from_iter([Value::Nil]));
     if is_find && (is_literal || is_plain(&pattern)) {
         let Some(found) = memchr::memmem::find(&text[start..], &pattern) else { return nothing() };
-        let (first, last) = (start + found + 1, start + found + pattern.len());
+        let first = start + found + 1;
+        let last = start + found + pattern.len();
         return Ok(MultiValue::from_iter([Value::Integer(first as i64), Value::Integer(last as i64)]));
     }
     let is_anchored = pattern.first() == Some(&b'^');
@@ -423,10 +427,12 @@ fn search(lua: &Lua, args: &MultiValue, is_find: bool) -> Result<MultiValue> {
 }
 
 fn gmatch(lua: &Lua, args: MultiValue) -> Result<Function> {
-    let (text, pattern) = (string_arg(lua, &args, 0)?, string_arg(lua, &args, 1)?);
+    let text = string_arg(lua, &args, 0)?;
+    let pattern = string_arg(lua, &args, 1)?;
     let next = std::cell::Cell::new(0);
     lua.create_function(move |lua, _: MultiValue| {
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+        let text = text.as_bytes();
+        let pattern = pattern.as_bytes();
         let mut matcher = Matcher::new(lua, 1, &text, &pattern);
         for at in next.get()..=text.len() {
             // A caret is a literal character here.
@@ -443,18 +449,21 @@ fn gmatch(lua: &Lua, args: MultiValue) -> Result<Function> {
 }
 
 fn gsub(lua: &Lua, args: MultiValue) -> Result<(LuaString, usize)> {
-    let (text, pattern) = (string_arg(lua, &args, 0)?, string_arg(lua, &args, 1)?);
+    let text = string_arg(lua, &args, 0)?;
+    let pattern = string_arg(lua, &args, 1)?;
     let replacement = match args.get(2) {
         Some(value @ (Value::String(_) | Value::Table(_) | Value::Function(_))) => value.clone(),
         Some(Value::Integer(_) | Value::Number(_)) => Value::String(string_arg(lua, &args, 2)?),
         _ => return bad_argument(lua, 3, "string/function/table expected"),
     };
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let max = optional_integer(lua, &args, 3, i64::MAX)?;
     let is_anchored = pattern.first() == Some(&b'^');
     let mut matcher = Matcher::new(lua, WRAPPED_CALLER_LEVEL, &text, &pattern);
     let mut result = Vec::with_capacity(text.len());
-    let (mut at, mut count) = (0, 0);
+    let mut at = 0;
+    let mut count = 0;
     while (count as i64) < max {
         let found = matcher.run(at)?;
         if let Some(end) = found {

@@ -178,8 +178,10 @@ fn bits_of(number: f64) -> u64 {
 }
 
 fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
-    let (text, data) = (string_arg(lua, &args, 0)?, string_arg(lua, &args, 1)?);
-    let (text, data) = (text.as_bytes(), data.as_bytes());
+    let text = string_arg(lua, &args, 0)?;
+    let data = string_arg(lua, &args, 1)?;
+    let text = text.as_bytes();
+    let data = data.as_bytes();
     let start = match args.get(2) {
         None | Some(Value::Nil) => 1,
         Some(_) => integer_arg(lua, &args, 2)?,

@@ -15,7 +15,8 @@ pub(super) fn concat(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     // Truncate the positions to 32 bits, as C does.
     let first = optional_integer(lua, &args, 2, 1)? as i32;
     let last = if is_given(3) { integer_arg(lua, &args, 3)? as i32 } else { table.raw_len() as i32 };
-    let (mut out, mut bounds) = (Vec::new(), Bounds::at(lua, WRAPPED_CALLER_LEVEL));
+    let mut out = Vec::new();
+    let mut bounds = Bounds::at(lua, WRAPPED_CALLER_LEVEL);
     for index in first..=last {
         let value = table.raw_get::<Value>(index)?;
         match &value {

@@ -135,7 +135,8 @@ const ACL_DRYRUN: Command = Command {
     handler: Handler::Server(acl_dryrun),
 };
 fn acl_dryrun(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (name, request) = (cx.argv[2], &cx.argv[3..]);
+    let name = cx.argv[2];
+    let request = &cx.argv[3..];
     let db = i64::from(cx.db_index().0);
     let server = &*cx.server;
     let Some(user) = server.acl.user(name) else {
@@ -426,7 +427,8 @@ fn acl_log(cx: &mut ServerContext<'_>) -> CommandResult {
         _ => return Err(CommandError::subcommand_syntax("ACL", cx.argv[1])),
     };
     let log = &cx.server.acl.log;
-    let (reply, now) = (&mut cx.reply, cx.now.unix());
+    let reply = &mut cx.reply;
+    let now = cx.now.unix();
     reply.array(count.min(log.entries().len()));
     for entry in log.entries().take(count) {
         reply.map(10);

@@ -48,7 +48,8 @@ pub(super) const DELROLE: Command = Command {
     handler: Handler::Server(delrole),
 };
 fn delrole(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (names, acl) = (&cx.argv[2..], &mut cx.server.acl);
+    let names = &cx.argv[2..];
+    let acl = &mut cx.server.acl;
     if let Some(name) = names.iter().find(|name| !acl.users_of_role(name).is_empty()) {
         let text = format!("Role '{}' is assigned to one or more users. Remove it from them first.", shown(name));
         return Err(CommandError::err(text));

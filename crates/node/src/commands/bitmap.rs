@@ -302,8 +302,12 @@ fn bitconvert(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
-    let (start, end) = (context::integer(cx.argv[2])?, context::integer(cx.argv[3])?);
-    let (mut args, mut unit, mut limit, mut wanted) = (Args::new(cx.argv, 4), Unit::Byte, usize::MAX, true);
+    let start = context::integer(cx.argv[2])?;
+    let end = context::integer(cx.argv[3])?;
+    let mut args = Args::new(cx.argv, 4);
+    let mut unit = Unit::Byte;
+    let mut limit = usize::MAX;
+    let mut wanted = true;
     while args.left() > 0 {
         if args.take_word("LIMIT") {
             limit = usize::try_from(args.integer()?).map_err(|_| CommandError::err("LIMIT can't be negative"))?;
@@ -316,14 +320,16 @@ fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
     let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
     let is_nothing = limit == 0 || start < 0 && end < 0 && start > end;
     let mut bits = bitmap::bit_range(bytes.len(), start, end, unit).filter(|_| !is_nothing).unwrap_or_default();
-    let (mark, mut count) = (cx.reply.mark(), 0);
+    let mark = cx.reply.mark();
+    let mut count = 0;
     while let Some(offset) = bitmap::position(&bytes, bits.clone(), wanted) {
         if count == OFFSETS_MAX {
             cx.reply.truncate(mark);
             return Err(CommandError::err(format!("the range has more than {OFFSETS_MAX} offsets; use LIMIT")));
         }
         cx.reply.int(offset as i64);
-        (bits.start, count) = (offset + 1, count + 1);
+        bits.start = offset + 1;
+        count = count + 1;
         if count == limit {
             // In bytes, the limit does not split a byte, so that the next request can start at the next one.
             bits.end = if unit == Unit::Byte { bits.start.next_multiple_of(8) } else { bits.start };
@@ -366,7 +372,8 @@ fn setbit(cx: &mut DataContext<'_>) -> CommandResult {
         _ => return Err(CommandError::err("bit is not an integer or out of range")),
     };
     let (len_before, exists) = prepare(cx, key)?;
-    let (byte, mask) = ((offset >> 3) as usize, 128u8 >> (offset & 7));
+    let byte = (offset >> 3) as usize;
+    let mask = 128u8 >> (offset & 7);
     check_growth(cx, byte.saturating_sub(len_before))?;
     let old = change(cx, key, exists, std::iter::once(byte..byte + 1), |bytes| {
         let old = bytes[byte] & mask != 0;

@@ -131,7 +131,8 @@ fn is_large(object: &Object) -> bool {
 #[cold]
 fn dump_sliced(entry: EntryRef<'_>) -> Option<Outcome> {
     let snapshot = Rc::new(OwnedEntry::snapshot_of(entry));
-    let (mut chunks, mut len) = (sliced_dump::chunks(snapshot.clone()).ok()?, 0);
+    let mut chunks = sliced_dump::chunks(snapshot.clone()).ok()?;
+    let mut len = 0;
     Some(SlicedReply::outcome(Some(snapshot), move |_, reply| {
         let Some(chunk) = chunks.next() else {
             reply.raw(b"\r\n");
@@ -203,7 +204,8 @@ fn feature_of_value(entry: EntryRef<'_>) -> Option<ValueFeature> {
 }
 
 fn restore(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, payload) = (cx.argv[1], cx.argv[3]);
+    let key = cx.argv[1];
+    let payload = cx.argv[3];
     let options = Options::parse(cx.argv)?;
     if !options.replace && cx.db.exists(key) {
         return Err(CommandError::coded("BUSYKEY Target key name already exists."));

@@ -582,7 +582,8 @@ impl<'a> Search<'a> {
     ) -> Result<(), CommandError> {
         let is_search = matches!(form, Form::Search | Form::SearchStore);
         // An option may be repeated, as go-redis does, but not be combined with its alternative.
-        let (mut origin_option, mut shape_option) = (None, None);
+        let mut origin_option = None;
+        let mut shape_option = None;
         let mut taken = 0;
         let mut take = |args: &mut Args<'_>, chosen: &mut Option<&str>, option: &'static str, values: usize| {
             let is_taken = is_search
@@ -611,9 +612,11 @@ impl<'a> Search<'a> {
                 let count = usize::try_from(count).ok().filter(|&count| count > 0);
                 self.count = count.ok_or(CommandError::err("COUNT must be > 0"))?;
             } else if form == Form::Radius && args.left() > 1 && args.take_word("STORE") {
-                (self.store, self.store_dist) = (args.next(), false);
+                self.store = args.next();
+                self.store_dist = false;
             } else if form == Form::Radius && args.left() > 1 && args.take_word("STOREDIST") {
-                (self.store, self.store_dist) = (args.next(), true);
+                self.store = args.next();
+                self.store_dist = true;
             } else if form == Form::SearchStore && args.take_word("STOREDIST") {
                 self.store_dist = true;
             } else if take(&mut args, &mut origin_option, "FROMMEMBER", 1) {
@@ -629,7 +632,8 @@ impl<'a> Search<'a> {
             {
                 let polygon = parse_polygon(&mut args)?;
                 let (centre, bounds) = polygon.bounds();
-                (self.from, self.polygon) = (Some(Origin::Point(centre)), Some(polygon));
+                self.from = Some(Origin::Point(centre));
+                self.polygon = Some(polygon);
                 self.set_shape((bounds, 1.0));
             } else {
                 return Err(CommandError::Syntax);
@@ -661,7 +665,8 @@ impl<'a> Search<'a> {
     }
 
     fn set_shape(&mut self, (shape, unit): (Shape, f64)) {
-        (self.shape, self.unit) = (Some(shape), unit);
+        self.shape = Some(shape);
+        self.unit = unit;
     }
 
     /// The members within the shape, in the requested order.
@@ -756,7 +761,8 @@ fn finish(cx: &mut DataContext<'_>, search: &Search<'_>, key: &[u8], event: &'st
 }
 
 fn radius(cx: &mut DataContext<'_>, form: Form, is_by_member: bool) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
+    let argv = cx.argv;
+    let key = cx.argv[1];
     let zset = lookup(&mut cx.db, key)?;
     let mut search = Search::new();
     search.from = Some(match is_by_member {
@@ -789,7 +795,8 @@ fn georadiusbymember_ro(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn geosearch(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
+    let argv = cx.argv;
+    let key = cx.argv[1];
     let zset = lookup(&mut cx.db, key)?;
     let mut search = Search::new();
     search.parse(Args::new(argv, 2), zset, Form::Search, argv[0])?;
@@ -797,7 +804,8 @@ fn geosearch(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn geosearchstore(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[2]);
+    let argv = cx.argv;
+    let key = cx.argv[2];
     let zset = lookup(&mut cx.db, key)?;
     let mut search = Search::new();
     search.store = Some(argv[1]);

@@ -250,7 +250,8 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
-    let (word, key) = (cx.argv[1].to_ascii_lowercase(), cx.argv[2]);
+    let word = cx.argv[1].to_ascii_lowercase();
+    let key = cx.argv[2];
     let Some(mut bytes) = read_before_write(cx, key)? else {
         return Err(CommandError::err("The specified key does not exist"));
     };
@@ -289,7 +290,8 @@ fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
 
 /// Adds the same numbers to a sparse and a dense HyperLogLog, and compares registers and estimates.
 fn pfselftest(cx: &mut DataContext<'_>) -> CommandResult {
-    let (mut sparse, mut dense) = (hll::new(), hll::new());
+    let mut sparse = hll::new();
+    let mut dense = hll::new();
     hll::to_dense(&mut dense).map_err(invalid_error)?;
     for n in 1..=20_000u32 {
         let (index, value) = hll::register_of(&n.to_le_bytes());

@@ -92,7 +92,8 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     let flags = [("NO-TOUCH", ClientFlags::NO_TOUCH), ("ASYNC", ClientFlags::ASYNC_REPLICATION)];
     let flags = flags.into_iter().filter(|(option, _)| has(option)).map(|(_, flag)| flag).chain([trust]);
     client.flags = flags.fold(client.flags.or(ClientFlags::PROXY_LINK).or(ClientFlags::NO_EVICT), ClientFlags::or);
-    (client.db, client.proto) = (db, if has("RESP3") { Proto::Resp3 } else { Proto::Resp2 });
+    client.db = db;
+    client.proto = if has("RESP3") { Proto::Resp3 } else { Proto::Resp2 };
     client.name = b"proxy-link".to_vec();
     permission::log_in(cx.server, cx.client, user);
     if has("MESSAGES")
@@ -230,7 +231,8 @@ fn require(cx: &mut ServerContext<'_>, name: &str, argv: &[&[u8]]) -> Result<(),
     if !cx.client().flags.has(ClientFlags::RESTRICTED) {
         return Ok(());
     }
-    let (user, server) = (cx.client().user.clone(), &*cx.server);
+    let user = cx.client().user.clone();
+    let server = &*cx.server;
     let id = server.commands.iter().find(|(_, entry)| entry.full_name == name).map(|(id, _)| id);
     let (id, index) = id.zip(server.clients.index_of(cx.client)).ok_or(CommandError::Syntax)?;
     permission::check(server, index, id, argv).map_err(|denied| permission::refusal(server, &user, id, denied))

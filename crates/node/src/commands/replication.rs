@@ -59,7 +59,8 @@ fn replicaof(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.server.replication.failover != Failover::None {
         return Err(CommandError::err("REPLICAOF not allowed while failing over."));
     }
-    let (host, port) = (cx.argv[1], cx.argv[2]);
+    let host = cx.argv[1];
+    let port = cx.argv[2];
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         if cx.server.is_replica() {
             replica::promote(cx.server);
@@ -222,7 +223,8 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let is_replica = cx.client().flags.has(ClientFlags::REPLICA);
     for pair in options.chunks_exact(2) {
-        let (name, value) = (pair[0].to_ascii_lowercase(), pair[1]);
+        let name = pair[0].to_ascii_lowercase();
+        let value = pair[1];
         match name.as_slice() {
             b"ack" => {
                 acknowledge(cx, options);
@@ -503,7 +505,8 @@ pub(super) const ROLE: Command = Command {
 
 fn role(cx: &mut ServerContext<'_>) -> CommandResult {
     let is_direct = !cx.client().flags.has(ClientFlags::PROXY);
-    let (offset, replication) = (cx.server.repl_offset().0 as i64, &cx.server.replication);
+    let offset = cx.server.repl_offset().0 as i64;
+    let replication = &cx.server.replication;
     let reply = &mut cx.reply;
     if let Some(master) = replication.master.as_ref().filter(|_| is_direct) {
         reply.array(5);

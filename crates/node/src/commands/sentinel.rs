@@ -370,7 +370,8 @@ fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
             )));
         };
         let invalid = || {
-            let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
+            let name = String::from_utf8_lossy(name);
+            let value = String::from_utf8_lossy(value);
             CommandError::err(format!("Invalid argument '{value}' for SENTINEL DEBUG '{name}'"))
         };
         let is_known = sentinel(cx)?.periods().any(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
@@ -525,7 +526,10 @@ fn masters(cx: &mut ServerContext<'_>) -> CommandResult {
 
 fn monitor(cx: &mut ServerContext<'_>) -> CommandResult {
     let [_, _, name, ip, port, quorum] = cx.argv else { return Err(CommandError::Syntax) };
-    let (name, ip, port, quorum) = (text(name)?, text(ip)?, text(port)?, text(quorum)?);
+    let name = text(name)?;
+    let ip = text(ip)?;
+    let port = text(port)?;
+    let quorum = text(quorum)?;
     if sentinel(cx)?.wants_ip(ip) {
         let found = cx.server.host.resolve(ip);
         let found = found.ok_or_else(|| CommandError::err(MonitorRefusal::BadAddress.to_string()))?;

@@ -177,12 +177,15 @@ impl Subkeys {
         word: Option<&[u8]>,
         names: &[&[u8]],
     ) -> CommandResult {
-        let (key, past, seed) = (cx.argv[1], is_past(cx, at), cx.db.keyspace().hash_seed());
+        let key = cx.argv[1];
+        let past = is_past(cx, at);
+        let seed = cx.db.keyspace().hash_seed();
         if self.type_ == Type::Set && !past {
             cx.check_replicas(Feature::MemberExpiry, MEMBER_EXPIRY)?;
         }
         cx.db.expire_fields(key, names.iter().copied());
-        let (mut answers, mut changed) = (vec![-2; names.len()], Vec::new());
+        let mut answers = vec![-2; names.len()];
+        let mut changed = Vec::new();
         cx.db.change_hash(key, |entry| {
             if self.type_ == Type::Hash {
                 hash::make_expirable(entry);
@@ -251,7 +254,8 @@ impl Subkeys {
 
     /// HPERSIST and SPERSIST. The caller has checked the key's type.
     pub(super) fn reply_persisted(&self, cx: &mut DataContext<'_>) -> CommandResult {
-        let (key, names) = (cx.argv[1], self.parse_counted(cx.argv, 2)?);
+        let key = cx.argv[1];
+        let names = self.parse_counted(cx.argv, 2)?;
         cx.db.expire_fields(key, names.iter().copied());
         let answers = self.persist(cx, key, names);
         cx.reply.array(answers.len());
@@ -261,7 +265,9 @@ impl Subkeys {
 
     /// Removes the expiry of these subkeys, and reports the change. Returns HPERSIST's reply code for each.
     pub(super) fn persist(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) -> Vec<i64> {
-        let (mut answers, mut changed, seed) = (vec![-2; names.len()], Vec::new(), cx.db.keyspace().hash_seed());
+        let mut answers = vec![-2; names.len()];
+        let mut changed = Vec::new();
+        let seed = cx.db.keyspace().hash_seed();
         cx.db.change_hash(key, |entry| {
             for (&name, answer) in names.iter().zip(&mut answers) {
                 *answer = match subkey::expiry(entry.read(), name) {
@@ -281,7 +287,8 @@ impl Subkeys {
 
     /// Replies for each named subkey with -2 if it is missing, -1 if it has no expiry, and otherwise with that expiry.
     pub(super) fn reply_expiries(&self, cx: &mut DataContext<'_>, unit: TimeUnit) -> CommandResult {
-        let (base, clock) = (if unit.is_absolute { 0 } else { cx.now.0 }, cx.db.field_clock());
+        let base = if unit.is_absolute { 0 } else { cx.now.0 };
+        let clock = cx.db.field_clock();
         let entry = cx.db.lookup_read(cx.argv[1]);
         if entry.is_some_and(|entry| entry.value_type() != self.type_) {
             return Err(CommandError::WrongType);

@@ -60,7 +60,10 @@ const FT_SUGADD: Command = Command {
     handler: Handler::Data(sugadd),
 };
 fn sugadd(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, mut args, mut increments, mut payload) = (cx.argv[1], Args::new(cx.argv, 4), false, &[][..]);
+    let key = cx.argv[1];
+    let mut args = Args::new(cx.argv, 4);
+    let mut increments = false;
+    let mut payload = &[][..];
     while let Some(word) = args.next() {
         match &word.to_ascii_uppercase()[..] {
             b"INCR" => increments = true,
@@ -107,7 +110,8 @@ const FT_SUGDEL: Command = Command {
     handler: Handler::Data(sugdel),
 };
 fn sugdel(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, mut left) = (cx.argv[1], None);
+    let key = cx.argv[1];
+    let mut left = None;
     if cx.db.lookup_read(key).is_some()
         && let Some(mut entry) = cx.db.lookup_write(key)
     {
@@ -144,7 +148,9 @@ const FT_SUGGET: Command = Command {
     handler: Handler::Data(sugget),
 };
 fn sugget(cx: &mut DataContext<'_>) -> CommandResult {
-    let (prefix, mut args, mut count) = (cx.argv[2], Args::new(cx.argv, 3), 5);
+    let prefix = cx.argv[2];
+    let mut args = Args::new(cx.argv, 3);
+    let mut count = 5;
     let [mut is_fuzzy, mut has_scores, mut has_payloads, mut trims] = [false; 4];
     if String::from_utf8_lossy(prefix).chars().count() > PREFIX_CHARS_MAX {
         return Err(CommandError::coded("Invalid query length"));

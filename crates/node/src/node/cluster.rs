@@ -28,7 +28,8 @@ impl Node {
             return Ok(());
         }
         let process_id = server.identity.process_id;
-        let (settings, seed) = (Settings::of(&server.config), server.rng.next_u64());
+        let settings = Settings::of(&server.config);
+        let seed = server.rng.next_u64();
         let name = server.config.cluster_config_file.display().into_owned();
         let file = NodesConf::open(&mut *server.host, &name, process_id)?;
         let mut cluster = match server.host.read_file(Path::new(&name)) {
@@ -75,7 +76,8 @@ impl Node {
     }
 
     pub(super) fn failback_cron(&mut self) {
-        let (now, (is_enabled, is_target_ready)) = (self.server.now, failback_facts(&self.server));
+        let now = self.server.now;
+        let (is_enabled, is_target_ready) = failback_facts(&self.server);
         self.refreshed_cluster()
             .into_iter()
             .for_each(|cluster| cluster.step_failback(now, is_enabled, is_target_ready));

@@ -153,7 +153,8 @@ impl Node {
         loop {
             let (keys, has_all_keys) = server.keyspace.active_expire_step(EXPIRE_SLICE_KEYS);
             let fields = server.keyspace.active_expire_fields_slice(EXPIRE_SLICE_KEYS);
-            let (is_finished, stats) = (has_all_keys && fields < EXPIRE_SLICE_KEYS, &mut server.ext_mut().stats);
+            let is_finished = has_all_keys && fields < EXPIRE_SLICE_KEYS;
+            let stats = &mut server.ext_mut().stats;
             stats.expired_keys_active += keys as u64;
             stats.expired_subkeys_active += fields as u64;
             settle(server);
@@ -233,7 +234,8 @@ impl Node {
         stats.cycle_rate.sample(stats.eventloop_cycles, now.mono);
         stats.busy_rate.sample(stats.eventloop_duration_sum_us, now.mono);
         stats.io_threads.iter_mut().for_each(|thread| thread.busy_rate.sample(thread.busy_us, now.mono));
-        let (input, output) = (stats.total_net_repl_input_bytes, stats.total_net_repl_output_bytes);
+        let input = stats.total_net_repl_input_bytes;
+        let output = stats.total_net_repl_output_bytes;
         server.ext_mut().stats.repl_input_rate.sample(input, now.mono);
         server.ext_mut().stats.repl_output_rate.sample(output, now.mono);
         let used = server.used_memory();

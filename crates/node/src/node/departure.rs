@@ -105,7 +105,8 @@ impl Node {
     /// Discards the reads of a closed connection, but only while the clients of its user evidently time out.
     pub(super) fn discard_if_abandoned(&mut self, index: ClientIndex) {
         let Some(client) = self.server.clients.get_at(index) else { return };
-        let (id, user) = (client.id, client.user_index);
+        let id = client.id;
+        let user = client.user_index;
         if self.server.overload.users.is_newest_first(user, self.server.now.mono) && self.has_abandoned_reads(index) {
             self.server.stats.overload_disconnections += 1;
             self.server.close_client(id, true);

@@ -124,7 +124,8 @@ impl Node {
 
     /// Like `receive`, for one read of a batch.
     pub fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
-        let (index, bytes) = (read.index, widen(&read.bytes));
+        let index = read.index;
+        let bytes = widen(&read.bytes);
         let Some(client) = self.server.clients.at(index) else { return };
         if client.partial.is_some()
             || client.flags.has(stopped().or(RESCHEDULED))
@@ -141,7 +142,8 @@ impl Node {
         match self.execute_parsed(batch, read) {
             Used::Until(done) if done == bytes.end => {}
             mut used => {
-                let (buf, mut parser) = (&batch.bytes[..bytes.end], std::mem::take(&mut self.batch.parser));
+                let buf = &batch.bytes[..bytes.end];
+                let mut parser = std::mem::take(&mut self.batch.parser);
                 parser.reset();
                 if let Used::Until(done) = used {
                     used = self.execute_all(index, buf, done, &mut parser);
@@ -716,7 +718,8 @@ impl Node {
         let server = &mut self.server;
         deliver::note_output_at(server, index);
         let Some(client) = server.clients.at(index) else { return };
-        let (query, had_input) = (client.query_bytes(), client.usage.input > 0);
+        let query = client.query_bytes();
+        let had_input = client.usage.input > 0;
         let flags = client.flags;
         let has_state = client.multi.is_some() || !client.watched.is_empty();
         if query > 0 && client.flags.has(ClientFlags::BLOCKED) {

@@ -68,7 +68,8 @@ impl Node {
                 if !class.is_discardable() && class != Class::ReadOnlyScript {
                     return (offset, true);
                 }
-                (offset, rest) = (offset + length, &rest[length..]);
+                offset = offset + length;
+                rest = &rest[length..];
             }
             if window.len() < WINDOW_BYTES || rest.len() == WINDOW_BYTES {
                 return (offset, rest.len() == WINDOW_BYTES);

@@ -93,15 +93,18 @@ impl ReadBatch {
 
     /// Do the first `count` bytes of `buffer` end within a long argument of their first request?
     pub fn starts_long_argument(&mut self, count: usize) -> bool {
-        let (start, limits) = (self.filled(), RequestLimits { bulk_max: i64::from(i32::MAX), authenticated: true });
+        let start = self.filled();
+        let limits = RequestLimits { bulk_max: i64::from(i32::MAX), authenticated: true };
         self.parser.reset();
         matches!(self.parser.parse(&self.bytes[start..start + count], limits), Ok(Status::Big { .. }))
     }
 
     /// Adds the first `count` bytes of `buffer` as a read of this client, and parses them.
     pub fn push(&mut self, index: ClientIndex, client: ClientId, count: usize, hasher: KeyHasher) {
-        let (start, first_request) = (self.filled(), self.requests.len());
-        let (mut offset, end) = (start, start + count);
+        let start = self.filled();
+        let first_request = self.requests.len();
+        let mut offset = start;
+        let end = start + count;
         while offset < end && self.requests.len() - first_request < REQUESTS_PER_READ_MAX {
             let first_arg = self.args.len();
             let Some(next) = parse_complete(&self.bytes[..end], offset, &mut self.args) else {
@@ -142,12 +145,14 @@ impl ReadBatch {
     #[inline]
     pub fn clear(&mut self) {
         if self.args.capacity() > ARGS_KEPT {
-            (self.args, self.requests) = (Vec::new(), Vec::new());
+            self.args = Vec::new();
+            self.requests = Vec::new();
         }
         self.reads.clear();
         self.requests.clear();
         self.args.clear();
-        (self.taken, self.prefetched) = (0, 0);
+        self.taken = 0;
+        self.prefetched = 0;
     }
 }
 

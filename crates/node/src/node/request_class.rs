@@ -75,7 +75,8 @@ pub(super) fn is_sentinel(server: &Server, index: ClientIndex) -> bool {
 
 fn classify(server: &Server, id: CommandId) -> Class {
     let entry = server.commands.entry(id);
-    let (info, name) = (entry.info(), entry.full_name.as_str());
+    let info = entry.info();
+    let name = entry.full_name.as_str();
     match name {
         "exec" | "publish" | "spublish" => Class::Write,
         _ if info.flags.has(Flags::BLOCKING) && matches!(info.group, Group::List | Group::SortedSet) => {

@@ -80,7 +80,8 @@ impl Node {
             self.serve_queue();
             self.sample_delay();
         }
-        let (end_us, overrun) = (self.server.clock_us, &mut self.server.ext_mut().overrun);
+        let end_us = self.server.clock_us;
+        let overrun = &mut self.server.ext_mut().overrun;
         time_share::note_commands(overrun, end_us, self.turn_start_us + budget_us);
         time_share::begin_slices(overrun);
     }
@@ -134,7 +135,8 @@ impl Node {
         {
             return true;
         }
-        let (users, user) = (&overload.users, client.user_index);
+        let users = &overload.users;
+        let user = client.user_index;
         let is_limited = client.flags.has(ClientFlags::RATE_LIMITED)
             && (users.is_throttled(user, now.mono) || users.waiting_count(user) > 0);
         (overload.is_scheduling || is_limited)
@@ -168,13 +170,15 @@ impl Node {
         });
         let lane =
             if is_aligned && bytes.len() <= SHORT_PIPELINE_BYTES_MAX { self.lane_of(index, bytes) } else { None };
-        let (now, is_shedding) = (self.read_clock(), self.is_shedding_load());
+        let now = self.read_clock();
+        let is_shedding = self.is_shedding_load();
         let Server { clients, overload, stats, .. } = &mut self.server;
         let Some(client) = clients.at(index) else { return };
         stats.user_limit_delays += u64::from(overload.users.is_throttled(client.user_index, now));
         client.last_interaction = now;
         client.flags = client.flags.or(ClientFlags::QUEUED);
-        let (arrival, is_aligned) = (overload.users.arrive(now), lane.is_some());
+        let arrival = overload.users.arrive(now);
+        let is_aligned = lane.is_some();
         let mut read = QueuedRead { bytes: bytes.into(), arrival, lane: lane.unwrap_or(Lane::Ordered), is_aligned };
         if client.queued_bytes() + read.memory_bytes() > read_ahead_bytes(is_shedding) {
             // The socket will not be read further, and its unread input may contain a write, so treat this input as
@@ -246,7 +250,8 @@ impl Node {
     }
 
     pub(super) fn update_ticket(&mut self, index: ClientIndex) {
-        let (users, now) = (&mut self.server.overload.users, self.server.now.mono);
+        let users = &mut self.server.overload.users;
+        let now = self.server.now.mono;
         let Some(client) = self.server.clients.at(index) else { return };
         let user = if client.flags.has(ClientFlags::PEER) { UserIndex::default() } else { client.user_index };
         let old = client.ticket();

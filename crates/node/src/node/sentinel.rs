@@ -18,7 +18,8 @@ impl Node {
     /// The index of the invalid line, and the reason.
     pub fn open_sentinel(&mut self, lines: &[Vec<Vec<u8>>]) -> Result<(), (usize, String)> {
         let server = &mut self.server;
-        let (settings, seed) = (Settings::of(&server.config), server.rng.next_u64());
+        let settings = Settings::of(&server.config);
+        let seed = server.rng.next_u64();
         for (index, line) in lines.iter().enumerate() {
             let words: Vec<_> = line.iter().map(|word| String::from_utf8_lossy(word)).collect();
             if let [option, _, path] = &words[..]

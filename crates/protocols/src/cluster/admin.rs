@@ -140,7 +140,8 @@ impl Cluster {
             let id = NodeId::random(&mut self.rng);
             self.nodes.rename(MYSELF, id);
             self.nodes.myself_mut().config_epoch = 0;
-            (self.current_epoch, self.last_vote_epoch) = (0, 0);
+            self.current_epoch = 0;
+            self.last_vote_epoch = 0;
             log::notice(&format!("Node hard reset, now I'm {id}"));
         }
         self.touch(SaveNeed::Synced);

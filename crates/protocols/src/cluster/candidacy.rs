@@ -74,7 +74,8 @@ impl Cluster {
     /// The reason to hold an election now, if there is one.
     pub(super) fn election_reason(&mut self) -> Option<Reason> {
         if self.local.is_master_link_up {
-            (self.candidacy.origin, self.candidacy.is_refused) = (Origin::Synced(self.now.mono), false);
+            self.candidacy.origin = Origin::Synced(self.now.mono);
+            self.candidacy.is_refused = false;
         }
         let master = self.master_node().filter(|master| master.slot_count > 0)?;
         if self.manual.can_start() {
@@ -146,7 +147,8 @@ impl Cluster {
                        CLUSTER FAILOVER TAKEOVER accepts the loss.";
             return (self.in_sync.is_member == Some(false)).then_some(why);
         }
-        let (factor, timeout_us) = (self.settings.replica_validity_factor, self.settings.node_timeout_us());
+        let factor = self.settings.replica_validity_factor;
+        let timeout_us = self.settings.node_timeout_us();
         let allowed_us =
             (self.settings.repl_ping_replica_period_ms * 1000).saturating_add(timeout_us.saturating_mul(factor));
         let is_recent = |since: MonoTime| self.now.mono.since(since).saturating_sub(timeout_us) <= allowed_us;

@@ -116,7 +116,8 @@ impl Cluster {
     }
 
     fn plan_election(&mut self, reason: Reason) {
-        let (since, jitter_us) = (self.now.mono, self.rng.below(self.delay_us().max(1)));
+        let since = self.now.mono;
+        let jitter_us = self.rng.below(self.delay_us().max(1));
         self.election.phase = Phase::Planned { since, jitter_us };
         let why = match reason {
             Reason::Manual => return,
@@ -125,7 +126,8 @@ impl Cluster {
             Reason::Yielded => "has restarted with less data",
             Reason::Excluded => "is not in the in-sync set",
         };
-        let (rank, offset) = (self.rank(), self.my_offset());
+        let rank = self.rank();
+        let offset = self.my_offset();
         let master = self.master_node().map(Node::shown_at).unwrap_or_default();
         log::notice(&format!("Start of election planned: master {master} {why} (rank #{rank}, offset {offset})"));
         let siblings = self.siblings().map(|(key, _)| key).collect::<Vec<_>>();
@@ -157,7 +159,8 @@ impl Cluster {
         let failed = self.nodes.iter().filter(|(_, node)| node.is_voter() && is_leaving(node));
         let id = self.nodes.get(master).map(|master| master.id);
         let turn = failed.filter(|(_, node)| Some(node.id) < id).count() as u64;
-        let (rank, delay_us) = (self.rank(), self.delay_us());
+        let rank = self.rank();
+        let delay_us = self.delay_us();
         // After a lost election, the retry is delayed randomly so that it does not collide again.
         let retry_us = if self.election.attempts > 0 { jitter_us } else { 0 };
         let has_heard_all = self.siblings().all(|(_, node)| node.flags.has(NodeFlags::MY_MASTER_FAILED));
@@ -322,9 +325,12 @@ impl Cluster {
         }
         self.election = Election::default();
         // The replication state that the server reported refers to the former master.
-        (self.local.is_master_link_up, self.local.master_link_down_since) = (false, None);
-        (self.readiness.has_complete_stream, self.readiness.has_master_yielded) = (false, false);
-        (self.in_sync.is_member, self.in_sync.is_excluded) = (None, false);
+        self.local.is_master_link_up = false;
+        self.local.master_link_down_since = None;
+        self.readiness.has_complete_stream = false;
+        self.readiness.has_master_yielded = false;
+        self.in_sync.is_member = None;
+        self.in_sync.is_excluded = false;
         // Keep the migrating and importing slots within the same shard, because this node may be promoted before it
         // hears from its new master.
         self.has_inherited_slots = former == shard_id;

@@ -72,8 +72,10 @@ impl Cluster {
         let Some(mut former) = self.failback.former.take().filter(|_| is_enabled) else { return };
         let Some(node) = self.nodes.get(former.key) else { return };
         let state = (self.current_epoch, node.process.status.run);
-        let (is_in_sync, shown) = (node.process.is_in_sync, node.shown_at());
-        let (is_quiet, worsens_spread) = (is_target_ready && self.is_quiet_for(node), self.worsens_spread(node));
+        let is_in_sync = node.process.is_in_sync;
+        let shown = node.shown_at();
+        let is_quiet = is_target_ready && self.is_quiet_for(node);
+        let worsens_spread = self.worsens_spread(node);
         former.quiet = former.quiet.filter(|(known, _)| is_quiet && *known == state);
         if is_quiet && former.quiet.is_none() {
             former.quiet = Some((state, now.mono.plus_us(QUIET_US + self.rng.below(JITTER_US))));
@@ -151,7 +153,8 @@ impl Cluster {
     fn worsens_spread(&self, target: &Node) -> bool {
         let domains: [fn(&Node) -> &str; 2] = [|node| &node.address.ip, |node| &node.client_address.availability_zone];
         domains.into_iter().any(|domain_of| {
-            let (from, to) = (domain_of(self.nodes.myself()), domain_of(target));
+            let from = domain_of(self.nodes.myself());
+            let to = domain_of(target);
             let count =
                 |domain| self.nodes.iter().filter(|(_, node)| node.is_voter() && domain_of(node) == domain).count();
             !from.is_empty() && !to.is_empty() && from != to && count(to) >= count(from)

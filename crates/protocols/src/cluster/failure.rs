@@ -99,7 +99,8 @@ impl Cluster {
 
     /// The number of other masters that report this node as failing.
     pub(super) fn failure_reports(&mut self, key: NodeKey) -> usize {
-        let (now, valid_us) = (self.now.mono, self.settings.node_timeout_us().saturating_mul(2));
+        let now = self.now.mono;
+        let valid_us = self.settings.node_timeout_us().saturating_mul(2);
         let Some(node) = self.nodes.get_mut(key) else { return 0 };
         node.failure_reports.retain(|_, time| now.since(*time) <= valid_us);
         let tellers: Vec<NodeKey> = node.failure_reports.keys().copied().collect();
@@ -111,7 +112,9 @@ impl Cluster {
         if !node.flags.has(NodeFlags::PFAIL) || node.flags.has(NodeFlags::FAIL) {
             return;
         }
-        let (id, shown, address) = (node.id, node.shown(), node.shown_address());
+        let id = node.id;
+        let shown = node.shown();
+        let address = node.shown_address();
         let own = usize::from(self.nodes.myself().is_voter());
         if self.failure_reports(key) + own < self.nodes.quorum() {
             return;

@@ -40,8 +40,10 @@ impl Cluster {
         let tls_port = announced(settings.announce_tls_port, settings.tls_port);
         let bus_port = announced(settings.announce_bus_port, settings.bus_port);
         let no_failover = if settings.replica_no_failover { NodeFlags::NOFAILOVER } else { NodeFlags::default() };
-        let (hostname, human_name) = (settings.hostname.clone(), settings.human_nodename.clone());
-        let (ip, client_address) = (settings.announce_ip.clone(), settings.announce_client.clone());
+        let hostname = settings.hostname.clone();
+        let human_name = settings.human_nodename.clone();
+        let ip = settings.announce_ip.clone();
+        let client_address = settings.announce_client.clone();
         let myself = self.nodes.myself_mut();
         let known = std::mem::take(&mut myself.address.ip);
         let ip = if ip.is_empty() { known } else { ip };
@@ -155,7 +157,8 @@ impl Cluster {
     /// Broadcasts this node's new claim, once it is saved.
     pub(super) fn announce_claim(&mut self) {
         for key in self.linked_nodes() {
-            let (header, body) = (self.header(), self.heartbeat(Some(key), Kind::Pong));
+            let header = self.header();
+            let body = self.heartbeat(Some(key), Kind::Pong);
             self.send_saved(key, header, body);
         }
     }
@@ -227,7 +230,8 @@ impl Cluster {
             let is_nowhere = node.flags.has(NodeFlags::NOADDR) && !node.flags.has(NodeFlags::PFAIL);
             *key != MYSELF && Some(*key) != to && !node.flags.has(NodeFlags::HANDSHAKE) && !is_nobody && !is_nowhere
         });
-        let (mut told, mut others): (Vec<NodeKey>, Vec<NodeKey>) = (Vec::new(), Vec::new());
+        let mut told: Vec<NodeKey> = Vec::new();
+        let mut others: Vec<NodeKey> = Vec::new();
         for (key, node) in tellable {
             let has_moved = node.moved_at.is_some_and(|moved| self.now.mono.since(moved) < MOVED_US);
             if node.flags.has(NodeFlags::PFAIL) || has_moved { told.push(key) } else { others.push(key) }
@@ -356,7 +360,8 @@ impl Cluster {
                 let address = self.address_of(ip, header.port, header.other_port, header.bus_port);
                 self.begin_handshake(address, NodeFlags::default());
             }
-            let (mut reply, body) = (self.header(), self.heartbeat(sender, Kind::Pong));
+            let mut reply = self.header();
+            let body = self.heartbeat(sender, Kind::Pong);
             let confirms = sender.is_some_and(|sender| self.confirms(sender, header));
             reply.status.flags = reply.status.flags.or_if(StatusFlags::CONFIRMED, confirms);
             self.send_with(link, reply, body);
@@ -504,7 +509,8 @@ impl Cluster {
     /// Starts a handshake with the node at this address, unless one is in progress.
     pub(super) fn begin_handshake(&mut self, address: Address, flags: NodeFlags) {
         let handshakes = self.nodes.iter().filter(|(_, node)| node.flags.has(NodeFlags::HANDSHAKE));
-        let (mut count, mut is_going_on) = (0, false);
+        let mut count = 0;
+        let mut is_going_on = false;
         for (_, node) in handshakes {
             count += 1;
             is_going_on |= node.address.ip == address.ip && node.address.bus_port == address.bus_port;
@@ -512,7 +518,8 @@ impl Cluster {
         if is_going_on || count >= HANDSHAKES_MAX || address.bus_port == 0 {
             return;
         }
-        let (id, shard_id) = (NodeId::random(&mut self.rng), NodeId::random(&mut self.rng));
+        let id = NodeId::random(&mut self.rng);
+        let shard_id = NodeId::random(&mut self.rng);
         let mut node = Node::new(id, shard_id, flags.or(NodeFlags::HANDSHAKE), self.now.mono);
         node.address = address;
         self.nodes.add(node);
@@ -598,7 +605,8 @@ impl Cluster {
         // A promoted replica may have no replica of its own yet, but its shard has had one.
         let migrate_to = if node.master.is_some() { NodeFlags::MIGRATE_TO } else { NodeFlags::default() };
         node.flags = node.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(migrate_to);
-        (node.master, node.promoted_at) = (None, Some(self.now.mono));
+        node.master = None;
+        node.promoted_at = Some(self.now.mono);
         log::notice(&format!("Node {} is now a master", node.shown_at()));
         self.touch(SaveNeed::Lazy);
     }
@@ -823,7 +831,9 @@ impl Cluster {
             return;
         }
         let speaks_valkey = self.nodes.get(sender).is_some_and(Node::speaks_valkey);
-        let (mut hostname, mut human_name, mut client) = (String::new(), String::new(), ClientAddress::default());
+        let mut hostname = String::new();
+        let mut human_name = String::new();
+        let mut client = ClientAddress::default();
         let mut shard_id = None;
         for extension in extensions {
             match extension {
@@ -856,7 +866,9 @@ impl Cluster {
         if is_known {
             return;
         }
-        (node.hostname, node.human_name, node.client_address) = (hostname, human_name, client);
+        node.hostname = hostname;
+        node.human_name = human_name;
+        node.client_address = client;
         node.shard_id = shard_id;
         if self.nodes.myself().master == Some(sender) {
             self.nodes.myself_mut().shard_id = shard_id;

@@ -110,7 +110,8 @@ impl Cluster {
     /// Registers an inbound link and returns its ID.
     pub fn accept_link(&mut self, now: Now, peer_ip: IpAddr, local_ip: IpAddr) -> LinkId {
         self.now = now;
-        let (peer_ip, local_ip) = (shown_ip(peer_ip), shown_ip(local_ip));
+        let peer_ip = shown_ip(peer_ip);
+        let local_ip = shown_ip(local_ip);
         let link = Link {
             node: None,
             is_inbound: true,
@@ -135,7 +136,8 @@ impl Cluster {
         self.now = now;
         let Some(open) = self.links.by_number.get_mut(&link.number) else { return };
         open.is_open = true;
-        (open.peer_ip, open.local_ip) = (shown_ip(peer_ip), shown_ip(local_ip));
+        open.peer_ip = shown_ip(peer_ip);
+        open.local_ip = shown_ip(local_ip);
         let Some(key) = open.node else { return };
         if open.is_by_name && !self.adopt_link_by_name(key, link.number) {
             return;
@@ -273,7 +275,8 @@ impl Cluster {
         }
         let number = self.links.add(Link::outbound(key, self.now));
         node.link = Some(number);
-        let (host, port) = (node.address.ip.clone(), node.address.bus_port);
+        let host = node.address.ip.clone();
+        let port = node.address.bus_port;
         self.outputs.push_back(Output::Connect { link: link_id(number), host, port });
     }
 
@@ -294,7 +297,8 @@ impl Cluster {
         let number = self.links.add(Link { is_by_name: true, ..Link::outbound(key, now) });
         node.link_by_name = Some(number);
         node.look_up_after = now.mono.plus_us(DNS_RETRY_US);
-        let (host, port) = (node.hostname.clone(), node.address.bus_port);
+        let host = node.hostname.clone();
+        let port = node.address.bus_port;
         self.outputs.push_back(Output::Connect { link: link_id(number), host, port });
     }
 

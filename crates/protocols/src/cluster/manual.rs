@@ -200,7 +200,8 @@ impl Cluster {
         let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));
         let asked: BTreeSet<NodeKey> = weaker.map(|(key, _)| key).collect();
         if self.nodes.myself().is_voter() && self.has_linked_majority() && self.best_successor(&asked).is_some() {
-            let (began, until) = (now.mono, now.mono.plus_us(JOINT_STOP_US));
+            let began = now.mono;
+            let until = now.mono.plus_us(JOINT_STOP_US);
             self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: None, until, began, is_final: false });
             // An open link does not show that its node still runs.
             let voters: Vec<NodeKey> =

@@ -274,7 +274,8 @@ impl Cluster {
     pub fn new(settings: Settings, now: Now, seed: u64) -> Cluster {
         let mut rng = Rng::new(seed);
         let flags = NodeFlags::MYSELF.or(NodeFlags::MASTER);
-        let (id, shard_id) = (NodeId::random(&mut rng), NodeId::random(&mut rng));
+        let id = NodeId::random(&mut rng);
+        let shard_id = NodeId::random(&mut rng);
         crate::base::log::notice(&format!("No cluster configuration found, I'm {id}"));
         let mut cluster = Cluster::with_nodes(settings, now, rng, Nodes::new(Node::new(id, shard_id, flags, now.mono)));
         cluster.save_later(SaveNeed::Synced);
@@ -529,7 +530,8 @@ impl Cluster {
     }
 
     fn update_served(&mut self) {
-        (self.served, self.served_reads) = (SlotSet::default(), SlotSet::default());
+        self.served = SlotSet::default();
+        self.served_reads = SlotSet::default();
         if self.state.is_ok && self.nodes.myself().is_master() {
             assert!(self.confirmation.is_none(), "only a confirmed master serves");
             self.served = self.nodes.myself().slots.clone();

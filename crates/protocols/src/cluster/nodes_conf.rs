@@ -61,7 +61,9 @@ struct Line<'a> {
 /// Reads a nodes.conf.
 pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, CorruptNodesConf> {
     let text = String::from_utf8_lossy(text);
-    let (mut lines, mut current_epoch, mut last_vote_epoch) = (Vec::new(), 0, 0);
+    let mut lines = Vec::new();
+    let mut current_epoch = 0;
+    let mut last_vote_epoch = 0;
     let mut failover_to = None;
     let mut failover_from = None;
     for (index, line) in text.lines().enumerate() {
@@ -100,7 +102,8 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
     if current_epoch > super::wire::EPOCH_MAX {
         return Err(CorruptNodesConf { line: 0, why: "an epoch is out of range" });
     }
-    let (migrating, importing) = (BTreeMap::new(), BTreeMap::new());
+    let migrating = BTreeMap::new();
+    let importing = BTreeMap::new();
     let party = if failover_from.is_some() { Party::Winner } else { Party::FormerMaster };
     let rival = failover_from.or(failover_to).and_then(|id| nodes.find(&id));
     let dispute = rival.map(|rival| Dispute { party, rival });
@@ -235,7 +238,8 @@ fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
             continue;
         }
         let (first, last) = word.split_once('-').unwrap_or((word, word));
-        let (first, last) = (slot(first)?, slot(last)?);
+        let first = slot(first)?;
+        let last = slot(last)?;
         for slot in (first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)) {
             if file.nodes.owner(slot).is_none() {
                 file.nodes.assign(slot, Some(key));
@@ -316,7 +320,9 @@ impl Cluster {
         let master = node.master.and_then(|master| self.nodes.get(master));
         let master_id = master.map_or_else(|| "-".to_owned(), |master| master.id.to_string());
         let ms = |time: Option<Now>| time.map_or(0, |time| time.unix().0);
-        let (ping, pong, epoch) = (ms(node.ping_sent), ms(node.pong_received), master.unwrap_or(node).config_epoch);
+        let ping = ms(node.ping_sent);
+        let pong = ms(node.pong_received);
+        let epoch = master.unwrap_or(node).config_epoch;
         let is_linked = key == MYSELF || self.open_link_to(key).is_some();
         let link = if is_linked { "connected" } else { "disconnected" };
         let _ = write!(out, " {flags} {master_id} {ping} {pong} {epoch} {link}");

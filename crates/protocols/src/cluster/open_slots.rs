@@ -196,7 +196,8 @@ impl Cluster {
         importing.values_mut().for_each(|from| *from = heir(from));
         importing.retain(|slot, from| (own.is_none() || self.nodes.owner(*slot) != own) && Some(*from) != own);
         if migrating != self.migrating || importing != self.importing {
-            (self.migrating, self.importing) = (migrating, importing);
+            self.migrating = migrating;
+            self.importing = importing;
             self.save_later(SaveNeed::Lazy);
         }
     }

@@ -123,13 +123,16 @@ impl Cluster {
         }
         let is_my_master = self.nodes.myself().master == Some(sender);
         let Some((link, node)) = self.links.get_mut(link).zip(self.nodes.get_mut(sender)) else { return };
-        (link.has_answered, link.run) = (true, status.run);
+        link.has_answered = true;
+        link.run = status.run;
         node.is_refusing |= node.is_suspect() && status.run != node.process.status.run;
-        let (process, id) = (&mut node.process, node.id);
+        let process = &mut node.process;
+        let id = node.id;
         if status.has(StatusFlags::SYNC_REPLICATION) && status.run != process.status.run {
             self.outputs.push_back(Output::Event(Event::NodeStarted { id }));
         }
-        (process.status, process.is_heard) = (status, true);
+        process.status = status;
+        process.is_heard = true;
         process.eof_at = process.eof_at.filter(|at| *at > link.created.mono);
         if status.has(StatusFlags::LOADING) {
             return;

@@ -19,7 +19,8 @@ impl Cluster {
                 *replicas.entry(master).or_default() += 1;
             }
         }
-        let (now, mut orphan) = (self.now.mono, None);
+        let now = self.now.mono;
+        let mut orphan = None;
         for (key, node) in self.nodes.others_mut() {
             let had_replicas = node.is_voter() && node.flags.has(NodeFlags::MIGRATE_TO);
             if had_replicas && !node.flags.has(NodeFlags::FAIL) && !replicas.contains_key(&key) {
@@ -34,7 +35,8 @@ impl Cluster {
         let may_move = |orphan: &NodeKey| self.state.is_ok && !self.expects_former_master(*orphan);
         let Some(orphan) = orphan.filter(|_| self.settings.allow_replica_migration).filter(may_move) else { return };
         let Some(master) = self.nodes.myself().master else { return };
-        let (most, mine) = (replicas.values().copied().max().unwrap_or(0), replicas.get(&master).copied().unwrap_or(0));
+        let most = replicas.values().copied().max().unwrap_or(0);
+        let mine = replicas.get(&master).copied().unwrap_or(0);
         if mine < most || mine < 2 || mine <= self.settings.migration_barrier {
             return;
         }

@@ -69,7 +69,8 @@ impl Cluster {
             self.nodes.iter().filter(|(_, node)| node.flags.has(flag)).map(|(_, node)| node.slot_count).sum()
         };
         let assigned: usize = self.nodes.iter().map(|(_, node)| node.slot_count).sum();
-        let (pfail, fail) = (slots_of(NodeFlags::PFAIL), slots_of(NodeFlags::FAIL));
+        let pfail = slots_of(NodeFlags::PFAIL);
+        let fail = slots_of(NodeFlags::FAIL);
         let claim = self.nodes.my_master().and_then(|master| self.nodes.get(master));
         let with = |flag: NodeFlags| self.nodes.iter().map(|(_, node)| node).filter(move |node| node.flags.has(flag));
         let voters_with = |flag| with(flag).filter(|node| node.is_voter()).count() as u64;

@@ -45,7 +45,8 @@ impl Settings {
     /// Extracts the cluster's settings from `config`.
     pub fn of(config: &Config) -> Settings {
         let text = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
-        let (port, tls_port) = (config.port, config.tls_port);
+        let port = config.port;
+        let tls_port = config.tls_port;
         let base_port = if config.tls_cluster || port == 0 { tls_port } else { port };
         let bus_port =
             if config.cluster_port != 0 { config.cluster_port } else { base_port.wrapping_add(BUS_PORT_DISTANCE) };

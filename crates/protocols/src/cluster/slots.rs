@@ -84,10 +84,12 @@ impl SlotSet {
 
 /// The positions of the bits that are set.
 fn ones(mut words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
-    let (mut word, mut end) = (0u64, 0);
+    let mut word = 0u64;
+    let mut end = 0;
     std::iter::from_fn(move || {
         while word == 0 {
-            (word, end) = (words.next()?, end + 64);
+            word = words.next()?;
+            end = end + 64;
         }
         let position = end - 64 + word.trailing_zeros() as usize;
         word &= word - 1;

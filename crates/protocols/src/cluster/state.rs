@@ -28,7 +28,8 @@ impl Cluster {
     /// because their timeout starts with a later ping. Refusing writes from this point on therefore prevents their
     /// loss.
     pub(super) fn has_lost_majority(&self) -> bool {
-        let (now, timeout_us) = (self.now.mono, self.settings.contact_us());
+        let now = self.now.mono;
+        let timeout_us = self.settings.contact_us();
         let is_heard = |key: NodeKey, node: &Node| key == MYSELF || now.since(node.data_received) < timeout_us;
         let heard = self.nodes.iter().filter(|(key, node)| node.is_voter() && is_heard(*key, node)).count();
         self.nodes.myself().is_voter() && heard < self.nodes.quorum()
@@ -87,7 +88,9 @@ impl Cluster {
         if is_master && !self.state.is_ok && !self.state.is_confirmed && now.since(self.started) < START_US {
             return;
         }
-        let (mut covered, mut reachable, mut has_failed_owner) = (0, 0, false);
+        let mut covered = 0;
+        let mut reachable = 0;
+        let mut has_failed_owner = false;
         for (_, node) in self.nodes.iter().filter(|(_, node)| node.is_voter()) {
             covered += node.slot_count;
             reachable += usize::from(!node.is_suspect());

@@ -29,7 +29,8 @@ pub struct InSyncFacts {
 impl Cluster {
     pub fn set_in_sync_facts(&mut self, now: Now, facts: InSyncFacts) {
         if facts != self.in_sync {
-            (self.now, self.in_sync) = (now, facts);
+            self.now = now;
+            self.in_sync = facts;
             self.election_step();
             self.finish_call();
         }

@@ -37,7 +37,8 @@ impl AckLink {
 
     /// Handles the opening of the link, and returns the handshake requests to send.
     pub fn handle_opened(&mut self, greeting: &Greeting) -> Vec<u8> {
-        let (mut out, login) = (Vec::new(), login(greeting));
+        let mut out = Vec::new();
+        let login = login(greeting);
         login.iter().for_each(|argv| write_request(&mut out, argv));
         let token = &greeting.introduction.stream_token;
         write_request(&mut out, &[b"REPLCONF", b"ack-for", token.as_bytes()]);

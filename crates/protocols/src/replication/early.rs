@@ -55,7 +55,8 @@ impl Early {
 
     /// Expects two replies before the stream. `second_request` is sent after the first reply.
     pub fn expect_replies(&mut self, second_request: Vec<u8>) {
-        (self.lines_left, self.second_request) = (2, second_request);
+        self.lines_left = 2;
+        self.second_request = second_request;
     }
 
     /// Returns `second_request` once, after the first reply has arrived.

@@ -51,12 +51,15 @@ impl IncomingFile {
 
     /// Marks the snapshot as complete. If `is_kept` is set, the file will be kept, and is fsynced before it is loaded.
     pub fn finish(&mut self, is_kept: bool, queue: &DiskQueue) {
-        (self.is_to_load, self.is_synced) = (true, is_kept);
+        self.is_to_load = true;
+        self.is_synced = is_kept;
         self.push(1, queue, move |file| if is_kept { file.sync() } else { Ok(()) });
     }
 
     fn push(&self, len: usize, queue: &DiskQueue, work: impl FnOnce(&dyn DiskFile) -> io::Result<()> + Send + 'static) {
-        let (file, unwritten, wake) = (self.file.clone(), self.unwritten.clone(), queue.wake());
+        let file = self.file.clone();
+        let unwritten = self.unwritten.clone();
+        let wake = queue.wake();
         unwritten.bytes.fetch_add(len, Ordering::Relaxed);
         queue.push(move || {
             if unwritten.failure.get().is_none()

@@ -171,7 +171,8 @@ impl Log {
         let Some(distance) = offset.checked_sub(self.blocks_start).filter(|_| self.has(ReplOffset(offset))) else {
             return Ok(Some(&[]));
         };
-        let (index, at) = ((distance / BLOCK_BYTES as u64) as usize, (distance % BLOCK_BYTES as u64) as usize);
+        let index = (distance / BLOCK_BYTES as u64) as usize;
+        let at = (distance % BLOCK_BYTES as u64) as usize;
         let block = match self.blocks.get(index) {
             Some(Block::Memory(block)) => block,
             Some(Block::Queued(block)) => block,
@@ -191,7 +192,8 @@ impl Log {
 
     /// The bytes of a range, block by block, up to the first block that is only in a file.
     pub fn in_memory(&self, range: Range<ReplOffset>) -> impl Iterator<Item = &[u8]> {
-        let (mut offset, end) = (range.start.0, range.end.0.min(self.end));
+        let mut offset = range.start.0;
+        let end = range.end.0.min(self.end);
         std::iter::from_fn(move || {
             let distance = (self.start..end).contains(&offset).then(|| offset - self.blocks_start)?;
             let block: &[u8] = match self.blocks.get((distance / BLOCK_BYTES as u64) as usize)? {
@@ -276,7 +278,8 @@ impl Log {
         debug_assert!(end <= overflow.queued_end, "only queued blocks are written");
         overflow.written_end = end;
         let Some(error) = failure else { return Ok(()) };
-        (overflow.queued_end, overflow.writing) = (end, Writing::from(end));
+        overflow.queued_end = end;
+        overflow.writing = Writing::from(end);
         overflow.files.retain(|(start, _)| *start <= end);
         if end <= self.blocks_start {
             self.overflow = None;
@@ -328,7 +331,8 @@ impl Overflow {
         }
         debug_assert_eq!(bytes.len(), BLOCK_BYTES, "only full blocks are spilled");
         self.queued_end += BLOCK_BYTES as u64;
-        let (file, writing) = (self.files[self.files.len() - 1].1.clone(), self.writing.clone());
+        let file = self.files[self.files.len() - 1].1.clone();
+        let writing = self.writing.clone();
         self.queue.push(move || writing.write(&file, &bytes));
     }
 

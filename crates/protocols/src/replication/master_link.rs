@@ -306,7 +306,10 @@ impl Master {
             return None;
         }
         let link = LinkId { owner: LinkOwner::Master, number };
-        (self.phase, self.link, self.last_io, self.attempt_at) = (Phase::Connecting, Some(link), now, now);
+        self.phase = Phase::Connecting;
+        self.link = Some(link);
+        self.last_io = now;
+        self.attempt_at = now;
         self.rest.clear();
         Some(link)
     }
@@ -314,7 +317,8 @@ impl Master {
     /// Returns a second link to open for the snapshot. The first link stays open for the stream.
     pub fn begin_second(&mut self, number: u64) -> LinkId {
         let link = LinkId { owner: LinkOwner::Master, number };
-        (self.phase, self.early.link) = (Phase::Connecting, self.link.replace(link));
+        self.phase = Phase::Connecting;
+        self.early.link = self.link.replace(link);
         link
     }
 
@@ -345,8 +349,11 @@ impl Master {
         }
         let has_failed = self.early.way.is_some() && !self.is_up() && self.phase != Phase::Loading;
         self.failures_with_second = if has_failed { self.failures_with_second.saturating_add(1) } else { 0 };
-        (self.phase, self.link, self.has_ended) = (Phase::Connect, None, false);
-        (self.proves_sync, self.has_eof) = (false, false);
+        self.phase = Phase::Connect;
+        self.link = None;
+        self.has_ended = false;
+        self.proves_sync = false;
+        self.has_eof = false;
         self.rest.clear();
         self.stream.clear();
         self.early.clear();

@@ -197,7 +197,8 @@ impl Replication {
 
     /// Does this acknowledged offset cover the whole log, apart from a trailing acknowledgement request?
     pub fn is_all(&self, acknowledged: ReplOffset) -> bool {
-        let (end, question) = (self.offset(), &self.last_question);
+        let end = self.offset();
+        let question = &self.last_question;
         acknowledged >= end || question.end == end && acknowledged >= question.start
     }
 
@@ -238,7 +239,8 @@ impl Replication {
     /// Resets the fsynced offset after the dataset was replaced.
     pub fn forget_applied(&mut self) {
         self.applied.clear();
-        (self.applied_is_full, self.fsynced) = (false, ReplOffset::ZERO);
+        self.applied_is_full = false;
+        self.fsynced = ReplOffset::ZERO;
     }
 
     /// The replication offset that is durable in the AOF, given that the AOF is fsynced up to the propagation offset

@@ -153,7 +153,8 @@ impl Spool {
         let (sender, receiver) = channel();
         let budget = (delivery != Delivery::Whole).then(|| (queue.disk_budget.clone(), Content::Snapshot));
         let file = TempFile::with_budget(disk, path, budget);
-        let (in_memory, chunks) = (Arc::<AtomicUsize>::default(), VecDeque::new());
+        let in_memory = Arc::<AtomicUsize>::default();
+        let chunks = VecDeque::new();
         let sink = SpoolSink {
             sender,
             in_memory: in_memory.clone(),

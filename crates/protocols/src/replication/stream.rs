@@ -142,7 +142,8 @@ impl Stream {
             }
             Some(b'*') => {
                 let Some((count, start)) = self.number(b'*')? else { return Ok(false) };
-                (self.parsed, self.missing) = (start, Some(count));
+                self.parsed = start;
+                self.missing = Some(count);
                 Ok(true)
             }
             Some(_) => self.inline_command(),

@@ -32,7 +32,8 @@ impl DiskQueue {
 
     /// Like `new`, within a budget that other files share.
     pub(crate) fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker) {
-        let ((sender, receiver), budget) = (channel(), disk_budget.replication.clone());
+        let (sender, receiver) = channel();
+        let budget = disk_budget.replication.clone();
         (Arc::new(DiskQueue { sender, wake, disk_budget, budget }), DiskWorker(receiver))
     }
 
@@ -85,9 +86,12 @@ impl ReadBack {
     /// Queues a read of the bytes that start at `from`.
     pub fn ask(&mut self, from: u64, queue: &DiskQueue, read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static) {
         let (sender, receiver) = channel();
-        (self.from, self.bytes, self.asked) = (from, Vec::new(), Some(receiver));
+        self.from = from;
+        self.bytes = Vec::new();
+        self.asked = Some(receiver);
         self.allocated = Arc::default();
-        let (wake, allocated) = (queue.wake(), self.allocated.clone());
+        let wake = queue.wake();
+        let allocated = self.allocated.clone();
         queue.push(move || {
             allocated.store(usize::MAX, Ordering::Relaxed);
             let result = contain_panic(read).flatten();

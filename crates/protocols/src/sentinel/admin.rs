@@ -108,7 +108,8 @@ impl Sentinel {
         for name in &names {
             let Some(master) = self.masters.get_mut(name) else { continue };
             master.duplicates.clear();
-            let (address, ids) = (master.address.clone(), master.sentinels.keys().cloned().collect::<Vec<_>>());
+            let address = master.address.clone();
+            let ids = master.sentinels.keys().cloned().collect::<Vec<_>>();
             ids.iter().for_each(|id| self.forget_sentinel(name, id));
             self.reset_master(name, &address);
             // Delay the reconnection, so that a query right after the reset sees the empty state.

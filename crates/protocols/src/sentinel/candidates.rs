@@ -81,7 +81,8 @@ impl Sentinel {
         &'a self,
         master: &'a Master,
     ) -> impl Iterator<Item = (&'a Address, &'a Replica, &'a Instance)> {
-        let (now, ping_us) = (self.now.mono, self.period_us(Period::Ping));
+        let now = self.now.mono;
+        let ping_us = self.period_us(Period::Ping);
         let info_us_max = if master.sdown.is_some() { 5 * ping_us } else { 3 * self.period_us(Period::Info) };
         master.replicas.iter().filter_map(move |(address, replica)| {
             let instance = self.instances.get(&replica.instance)?;

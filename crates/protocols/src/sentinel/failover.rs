@@ -145,7 +145,8 @@ impl Sentinel {
         self.current_epoch = (self.current_epoch + 1).min(EPOCH_MAX);
         self.needs_save = true;
         let has_master_lost_data = self.has_lost_data(name);
-        let (epoch, delay) = (self.current_epoch, self.rng.below(DESYNC_US));
+        let epoch = self.current_epoch;
+        let delay = self.rng.below(DESYNC_US);
         let Some(master) = self.masters.get_mut(name) else { return };
         master.failover = Some(Failover {
             step: Step::WaitStart,
@@ -196,7 +197,8 @@ impl Sentinel {
             self.needs_save = true;
             self.emit_event(name, "+new-epoch", &epoch.to_string());
         }
-        let (now, delay) = (self.now.mono, self.rng.below(DESYNC_US));
+        let now = self.now.mono;
+        let delay = self.rng.below(DESYNC_US);
         let master = self.masters.get_mut(name)?;
         let last_epoch = master.vote.as_ref().map_or(0, |(_, epoch)| *epoch);
         debug_assert!(last_epoch <= self.current_epoch, "the current epoch covers every vote cast");
@@ -254,7 +256,8 @@ impl Sentinel {
             self.abort(name, "-failover-abort-not-elected", &text);
             let retry_at = now.plus_us(CANDIDACY_DELAY_US + self.rng.below(DESYNC_US));
             if let Some(master) = self.masters.get_mut(name) {
-                (master.last_failover, master.election_not_before) = (None, retry_at);
+                master.last_failover = None;
+                master.election_not_before = retry_at;
             }
         } else if now.since(failover.since) > timeout_us {
             self.abort(name, "-failover-abort-not-elected", &text);
@@ -287,7 +290,8 @@ impl Sentinel {
     fn enter_step(&mut self, name: &str, step: Step) {
         let now = self.now.mono;
         if let Some(failover) = self.masters.get_mut(name).and_then(|master| master.failover.as_mut()) {
-            (failover.step, failover.since) = (step, now);
+            failover.step = step;
+            failover.since = now;
         }
     }
 
@@ -363,8 +367,10 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return false };
         let begun = master.failover.as_ref().map_or(now, |failover| failover.begun);
         let left_ms = (master.failover_timeout_us().saturating_sub(now.since(begun)) / 1000).max(1).to_string();
-        let (key, to) = (master.instance, self.names.announced(to));
-        let (port, left_ms) = (to.port.to_string(), left_ms.as_bytes());
+        let key = master.instance;
+        let to = self.names.announced(to);
+        let port = to.port.to_string();
+        let left_ms = left_ms.as_bytes();
         let failover: &[&[u8]] = &[b"FAILOVER", b"TO", to.host.as_bytes(), port.as_bytes(), b"TIMEOUT", left_ms];
         self.send_transaction(key, &[&[b"CLIENT", b"PAUSE", left_ms, b"WRITE"], failover])
     }
@@ -440,7 +446,8 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
         let Some(replica) = master.replicas.get_mut(address) else { return };
-        (replica.reconf, replica.reconf_at) = (reconf, now);
+        replica.reconf = reconf;
+        replica.reconf_at = now;
         let text = master.replica_text(address, &self.names);
         let event = match reconf {
             Reconf::None => return,
@@ -473,7 +480,8 @@ impl Sentinel {
         if let Some(instance) = self.masters.get(name).map(|master| master.instance) {
             self.maintain_links(instance, u64::MAX);
         }
-        let (from, to) = (self.names.announced(&old), self.names.announced(to));
+        let from = self.names.announced(&old);
+        let to = self.names.announced(to);
         self.emit_event(name, "+switch-master", &format!("{name} {} {} {} {}", from.host, from.port, to.host, to.port));
         for (address, is_demoted) in replicas {
             self.add_replica(name, &address);
@@ -488,9 +496,13 @@ impl Sentinel {
     /// the address `to`. The other sentinels stay known, but their opinions on the master are cleared.
     pub(super) fn reset_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get_mut(name) else { return };
-        (master.sdown, master.odown, master.failover, master.last_hello) = (None, None, None, None);
+        master.sdown = None;
+        master.odown = None;
+        master.failover = None;
+        master.last_hello = None;
         // A later failure of the master is a new incident, and must not be delayed by this one.
-        (master.last_failover, master.excluded_at) = (None, None);
+        master.last_failover = None;
+        master.excluded_at = None;
         let replicas = std::mem::take(&mut master.replicas);
         let old = std::mem::replace(&mut master.instance, 0);
         to.clone_into(&mut master.address);
@@ -554,7 +566,8 @@ impl Sentinel {
         let role = info.role.unwrap_or(instance.role_reported);
         let is_new_role = role != instance.role_reported;
         if is_new_role {
-            (instance.role_reported, instance.role_since) = (role, now);
+            instance.role_reported = role;
+            instance.role_since = now;
         }
         let Some(master) = self.masters.get_mut(&name) else { return };
         let address = master.replicas.iter().find(|(_, replica)| replica.instance == key).map(|(at, _)| at.clone());
@@ -595,7 +608,9 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
         let Some(replica) = master.replicas.get(address) else { return };
-        let (reconf, master_since, is_down) = (replica.reconf, replica.master_since, replica.sdown.is_some());
+        let reconf = replica.reconf;
+        let master_since = replica.master_since;
+        let is_down = replica.sdown.is_some();
         if let Some(failover) = &master.failover {
             let is_promoted = failover.promoted.as_ref() == Some(address);
             if is_promoted && role == Role::Master && failover.step == Step::WaitPromotion {
@@ -624,7 +639,8 @@ impl Sentinel {
         {
             return;
         }
-        let (target, text) = (self.names.announced(&master.address), master.replica_text(address, &self.names));
+        let target = self.names.announced(&master.address);
+        let text = master.replica_text(address, &self.names);
         // Wait before enforcing the configuration, so that a newer one has time to reach this sentinel.
         let event = if role == Role::Master && role_us > 4 * self.period_us(Period::Publish) {
             "+convert-to-slave"
@@ -648,12 +664,14 @@ impl Sentinel {
     fn note_promotion(&mut self, name: &str, address: &Address) {
         let Some(master) = self.masters.get_mut(name) else { return };
         let Some(failover) = &master.failover else { return };
-        let (is_coordinated, old) = (failover.reason == Reason::Coordinated, (master.instance, master.address.clone()));
+        let is_coordinated = failover.reason == Reason::Coordinated;
+        let old = (master.instance, master.address.clone());
         let has_master_lost_data = failover.has_master_lost_data;
         debug_assert!(failover.epoch <= self.current_epoch, "the current epoch never decreases");
         master.config_epoch = failover.epoch;
         self.needs_save = true;
-        let (master_text, text) = (master.text(&self.names), master.replica_text(address, &self.names));
+        let master_text = master.text(&self.names);
+        let text = master.replica_text(address, &self.names);
         self.emit_event(name, "+promoted-slave", &text);
         self.enter_step(name, Step::ReconfSlaves);
         self.emit_event(name, "+failover-state-reconf-slaves", &master_text);

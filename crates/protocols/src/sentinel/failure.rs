@@ -15,12 +15,13 @@ impl Sentinel {
     pub(super) fn watch(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
-        let (down_after_us, is_troubled) =
-            (master.down_after_us(), master.sdown.is_some() || master.failover.is_some());
+        let down_after_us = master.down_after_us();
+        let is_troubled = master.sdown.is_some() || master.failover.is_some();
         let is_hello_due = master.last_hello.is_none_or(|last| now.since(last) >= self.period_us(Period::Publish));
         let master_key = master.instance;
         let ping_us = self.period_us(Period::Ping).min(down_after_us);
-        let (info_us, quick_us) = (self.period_us(Period::Info), self.period_us(Period::Ping));
+        let info_us = self.period_us(Period::Info);
+        let quick_us = self.period_us(Period::Ping);
         for key in master.instances() {
             self.maintain_links(key, down_after_us);
             let Some(instance) = self.instances.get(&key) else { continue };
@@ -136,8 +137,8 @@ impl Sentinel {
             .collect();
         let Address { host, port } = self.names.announced(&master.address);
         let port = port.to_string();
-        let (epoch, candidate) =
-            (self.current_epoch.to_string(), if is_candidate { self.id.clone() } else { "*".into() });
+        let epoch = self.current_epoch.to_string();
+        let candidate = if is_candidate { self.id.clone() } else { "*".into() };
         for (id, key) in due {
             let words: [&[u8]; 6] = [
                 b"SENTINEL",

@@ -53,7 +53,10 @@ impl Hello {
     /// The message's text.
     pub fn emit(&self) -> String {
         let Hello { sentinel, id, current_epoch, name, master, config_epoch } = self;
-        let (ip, port, master_ip, master_port) = (&sentinel.host, sentinel.port, &master.host, master.port);
+        let ip = &sentinel.host;
+        let port = sentinel.port;
+        let master_ip = &master.host;
+        let master_port = master.port;
         format!("{ip},{port},{id},{current_epoch},{name},{master_ip},{master_port},{config_epoch}")
     }
 }
@@ -146,7 +149,9 @@ impl Sentinel {
             if witness.address == hello.sentinel {
                 return;
             }
-            let (ip, port, id) = (&hello.sentinel.host, hello.sentinel.port, &hello.id);
+            let ip = &hello.sentinel.host;
+            let port = hello.sentinel.port;
+            let id = &hello.id;
             let text = format!("{} ip {ip} port {port} for {id}", master.text(&self.names));
             self.emit_event(&hello.name, "+sentinel-address-switch", &text);
         }

@@ -57,7 +57,8 @@ pub(super) struct ServerInfo {
 impl ServerInfo {
     pub(super) fn parse(text: &[u8]) -> ServerInfo {
         let mut info = ServerInfo { priority: 100, is_announced: true, ..ServerInfo::default() };
-        let (mut master_host, mut master_port) = (None, None);
+        let mut master_host = None;
+        let mut master_port = None;
         for line in text.split(|byte| *byte == b'\n') {
             let Ok(line) = std::str::from_utf8(line.trim_ascii()) else { continue };
             let Some((name, value)) = line.split_once(':') else { continue };

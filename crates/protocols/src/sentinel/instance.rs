@@ -148,7 +148,8 @@ impl Instance {
 
     /// Delays new links until this time.
     pub(super) fn delay_links(&mut self, until: MonoTime) {
-        (self.command.retry_at, self.pubsub.retry_at) = (until, until);
+        self.command.retry_at = until;
+        self.pubsub.retry_at = until;
     }
 
     /// Are all required links open?
@@ -183,7 +184,8 @@ impl Sentinel {
     pub(super) fn server_instance(&mut self, name: &str, address: &Address, role: Role) -> InstanceKey {
         let credentials = self.masters.get(name).map(|master| master.credentials.clone()).unwrap_or_default();
         let mut instance = Instance::new(address.clone(), Some(name.to_owned()), self.now.mono);
-        (instance.credentials, instance.role_reported) = (credentials, role);
+        instance.credentials = credentials;
+        instance.role_reported = role;
         self.add_instance(instance)
     }
 
@@ -203,7 +205,8 @@ impl Sentinel {
 
     /// The credentials with which this sentinel authenticates to other sentinels.
     pub(super) fn sentinel_credentials(&self) -> Credentials {
-        let (user, pass) = (self.settings.sentinel_user.clone(), self.settings.sentinel_pass.clone());
+        let user = self.settings.sentinel_user.clone();
+        let pass = self.settings.sentinel_pass.clone();
         let pass = if pass.is_empty() { self.settings.requirepass.clone() } else { pass };
         Credentials { user, pass }
     }
@@ -228,7 +231,8 @@ impl Sentinel {
     /// Opens missing links, and closes those that have gone silent.
     pub(super) fn maintain_links(&mut self, key: InstanceKey, down_after_us: u64) {
         let now = self.now.mono;
-        let (reconnect_us, publish_us) = (self.period_us(Period::MinLinkReconnect), self.period_us(Period::Publish));
+        let reconnect_us = self.period_us(Period::MinLinkReconnect);
+        let publish_us = self.period_us(Period::Publish);
         let Some(instance) = self.instances.get_mut(&key) else { return };
         let is_old = |connection: &Connection| connection.is_open && now.since(connection.opened) > reconnect_us;
         let is_unanswered = instance.ping_unanswered_since.is_some_and(|since| now.since(since) > down_after_us / 2);
@@ -327,7 +331,9 @@ impl Sentinel {
         instance.last_heard = now.mono;
         let Credentials { user, pass } = instance.credentials.clone();
         let connection = instance.connection(channel);
-        (connection.is_open, connection.opened, connection.lookup_since) = (true, now.mono, None);
+        connection.is_open = true;
+        connection.opened = now.mono;
+        connection.lookup_since = None;
         connection.peer_ip = Some(peer_ip);
         let mut first = Vec::new();
         if !pass.is_empty() {
@@ -396,7 +402,8 @@ impl Sentinel {
         connection.has_replied = true;
         connection.received.extend_from_slice(bytes);
         let received = std::mem::take(&mut connection.received);
-        let (mut done, mut is_broken) = (0, false);
+        let mut done = 0;
+        let mut is_broken = false;
         // Handling a reply may close its link.
         while self.links.contains_key(&link.number) {
             match Reply::parse(&received[done..]) {

@@ -45,7 +45,8 @@ impl Sentinel {
     /// Starts or prolongs the rechecks of an address, if it has a hostname.
     pub(super) fn distrust(&mut self, address: &Address) {
         if address.host.parse::<IpAddr>().is_err() && address.port != 0 {
-            let (next_at, until) = (self.now.mono.plus_us(RECHECK_US), self.now.mono.plus_us(STALE_US_MAX));
+            let next_at = self.now.mono.plus_us(RECHECK_US);
+            let until = self.now.mono.plus_us(STALE_US_MAX);
             self.rechecks.entry(address.clone()).or_insert(Recheck { next_at, until, link: None }).until = until;
         }
     }
@@ -64,7 +65,8 @@ impl Sentinel {
                 return false;
             }
             self.next_number += 1;
-            (recheck.link, recheck.next_at) = (Some(self.next_number), now.plus_us(RECHECK_US));
+            recheck.link = Some(self.next_number);
+            recheck.next_at = now.plus_us(RECHECK_US);
             let Address { host, port } = address.clone();
             self.outputs.push_back(Output::Connect { link: link_id(self.next_number), host, port });
             true

@@ -143,7 +143,8 @@ impl Master {
     }
 
     fn member_text(&self, kind: &str, name: &str, address: &Address, names: &Names) -> String {
-        let (Address { host, port }, master) = (names.announced(address), names.announced(&self.address));
+        let Address { host, port } = names.announced(address);
+        let master = names.announced(&self.address);
         format!("{kind} {name} {host} {port} @ {} {} {}", self.name, master.host, master.port)
     }
 }

@@ -214,8 +214,10 @@ impl Sentinel {
                 (None, Some(_)) => "sdown",
                 (None, None) => "ok",
             };
-            let (name, address) = (&master.name, self.names.announced(&master.address));
-            let (replicas, sentinels) = (master.replicas.len(), master.sentinels.len() + 1);
+            let name = &master.name;
+            let address = self.names.announced(&master.address);
+            let replicas = master.replicas.len();
+            let sentinels = master.sentinels.len() + 1;
             text += &format!(
                 "master{number}:name={name},status={status},address={address},slaves={replicas},sentinels={sentinels}\r\n"
             );

@@ -70,15 +70,18 @@ impl Sentinel {
         }
         self.next_number += 1;
         let argv = std::iter::once(path).chain(arguments.iter().copied()).map(str::to_owned).collect();
-        let (number, at) = (self.next_number, self.now.mono);
+        let number = self.next_number;
+        let at = self.now.mono;
         self.scripts.push(Script { number, argv, at, state: State::Waiting, runs: 0 });
     }
 
     /// Queues `client-reconfig-script`, once for each change of master.
     pub(super) fn call_reconfig_script(&mut self, name: &str, role: &str, from: &Address, to: &Address) {
         let Some(path) = self.masters.get(name).map(|master| master.reconfig_script.clone()) else { return };
-        let (from, to) = (self.names.announced(from), self.names.announced(to));
-        let (from_port, to_port) = (from.port.to_string(), to.port.to_string());
+        let from = self.names.announced(from);
+        let to = self.names.announced(to);
+        let from_port = from.port.to_string();
+        let to_port = to.port.to_string();
         self.call_script(&path, &[name, role, "start", &from.host, &from_port, &to.host, &to_port]);
     }
 

@@ -78,7 +78,9 @@ impl Sentinel {
         let Some((shard, server)) = self.in_sync_shard(master).zip(self.instances.get(&master.instance)) else {
             return;
         };
-        let (key, text, now) = (master.instance, master.text(&self.names), self.now.mono);
+        let key = master.instance;
+        let text = master.text(&self.names);
+        let now = self.now.mono;
         if server.role_reported == Role::Replica
             && now.since(server.role_since) > master.down_after_us()
             && is_in_sync(server, shard)

@@ -115,8 +115,11 @@ pub fn new_findings(survey: &Survey, before: &[Settings<'_>], after: &[Settings<
 
 /// Describes the users and directives in which `node` differs from `reference`.
 pub async fn differences(client: &Client, reference: &Node, node: &Node) -> Result<Vec<String>> {
-    let (expected, actual) = (Settings::fetch(client, reference).await?, Settings::fetch(client, node).await?);
-    let (address, reference, mut found) = (&node.address, &reference.address, Vec::new());
+    let expected = Settings::fetch(client, reference).await?;
+    let actual = Settings::fetch(client, node).await?;
+    let address = &node.address;
+    let reference = &reference.address;
+    let mut found = Vec::new();
     for (name, rules) in &expected.users.0 {
         match actual.users.0.get(name) {
             None => found.push(format!("{address} lacks the user {name:?} of {reference}")),
@@ -230,7 +233,9 @@ impl Checker<'_> {
     }
 
     fn node(&mut self, node: &Node) {
-        let (survey, address, info) = (self.survey, &node.address, &node.info);
+        let survey = self.survey;
+        let address = &node.address;
+        let info = &node.info;
         let impact = if node.member.slots.is_empty() { Warning } else { Critical };
         if let Some(error) = &node.error {
             let remedy = match survey.replicas_of(node).find(|replica| replica.error.is_none()) {
@@ -317,7 +322,8 @@ impl Checker<'_> {
     }
 
     fn sync_replication(&mut self, node: &Node, impact: Severity) {
-        let (address, reason) = (&node.address, node.info.text("sync_replication_reason"));
+        let address = &node.address;
+        let reason = node.info.text("sync_replication_reason");
         let (severity, remedy) = match node.sync_state() {
             Some("down") => {
                 (impact, "Restart the nodes of the in-sync set, or follow docs/durability.md to force a takeover.")
@@ -347,7 +353,8 @@ impl Checker<'_> {
     }
 
     fn membership(&mut self, node: &Node) {
-        let (survey, address) = (self.survey, &node.address);
+        let survey = self.survey;
+        let address = &node.address;
         let remedy = "If this persists, check that the nodes reach each other's bus ports.";
         if let Some(message) = survey.disagreement(node) {
             self.add(Warning, "disagreement", message, remedy);
@@ -427,7 +434,8 @@ impl Checker<'_> {
     }
 
     fn bus(&mut self, all: &[&Settings<'_>]) {
-        let (mut open, mut severity) = (Vec::new(), Notice);
+        let mut open = Vec::new();
+        let mut severity = Notice;
         for Settings { node, config, .. } in all {
             if config.text("tls-cluster") != "yes" && config.text("cluster-bus-require-auth") != "yes" {
                 open.push(*node);

@@ -110,7 +110,8 @@ impl Connection {
     /// Buffers one complete reply and returns its length. The size and depth limits are enforced here, because the
     /// decoder is recursive and has no limits of its own.
     async fn buffer_reply(&mut self) -> Result<usize> {
-        let (mut offset, mut elements) = (0, 0);
+        let mut offset = 0;
+        let mut elements = 0;
         let mut remaining_by_depth = vec![1];
         while let Some(remaining) = remaining_by_depth.pop() {
             if remaining == 0 {
@@ -118,8 +119,10 @@ impl Connection {
             }
             remaining_by_depth.push(remaining - 1);
             let end = self.buffer_line(offset).await?;
-            let (kind, number) = (self.input[offset], parse_i64(self.input[offset + 1..end].trim_ascii_end()));
-            (offset, elements) = (end, elements + 1);
+            let kind = self.input[offset];
+            let number = parse_i64(self.input[offset + 1..end].trim_ascii_end());
+            offset = end;
+            elements = elements + 1;
             match (kind, number) {
                 (b'+' | b'-' | b':', _) | (b'$' | b'*', Some(-1)) => {}
                 (b'$', Some(length @ 0..)) => offset += length.min(REPLY_BYTES_MAX as i64) as usize + 2,

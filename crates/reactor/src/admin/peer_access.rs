@@ -65,7 +65,8 @@ fn cause(from: &Settings<'_>, to: &Settings<'_>, purpose: Purpose) -> Option<Str
         Purpose::EmptySlotMigration => ("tls-cluster", &["cluster|syncslots"]),
         Purpose::SlotMigration => ("tls-cluster", &["cluster|syncslots", "restore", "set", "del"]),
     };
-    let (uses_tls, has_password) = (from.is_enabled(tls_directive), !from.masterauth.is_empty());
+    let uses_tls = from.is_enabled(tls_directive);
+    let has_password = !from.masterauth.is_empty();
     let port = if uses_tls { "tls-port" } else { "port" };
     if to.config.number(port) == 0 {
         return Some(format!("{tls_directive} selects {port}, which is disabled"));

@@ -140,7 +140,8 @@ pub fn abbreviate(slots: &SlotSet) -> String {
 
 fn insert_range(slots: &mut SlotSet, range: &str) -> Option<()> {
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let (first, last) = (parse_slot(first)?.index() as u64, parse_slot(last)?.index() as u64);
+    let first = parse_slot(first)?.index() as u64;
+    let last = parse_slot(last)?.index() as u64;
     (first..last + 1).for_each(|index| slots.insert(Slot::of_bits(index)));
     (first <= last).then_some(())
 }

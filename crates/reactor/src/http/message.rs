@@ -78,7 +78,8 @@ pub(super) async fn read_json<T: DeserializeOwned>(request: Request, bytes_max: 
         return Err(too_large());
     }
     // Each chunk is copied immediately, because a retained chunk would keep a whole read buffer allocated.
-    let (mut body, mut bytes) = (Limited::new(request.into_body(), bytes_max), Vec::new());
+    let mut body = Limited::new(request.into_body(), bytes_max);
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         match frame {
             Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),

@@ -41,7 +41,8 @@ pub(super) fn respond(shared: Arc<Shared>, caller: Caller, request: Request) -> 
             Ok(result) => result.unwrap_or_else(Refusal::into_response),
             Err(_) => Refusal::new(StatusCode::GATEWAY_TIMEOUT, "The request timed out").into_response(),
         };
-        let (status, headers) = (response.status(), response.headers_mut());
+        let status = response.status();
+        let headers = response.headers_mut();
         for (name, value) in HEADERS {
             headers.insert(name, HeaderValue::from_static(value));
         }
@@ -55,7 +56,8 @@ pub(super) fn respond(shared: Arc<Shared>, caller: Caller, request: Request) -> 
 }
 
 async fn route(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result<Response> {
-    let (state, headers) = (shared.state(), request.headers());
+    let state = shared.state();
+    let headers = request.headers();
     match request.uri().path() {
         path if path.starts_with("/api/") => {
             state.policy.admit_browser(caller, headers)?;

@@ -43,7 +43,8 @@ impl Timeline {
         if previous.view == view {
             return previous.clone();
         }
-        let (mut events, mut failovers) = (previous.events.clone(), previous.failovers);
+        let mut events = previous.events.clone();
+        let mut failovers = previous.failovers;
         let mut changes = changes(&previous.view, &view, server.sentinel.is_some());
         // List failures first, because a failure and its failover may be observed in the same interval.
         changes.sort_by_key(|(kind, _)| *kind != "failure");

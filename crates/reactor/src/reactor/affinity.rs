@@ -16,7 +16,8 @@ static UNBOUND: OnceLock<(String, usize)> = OnceLock::new();
 
 /// Binds the main thread to `server-cpulist`.
 pub(super) fn bind_main_thread(config: &Config) {
-    let (own, mut background) = (config.server_cpulist.display(), config.bio_cpulist.display().into_owned());
+    let own = config.server_cpulist.display();
+    let mut background = config.bio_cpulist.display().into_owned();
     if !own.is_empty() && background.is_empty() {
         background = sys::allowed_cpus().filter(|list| parse_cpu_list(list).is_some()).unwrap_or_default();
     }

@@ -316,7 +316,8 @@ struct Direction {
 impl Direction {
     fn seal(&mut self, plaintext: &[u8], out: &mut VecDeque<u8>) {
         for chunk in plaintext.chunks(RECORD_BYTES_MAX) {
-            let (mut record, nonce) = (chunk.to_vec(), self.next_nonce());
+            let mut record = chunk.to_vec();
+            let nonce = self.next_nonce();
             let sealed = self.key.seal_in_place_append_tag(nonce, aead::Aad::empty(), &mut record);
             sealed.expect("a record is far below the cipher's length limit");
             out.extend((record.len() as u16).to_be_bytes());

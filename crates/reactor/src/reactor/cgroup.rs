@@ -18,7 +18,8 @@ pub(super) struct Cgroup {
 impl Cgroup {
     /// Finds the process's cgroup, using `read` to read files. Returns None if the process's cgroups cannot be listed.
     pub(super) fn find(read: impl Fn(&Path) -> Option<String>) -> Option<Cgroup> {
-        let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
+        let groups = read(Path::new("/proc/self/cgroup"))?;
+        let mounts = read(Path::new("/proc/self/mountinfo"))?;
         let limited = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
             let directory = groups.lines().find_map(|line| mount.directory_of(line))?;
             mount.limited_cgroup(&directory, &read)

@@ -116,7 +116,8 @@ fn write_report(log_cause: impl FnOnce()) {
     }
     emergency(format_args!("=== RUSSET BUG REPORT START ==="));
     log_cause();
-    let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
+    let version = env!("CARGO_PKG_VERSION");
+    let arch = std::env::consts::ARCH;
     let commit = russet_core::internal::build_commit();
     emergency(format_args!("Russet version={version}, arch={arch}, commit={commit}, thread={}", sys::thread_id()));
     let mut frames = [0; FRAMES_MAX];

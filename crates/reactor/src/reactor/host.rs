@@ -126,11 +126,13 @@ impl Clock {
 /// system clock. Preemption can only raise a sample, so the lowest sample is used.
 fn measure_cycles_per_us() -> u64 {
     let sample = |_| {
-        let (first, start) = (sys::cycles(), Instant::now());
+        let first = sys::cycles();
+        let start = Instant::now();
         while start.elapsed() < Duration::from_micros(500) {
             std::hint::spin_loop();
         }
-        let (elapsed, last) = (start.elapsed(), sys::cycles());
+        let elapsed = start.elapsed();
+        let last = sys::cycles();
         (last.wrapping_sub(first) as u128 * 1000).div_ceil(elapsed.as_nanos()) as u64
     };
     (0..4).map(sample).min().unwrap_or(0)

@@ -115,7 +115,8 @@ impl Jobs {
     }
 
     pub(super) fn wake(&self) -> Wake {
-        let (waker, woken) = (self.waker.clone(), self.woken.clone());
+        let waker = self.waker.clone();
+        let woken = self.woken.clone();
         Arc::new(move || {
             let mut state = woken.0.lock().unwrap_or_else(PoisonError::into_inner);
             state.woken = true;
@@ -131,7 +132,8 @@ impl Jobs {
     }
 
     pub(super) fn breathe(&self) -> Breathe {
-        let (last_cpus, yields) = (self.last_cpus.clone(), self.yields.clone());
+        let last_cpus = self.last_cpus.clone();
+        let yields = self.yields.clone();
         Arc::new(move || {
             shares_cpu(&last_cpus.job, &last_cpus.node);
             // Yield even if the event loop runs on another CPU: another process may be waiting for this CPU, such as a
@@ -148,7 +150,8 @@ impl Jobs {
 
     /// Runs a job on a thread of its own.
     pub(super) fn spawn(&self, name: &'static str, mut job: Box<dyn Job>) -> io::Result<()> {
-        let (wake, last_cpus) = (self.wake(), self.last_cpus.clone());
+        let wake = self.wake();
+        let last_cpus = self.last_cpus.clone();
         let urgency = if self.allows_scheduling_hints { job.urgency() } else { Urgency::Usual };
         super::threads::spawn(name, move || {
             match urgency {

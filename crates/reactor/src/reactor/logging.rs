@@ -175,7 +175,8 @@ fn timestamp(format: LogTimestampFormat, since: Duration) -> impl Display {
             write!(out, "{day:02} {name} {year} {hour:02}:{minute:02}:{second:02}.{ms:03}")
         }
         LogTimestampFormat::Iso8601 => {
-            let (sign, offset) = (if offset < 0 { '-' } else { '+' }, offset.abs() / 60);
+            let sign = if offset < 0 { '-' } else { '+' };
+            let offset = offset.abs() / 60;
             write!(out, "{year}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}", month + 1)?;
             write!(out, "{sign}{:02}:{:02}", offset / 60, offset % 60)
         }

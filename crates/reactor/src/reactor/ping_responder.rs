@@ -61,7 +61,8 @@ impl PingResponder {
     /// Applies the timeout directives.
     pub(super) fn set_timeouts(&self, node_timeout_ms: u64, busy_timeout_ms: u64) {
         let mut settings = self.settings();
-        (settings.node_timeout_ms, settings.busy_timeout_ms) = (node_timeout_ms, busy_timeout_ms);
+        settings.node_timeout_ms = node_timeout_ms;
+        settings.busy_timeout_ms = busy_timeout_ms;
     }
 
     /// Registers a link on which another node may ping.
@@ -91,7 +92,9 @@ impl PingResponder {
     }
 
     fn run(&self) {
-        let (mut turn, mut since, mut has_warned) = (0, Instant::now(), false);
+        let mut turn = 0;
+        let mut since = Instant::now();
+        let mut has_warned = false;
         loop {
             let (look_ms, busy_timeout_ms) = {
                 let settings = self.settings();
@@ -104,7 +107,9 @@ impl PingResponder {
             std::thread::sleep(Duration::from_millis(look_ms));
             let present = self.turns.load(Ordering::Acquire);
             if present != turn || present.is_multiple_of(2) {
-                (turn, since, has_warned) = (present, Instant::now(), false);
+                turn = present;
+                since = Instant::now();
+                has_warned = false;
                 continue;
             }
             if since.elapsed() < Duration::from_millis(busy_timeout_ms) {

@@ -55,7 +55,8 @@ mod linux {
     /// Limits the unsent bytes that a TCP socket queues beyond its peer's receive window (`TCP_NOTSENT_LOWAT`). Has no
     /// effect on other descriptors.
     pub fn limit_unsent(fd: i32, bytes: i32) {
-        let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+        let value = (&raw const bytes).cast();
+        let length = size_of_val(&bytes) as libc::socklen_t;
         // SAFETY: the pointer is to a live integer of that length.
         unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, length) };
     }
@@ -179,7 +180,8 @@ mod linux {
 
     /// Allows or forbids new transparent huge pages in this process. Returns whether they were allowed before.
     pub fn allow_huge_pages(is_allowed: bool) -> bool {
-        let (is_disabled, zero) = (libc::c_ulong::from(!is_allowed), libc::c_ulong::MIN);
+        let is_disabled = libc::c_ulong::from(!is_allowed);
+        let zero = libc::c_ulong::MIN;
         // SAFETY: prctl with these constants takes plain integers.
         unsafe {
             let was_allowed = libc::prctl(libc::PR_GET_THP_DISABLE, zero, zero, zero, zero) == 0;
@@ -297,7 +299,8 @@ mod linux {
     /// failure.
     pub fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
         let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        let (value, len) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+        let value = (&raw const bytes).cast();
+        let len = size_of_val(&bytes) as libc::socklen_t;
         // SAFETY: the descriptor is open, and the value is a live integer of that length.
         unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, len) == 0 }
     }

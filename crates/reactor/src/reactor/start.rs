@@ -133,7 +133,9 @@ fn start(
     if role == Role::Sentinel {
         check_sentinel_file(config_file.as_deref())?;
         // A sentinel has no data, and must not touch a server's files in the same directory.
-        (config.save, config.appendonly, config.cluster_enabled) = (Default::default(), false, false);
+        config.save = Default::default();
+        config.appendonly = false;
+        config.cluster_enabled = false;
         config.save.0.clear();
     }
     // `dir` is stored as an absolute path, because backup scripts read it with CONFIG GET.
@@ -151,7 +153,8 @@ fn start(
     supervisor.begin();
     let pid = std::process::id();
     log::notice("oO0OoO0OoO0Oo Russet is starting oO0OoO0OoO0Oo");
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), russet_core::internal::build_commit());
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = russet_core::internal::build_commit();
     log::notice(&format!("Russet version={version}, bits=64, commit={commit}, pid={pid}, just started"));
     match &config_file {
         Some(_) => log::notice("Configuration loaded"),
@@ -263,7 +266,8 @@ pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
         return Err(StartError::logged("No port, tls-port or unixsocket to listen on"));
     }
     let clock = Clock::new();
-    let (now, host) = (clock.now(), RealHost::without_sockets(clock).map_err(|error| reason(&error))?);
+    let now = clock.now();
+    let host = RealHost::without_sockets(clock).map_err(|error| reason(&error))?;
     let mut node = Node::new(config.clone(), 0, now, Identity::default(), Box::new(host));
     set_up_commands(&mut node, role, &loaded.sentinel, &loaded.rename_commands)?;
     load_users(&mut node, &loaded.users)?;
@@ -317,7 +321,8 @@ fn set_up_commands(
 }
 
 fn warn_of_open_bus(node: &Node) {
-    let (config, acl) = (&node.server.config, &node.server.acl);
+    let config = &node.server.config;
+    let acl = &node.server.acl;
     let has_password = !acl.default_user().is_on || acl.users().any(|user| !user.no_password);
     if has_password && !config.is_bus_authenticated() {
         log::warning(&format!(
@@ -346,7 +351,9 @@ fn warn_of_unwritable_dir(config: &Config) {
         // Only an actual write detects every cause: file modes, read-only mounts and security modules.
         let probe = dir.join(format!("temp-{}.probe", std::process::id()));
         if let Err(error) = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe)) {
-            let (dir, why, user) = (dir.display(), reason(&error), sys::user_id());
+            let dir = dir.display();
+            let why = reason(&error);
+            let user = sys::user_id();
             return log::warning(&format!(
                 "WARNING: The directory {dir} is not writable: {why}. {effect}. Make it writable for user {user} \
                  (chown -R {user} on the directory or its volume), or set 'dir' to another directory."
@@ -407,7 +414,8 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
         commands::acl::load_file(server, &path)
             .map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
     }
-    let (password, default) = (&server.config.requirepass, server.acl.default_user());
+    let password = &server.config.requirepass;
+    let default = server.acl.default_user();
     if !password.is_empty() && default.is_on && (default.no_password || !default.admits(password)) {
         let origin = if path.is_empty() { "the 'user default' line" } else { "the ACL file" };
         let effect = if default.no_password { "clients need no password" } else { "another password applies" };

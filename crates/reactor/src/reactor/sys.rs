@@ -93,8 +93,9 @@ pub fn thread_cpu_us() -> Option<u64> {
 
 /// CPU seconds in kernel and user mode for the process, for this thread, and for terminated children.
 pub fn cpu_seconds() -> [f64; 6] {
-    let (process, thread, children) =
-        (rusage_seconds(libc::RUSAGE_SELF), thread_cpu_seconds(), rusage_seconds(libc::RUSAGE_CHILDREN));
+    let process = rusage_seconds(libc::RUSAGE_SELF);
+    let thread = thread_cpu_seconds();
+    let children = rusage_seconds(libc::RUSAGE_CHILDREN);
     [process[0], process[1], thread[0], thread[1], children[0], children[1]]
 }
 
@@ -347,7 +348,8 @@ pub(super) fn return_addresses(frames: &mut [usize]) -> usize {
         *slot = address;
         CONTINUE
     }
-    let (capacity, mut slots) = (frames.len(), frames.iter_mut());
+    let capacity = frames.len();
+    let mut slots = frames.iter_mut();
     // SAFETY: `slots` outlives the call, during which only `visit` uses it.
     unsafe { _Unwind_Backtrace(visit, (&raw mut slots).cast()) };
     capacity - slots.len()
@@ -387,7 +389,8 @@ pub(super) fn read_appending(
     // recvmsg is used because it skips the kernel's file layer, which readv goes through.
     // SAFETY: msghdr is plain data for which zeros are valid.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
-    (message.msg_iov, message.msg_iovlen) = (parts.as_mut_ptr(), 2);
+    message.msg_iov = parts.as_mut_ptr();
+    message.msg_iovlen = 2;
     // SAFETY: both parts describe writable memory that is borrowed exclusively for this call.
     let result = unsafe { libc::recvmsg(socket.as_raw_fd(), &mut message, 0) };
     let total = usize::try_from(result).map_err(|_| std::io::Error::last_os_error())?;

@@ -36,7 +36,8 @@ fn title(called: &str, config_file: &str, config: &Config) -> String {
             format!("{}:{port}", address.unwrap_or_default())
         }
     };
-    let (port, tls_port) = (config.port.to_string(), config.tls_port.to_string());
+    let port = config.port.to_string();
+    let tls_port = config.tls_port.to_string();
     let parts = [
         ("title", called),
         ("listen-addr", &listen),

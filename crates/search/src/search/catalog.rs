@@ -172,7 +172,9 @@ impl Catalog {
 
     /// The commands that transform the catalog `older` into this one.
     pub fn commands_since(&self, older: &Catalog) -> Vec<Words> {
-        let (mut removals, mut schemas, mut aliases) = (Vec::new(), Vec::new(), Vec::new());
+        let mut removals = Vec::new();
+        let mut schemas = Vec::new();
+        let mut aliases = Vec::new();
         let counterpart = |catalog: &'_ Catalog, schema: &Schema| catalog.position(&schema.name);
         for old in older.definitions.iter().filter(|old| counterpart(self, &old.schema).is_none()) {
             removals.push(Change::Drop.words(&old.schema.name, []));
@@ -180,7 +182,8 @@ impl Catalog {
         for new in &self.definitions {
             let name = &new.schema.name;
             let mut old = counterpart(older, &new.schema).map(|position| &older.definitions[position]);
-            let (extension, old_extension) = (self.extension(name), older.extension(name));
+            let extension = self.extension(name);
+            let old_extension = older.extension(name);
             let is_extended = old.is_none_or(|old| {
                 Arc::ptr_eq(extension, old_extension) || extension.extends(old_extension, old.schema.fields.len())
             });
@@ -271,9 +274,11 @@ impl Catalog {
     /// Like `apply`, for synonyms and dictionaries. Returns the number of changed words. After a failed change of
     /// synonyms, the catalog must be discarded.
     pub(crate) fn change_words(&mut self, change: WordChange, mut args: &[&[u8]]) -> Result<usize, CommandError> {
-        let (name, mut count) = (take_value(&mut args, change.command())?, 0);
+        let name = take_value(&mut args, change.command())?;
+        let mut count = 0;
         if change == WordChange::Synonyms {
-            let (schema, group) = (self.find(name)?.schema.clone(), take_value(&mut args, change.command())?);
+            let schema = self.find(name)?.schema.clone();
+            let group = take_value(&mut args, change.command())?;
             // Queries expand synonyms, so there is no scan to skip.
             take_keyword(&mut args, "SKIPINITIALSCAN");
             vocabulary::check_name(&schema.name)?;

@@ -39,7 +39,8 @@ pub fn explain(catalog: &Catalog, schema: &Schema, args: &[&[u8]]) -> Result<Vec
 impl Printer<'_> {
     fn query(&mut self, query: &Query) -> Written {
         let Some(knn) = &query.knn else { return self.node(&query.filter) };
-        let (field, alias) = (self.name(knn.field), String::from_utf8_lossy(&knn.alias));
+        let field = self.name(knn.field);
+        let alias = String::from_utf8_lossy(&knn.alias);
         let search = format!("{{K={} nearest vectors in field @{field}, yields distance as `{alias}`}}", knn.k);
         if query.filter == Node::All {
             return self.line(format!("VECTOR {search}"));
@@ -69,8 +70,8 @@ impl Printer<'_> {
             Node::Word { fields, pattern: Pattern::Exact(word), stems: true } => self.word(fields, word),
             Node::Word { fields, pattern, .. } => self.pattern(&self.scope(fields), pattern),
             Node::Phrase { fields, words } | Node::Ideographs { fields, characters: words } => {
-                let (scope, name) =
-                    (self.scope(fields), if matches!(node, Node::Phrase { .. }) { "EXACT" } else { "INTERSECT" });
+                let scope = self.scope(fields);
+                let name = if matches!(node, Node::Phrase { .. }) { "EXACT" } else { "INTERSECT" };
                 self.block(&format!("{scope}{name} {{"), |it| {
                     words.iter().try_for_each(|word| it.term(&scope, "", word, ""))
                 })
@@ -97,7 +98,9 @@ impl Printer<'_> {
     }
 
     fn word(&mut self, fields: &[FieldId], word: &[u8]) -> Written {
-        let (scope, expander, synonyms) = (self.scope(fields), self.options.expander, self.synonyms);
+        let scope = self.scope(fields);
+        let expander = self.options.expander;
+        let synonyms = self.synonyms;
         let stem = stem(self.options.language.unwrap_or(self.schema.language), word);
         self.block(&format!("{scope}UNION {{"), |it| {
             it.term(&scope, "", word, "")?;

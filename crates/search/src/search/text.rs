@@ -20,7 +20,8 @@ pub fn words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
 
 /// The words of a text in a language, each with its byte range in `text`.
 pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Cow<'_, [u8]>)> {
-    let (mut rest, mut ideograph_end) = (text, None);
+    let mut rest = text;
+    let mut ideograph_end = None;
     std::iter::from_fn(move || {
         loop {
             rest = &rest[rest.iter().position(|&byte| !is_separator(byte))?..];
@@ -29,8 +30,8 @@ pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<us
             if word.is_empty() {
                 continue;
             }
-            let (end, is_ideograph) =
-                (text.len() - rest.len(), language == Language::Chinese && starts_with_ideograph(&word));
+            let end = text.len() - rest.len();
+            let is_ideograph = language == Language::Chinese && starts_with_ideograph(&word);
             let gap = ideograph_end.take().filter(|_| is_ideograph).map(|previous| previous..start);
             if let Some(gap) = gap.filter(|gap| text[gap.clone()].iter().any(|byte| !matches!(byte, b' ' | b'\t'))) {
                 rest = &text[start..];
@@ -99,12 +100,16 @@ fn first_character(text: &[u8]) -> Option<char> {
 /// Consumes and returns an ideograph or a word of another script. A separator is consumed too, and returned as an empty
 /// word. Line ends and the punctuation of all scripts are separators, and full-width letters and digits become ASCII.
 fn take_chinese_word<'a>(rest: &mut &'a [u8]) -> Cow<'a, [u8]> {
-    let (mut len, mut word) = (0, Vec::new());
+    let mut len = 0;
+    let mut word = Vec::new();
     while let tail @ [_, ..] = &rest[len..] {
         let character = first_character(tail);
         let mut bytes = &tail[..character.map_or(1, char::len_utf8)];
         match character {
-            Some('\\') if tail.get(1).is_some_and(u8::is_ascii) => (bytes, len) = (&tail[1..2], len + 1),
+            Some('\\') if tail.get(1).is_some_and(u8::is_ascii) => {
+                bytes = &tail[1..2];
+                len = len + 1;
+            }
             None | Some('_' | '\u{300}'..='\u{36f}') => {}
             Some(wide @ ('０'..='９' | 'Ａ'..='Ｚ' | 'ａ'..='ｚ')) => {
                 word.push((u32::from(wide) - u32::from('０')) as u8 + b'0');

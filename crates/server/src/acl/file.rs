@@ -37,8 +37,11 @@ pub fn load(acl: &mut Acl, name: &str, content: &[u8], new: NewChannels) -> Resu
 
 fn parse_all(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<(Roles, Vec<User>), String> {
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
-    let (mut users, mut seen, mut errors) = (Vec::new(), BTreeSet::new(), String::new());
-    let (lines, mut roles) = ((1..).zip(content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)), Roles::new());
+    let mut users = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut errors = String::new();
+    let lines = (1..).zip(content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii));
+    let mut roles = Roles::new();
     for (number, line) in lines.clone() {
         let words: Vec<&[u8]> = line.split(|&byte| byte == b' ').collect();
         let [b"role", role, rules @ ..] = &words[..] else { continue };

@@ -25,7 +25,8 @@ pub fn parse_role(mut role: User, words: &[&[u8]], catalog: &Catalog, new: NewCh
     const OF_USERS: [&str; 8] =
         ["on", "off", "nopass", "resetpass", "reset", "resetroles", "sanitize-payload", "skip-sanitize-payload"];
     for rule in rules::merge(words).map_err(|error| error.text())? {
-        let (first, word) = (rule.first(), rule.split(|&byte| byte == 0).next().unwrap_or_default());
+        let first = rule.first();
+        let word = rule.split(|&byte| byte == 0).next().unwrap_or_default();
         if matches!(first, Some(b'>' | b'<' | b'#' | b'!')) {
             return Err("Error in ACL SETROLE modifier: a role has no passwords".to_owned());
         }

@@ -295,7 +295,8 @@ fn allow_command(selector: &mut Selector, catalog: &Catalog, name: &[u8]) -> Res
         return Ok(());
     }
     let bar = name.iter().rposition(|&byte| byte == b'|').ok_or(Why::Unknown)?;
-    let (container, arg) = (&name[..bar], &name[bar + 1..]);
+    let container = &name[..bar];
+    let arg = &name[bar + 1..];
     let number = catalog.find(container).ok_or(Why::Unknown)?;
     if container.contains(&b'|') {
         return Err(Why::FirstArgOfSubcommand);

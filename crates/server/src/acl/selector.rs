@@ -78,7 +78,8 @@ impl Selector {
     pub fn set_all_commands(&mut self, grant: Grant) {
         let allow = grant == Grant::Allow;
         self.allowed.fill(if allow { u64::MAX } else { 0 });
-        (self.all_commands, self.from_all) = (allow, allow);
+        self.all_commands = allow;
+        self.from_all = allow;
         self.rules.clear();
         self.first_args.clear();
     }

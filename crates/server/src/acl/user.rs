@@ -43,7 +43,8 @@ impl User {
     /// The initial default user: enabled, without a password, and with all permissions.
     pub fn default_user(catalog: &Catalog) -> User {
         let mut user = User::new(super::DEFAULT_USER, catalog, NewChannels::None);
-        (user.is_on, user.no_password) = (true, true);
+        user.is_on = true;
+        user.no_password = true;
         user.root.set_all_commands(Grant::Allow);
         user.root.set_all_keys();
         user.root.set_all_channels();
@@ -52,7 +53,9 @@ impl User {
 
     /// Resets the user to the state of a newly created one.
     pub fn reset(&mut self, catalog: &Catalog, new: NewChannels) {
-        (self.is_on, self.no_password, self.skips_sanitizing) = (false, false, false);
+        self.is_on = false;
+        self.no_password = false;
+        self.skips_sanitizing = false;
         self.passwords.clear();
         self.selectors.clear();
         self.root = Selector::none(catalog);

@@ -81,8 +81,12 @@ pub(super) fn call(
     };
     let Some(client) = server.clients.at(index) else { return Called::Done };
     client.last_command = Some(id);
-    let (client_id, db, proto, flags) = (client.id, client.db, client.proto, client.flags);
-    let (out_before, position) = (client.out.len(), client.out.position());
+    let client_id = client.id;
+    let db = client.db;
+    let proto = client.proto;
+    let flags = client.flags;
+    let out_before = client.out.len();
+    let position = client.out.position();
     let deny_blocking = mode == Mode::Transaction || flags.has(ClientFlags::DENY_BLOCKING);
     let reads_every_key = !flags.has(ClientFlags::RESTRICTED)
         || server.acl.user(&client.user).is_some_and(crate::acl::User::reads_every_key);
@@ -148,7 +152,8 @@ pub(super) fn call(
         server.keyspace.features().is_import = false;
         server.update_write_restrictions();
     }
-    let (mut failed, mut wrote) = (result.is_err(), false);
+    let mut failed = result.is_err();
+    let mut wrote = false;
     let has_script = matches!(result, Ok(Outcome::RunScript(_)));
     if has_script {
         let offset_before = server.propagation.offset();
@@ -306,7 +311,8 @@ fn note_hotkeys(
         hotkeys::pass(&mut server.metrics, &server.config, server.now.mono);
         return;
     };
-    let (db, reply_bytes) = (client.db, client.out.len().saturating_sub(out_before) as u64);
+    let db = client.db;
+    let reply_bytes = client.out.len().saturating_sub(out_before) as u64;
     hotkeys::note(server, id, db, argv, us, reply_bytes);
 }
 
@@ -395,7 +401,9 @@ pub(crate) fn replay(
 ) -> Result<(), CommandError> {
     let command = server.commands.entry(id).command;
     let Some(client) = server.clients.at(index) else { return Ok(()) };
-    let (client_id, db, proto) = (client.id, client.db, client.proto);
+    let client_id = client.id;
+    let db = client.db;
+    let proto = client.proto;
     let mut silent = Output::default();
     let reply = Reply::new(&mut silent, proto);
     let result = match command.handler {
@@ -516,7 +524,8 @@ fn continue_with_server(
     let Some(command) = client.last_command else { return Ok(Outcome::Done) };
     let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     let mut out = if is_muted { Output::default() } else { std::mem::take(&mut client.out) };
-    let (reply, client) = (Reply::new(&mut out, client.proto), client.id);
+    let reply = Reply::new(&mut out, client.proto);
+    let client = client.id;
     let result = run(&mut ServerContext { server, client, argv, reply, now, command, deny_blocking });
     if let Some(client) = server.clients.at(index).filter(|_| !is_muted) {
         let mut messages = std::mem::replace(&mut client.out, out);

@@ -28,7 +28,9 @@ const BACKLOG_BYTES: usize = 512 * 1024;
 
 /// Runs pending compression work for one time slice.
 pub fn run(server: &mut Server) {
-    let (now, start_us, limit) = (server.now.mono, server.host.mono_us(), server.memory.data_limit);
+    let now = server.now.mono;
+    let start_us = server.host.mono_us();
+    let limit = server.memory.data_limit;
     if let Err(error) = server.keyspace.compression.start_job(&mut *server.host, &server.config.bio_cpulist.display()) {
         log::warning(&format!("Cannot start the compression thread; setting value-compression to no: {error}"));
         server.config.value_compression = false;
@@ -37,7 +39,8 @@ pub fn run(server: &mut Server) {
     let hot_bytes_max = if limit > 0 { limit } else { alloc::used_memory() } / HOT_DIVISOR;
     let is_loading = server.persistence.loading.is_some();
     let may_scan = !is_loading && now >= server.keyspace.compression.scan_at;
-    let (mut has_more, mut end_us) = (true, start_us);
+    let mut has_more = true;
+    let mut end_us = start_us;
     while has_more && end_us - start_us < time_share::slice_us(server, SLICE_US) {
         let keyspace = &mut server.keyspace;
         has_more =

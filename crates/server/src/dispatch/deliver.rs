@@ -91,7 +91,8 @@ fn propagate_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
 fn drain_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
     /// The queue keeps capacity for this many keys, so that continuous eviction does not reallocate it each time.
     const KEPT: usize = 4;
-    let (is_enabled, are_members) = (propagation.enabled, keyspace.take_expired_members());
+    let is_enabled = propagation.enabled;
+    let are_members = keyspace.take_expired_members();
     for (index, (db, key, why)) in keyspace.events.vanished.drain(..).filter(|_| is_enabled).enumerate() {
         let lazy = match why {
             Vanished::Expired => keyspace.policy.lazyfree_lazy_expire,

@@ -314,7 +314,8 @@ fn reject_replica(
     id: CommandId,
 ) -> Verdict {
     let entry = commands.entry(id);
-    let (name, flags) = (entry.full_name.clone(), entry.info().flags);
+    let name = entry.full_name.clone();
+    let flags = entry.info().flags;
     if let Some(client) = clients.get_at(index) {
         let id = client.id;
         if flags.has(Flags::READONLY) || flags.has(Flags::WRITE) {

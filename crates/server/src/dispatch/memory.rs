@@ -155,7 +155,9 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     if (SPARED_BYTES_MIN..=limit / 4).contains(&used.bytes.saturating_sub(limit.max(before.left_over))) {
         server.keyspace.spare_last_writes();
     }
-    let (mut evicted, mut has_compressed, mut gained_at_us) = (0u32, false, start);
+    let mut evicted = 0u32;
+    let mut has_compressed = false;
+    let mut gained_at_us = start;
     let room = loop {
         let is_old_excess = used.bytes <= before.left_over;
         if is_old_excess && before.spent_us > slice_us / 2 {
@@ -169,7 +171,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
             }
         }
         if server.keyspace.compression.is_enabled() {
-            let (now_us, may_scan) = (server.host.mono_us(), before.spent_us <= slice_us / 2);
+            let now_us = server.host.mono_us();
+            let may_scan = before.spent_us <= slice_us / 2;
             let is_late = has_compressed && now_us - start > slice_us / 2;
             let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
             if is_late && (is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some()) {
@@ -181,9 +184,11 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
             if (!is_late || now_us - gained_at_us <= slice_us / 2 && evicted == 0)
                 && compression::free_memory(&mut server.keyspace, limit, policy, may_scan || is_late, server.now.mono)
             {
-                let (end_us, bytes_before) = (server.host.mono_us(), used.bytes);
+                let end_us = server.host.mono_us();
+                let bytes_before = used.bytes;
                 server.keyspace.compression.main_thread_us += end_us - now_us;
-                (has_compressed, used) = (true, count(server, request_bytes));
+                has_compressed = true;
+                used = count(server, request_bytes);
                 if used.bytes < bytes_before {
                     gained_at_us = end_us;
                 }
@@ -329,7 +334,8 @@ pub fn defragment(server: &mut Server) {
     // Another pass over all keys follows if fragmentation is still high and this pass moved over 1 % of the entries.
     let counts = (defrag.mover.moved, defrag.mover.stayed);
     let before = std::mem::replace(&mut defrag.before_walk, counts);
-    let (moved, stayed) = (counts.0 - before.0, counts.1 - before.1);
+    let moved = counts.0 - before.0;
+    let stayed = counts.1 - before.1;
     let is_fruitless = moved * 100 <= moved + stayed;
     defrag.running_percent =
         if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
@@ -368,7 +374,8 @@ fn defrag_percent(config: &Config, ignored_bytes: u64) -> u32 {
     if (wasted as u64) < ignored_bytes || percent < lower {
         return 0;
     }
-    let (least, most) = (config.active_defrag_cycle_min as usize, config.active_defrag_cycle_max as usize);
+    let least = config.active_defrag_cycle_min as usize;
+    let most = config.active_defrag_cycle_max as usize;
     let above = (percent - lower).min(upper.saturating_sub(lower));
     (least + most.saturating_sub(least) * above / upper.saturating_sub(lower).max(1)) as u32
 }

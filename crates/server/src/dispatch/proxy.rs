@@ -15,7 +15,8 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     let (Some(client), Some(session)) = (server.clients.get_at(index), server.proxy.session(index)) else {
         return Verdict::Stop;
     };
-    let (entry, in_multi) = (server.commands.entry(id), client.flags.has(ClientFlags::MULTI));
+    let entry = server.commands.entry(id);
+    let in_multi = client.flags.has(ClientFlags::MULTI);
     let name = entry.full_name.as_str();
     if let Some(error) = gates::only_subscriptions(client, name) {
         return Verdict::Refuse(error);
@@ -37,7 +38,8 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         _ if in_multi && !gates::NEVER_QUEUED.contains(&name) => {
             // The transaction is queued on this node and reaches a master only at EXEC, so the master's memory limit
             // cannot protect this node.
-            let (bytes, limit) = (client.multi.as_ref().map_or(0, |multi| multi.allocated), server.memory.data_limit);
+            let bytes = client.multi.as_ref().map_or(0, |multi| multi.allocated);
+            let limit = server.memory.data_limit;
             if limit == 0 || bytes <= limit.max(server.memory.process_limit / 2) {
                 if limit > 0 && server.scripting.parked.is_none() {
                     server.clients.recount_output(index);
@@ -135,14 +137,16 @@ fn is_long_and_plain(commands: &CommandTable, client: &Client) -> bool {
 pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Flow::Stop };
-    let (pinned, commands) = (server.keyspace.pinned_slot(client.db), &server.commands);
+    let pinned = server.keyspace.pinned_slot(client.db);
+    let commands = &server.commands;
     let queue = client.multi.take().map(|multi| multi.queue).unwrap_or_default();
     let call = Call { index, client, pinned, commands, id, argv };
     match server.proxy.forward(view.with_pubsub(&server.pubsub), &call, bigs, queue) {
         Submission::Postponed => return Flow::Postpone,
         Submission::Rejected(error) => reject(server, index, Some(id), &error),
         Submission::Accepted => {
-            (client.last_command, client.prepared) = (Some(id), None);
+            client.last_command = Some(id);
+            client.prepared = None;
             client.flags = client.flags.without(ClientFlags::REPLY_SKIP);
             if client.flags.has(ClientFlags::MULTI) {
                 transaction::discard(server, index);

@@ -31,9 +31,12 @@ pub(super) fn is_retryable(verdict: &Verdict) -> bool {
 
 /// The last gate: the error if the request's slot is fenced, or if its condition does not hold.
 pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
-    let (client, cluster) = (server.clients.get_at(index)?, server.cluster.as_ref()?);
-    let (guard, slot) = (server.proxy.guards.get(&client.id)?, slot_of(server, client, id, argv)?);
-    let (myself, entry) = (cluster.nodes().myself(), server.commands.entry(id));
+    let client = server.clients.get_at(index)?;
+    let cluster = server.cluster.as_ref()?;
+    let guard = server.proxy.guards.get(&client.id)?;
+    let slot = slot_of(server, client, id, argv)?;
+    let myself = cluster.nodes().myself();
+    let entry = server.commands.entry(id);
     // During a key-by-key migration, a flush could miss a key, or the key could be on a master that receives no part of
     // the request.
     let may_miss_keys = || {
@@ -60,8 +63,10 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
 /// The error for a script command that would apply only to this shard, although the application expects it to cover the
 /// whole database.
 pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandId) -> Option<CommandError> {
-    let (entry, nodes) = (server.commands.entry(id), server.cluster.as_ref()?.nodes());
-    let (name, uses_data) = (&entry.full_name, entry.info().flags.has(Flags::READONLY.or(Flags::WRITE)));
+    let entry = server.commands.entry(id);
+    let nodes = server.cluster.as_ref()?.nodes();
+    let name = &entry.full_name;
+    let uses_data = entry.info().flags.has(Flags::READONLY.or(Flags::WRITE));
     let reason = match entry.route {
         _ if nodes.myself().slot_count == SLOTS && (uses_data || nodes.len() == 1) => return None,
         Route::AllMasters(_) if uses_data => "it would cover one shard. Use FLUSHDB in a pinned database",

@@ -229,7 +229,8 @@ fn decide(
         return Some(Refusal::CrossSlot);
     }
     let client = cx.clients.get_at(index)?;
-    let (flags, db) = (client.flags, client.db);
+    let flags = client.flags;
+    let db = client.db;
     let cluster = cx.cluster?;
     let Some(owner_key) = cluster.nodes().owner(slot) else { return Some(Refusal::Unserved) };
     let owner = cluster.nodes().get(owner_key)?;
@@ -245,7 +246,8 @@ fn decide(
     // The slot of a pinned database can be importing or migrating only if that migration began before the database was
     // pinned. In that case the database stays empty.
     let is_pinned = access.pinned_slot == Some(slot);
-    let (leaves_to, comes_from) = (cluster.migrating_to(slot), cluster.importing_from(slot).filter(|_| !is_pinned));
+    let leaves_to = cluster.migrating_to(slot);
+    let comes_from = cluster.importing_from(slot).filter(|_| !is_pinned);
     if is_pinned && leaves_to.is_some() {
         return Some(Refusal::TryAgain);
     }

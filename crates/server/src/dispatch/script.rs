@@ -290,7 +290,8 @@ pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
         server.scripting.parked = Some(running);
         return None;
     };
-    let (before, remaining) = (running.call.take(), running.remaining.take());
+    let before = running.call.take();
+    let remaining = running.remaining.take();
     let mark = running.before.out.mark();
     let (failed, is_orphan) = finish(server, index, *running, end);
     if let Some(before) = before {
@@ -381,7 +382,8 @@ fn flatten(stats: &mut Stats, mut out: Output) -> Vec<u8> {
             return refused(stats, &CommandError::err("reply is too large for a script"));
         }
         out.write_on();
-        let (before, (slices, count)) = (bytes.len(), out.slices::<8>(usize::MAX));
+        let before = bytes.len();
+        let (slices, count) = out.slices::<8>(usize::MAX);
         slices[..count].iter().for_each(|slice| bytes.extend_from_slice(slice));
         out.advance(bytes.len() - before);
     }

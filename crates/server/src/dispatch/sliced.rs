@@ -51,7 +51,8 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
     } else {
         // Near an output limit the reply is buffered in full, so that the client is disconnected only for the reply's
         // actual length, not for an estimate.
-        let (config, own_bytes) = (&server.config, client.memory_bytes());
+        let config = &server.config;
+        let own_bytes = client.memory_bytes();
         let limits = &config.client_output_buffer_limit;
         let limit = if client.is_subscriber() { &limits.pubsub } else { &limits.normal };
         let left =
@@ -87,7 +88,8 @@ pub fn run(server: &mut Server) {
             }
             charge(&mut StatsContext::of(server), &task.call, task.total_bytes as u64);
         }
-        let (client, must_pause) = (task.call.client, task.is_ahead_by(window_bytes));
+        let client = task.call.client;
+        let must_pause = task.is_ahead_by(window_bytes);
         drop(task);
         if !must_pause {
             server.sliced_replies.push(&shared);

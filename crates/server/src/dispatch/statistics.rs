@@ -159,7 +159,8 @@ pub(super) fn note_slots(
         return;
     }
     let Some(client) = cx.clients.at(index) else { return };
-    let (db, reply) = (client.db, client.out.len().saturating_sub(before.out_before) as u64);
+    let db = client.db;
+    let reply = client.out.len().saturating_sub(before.out_before) as u64;
     let grown = cx.propagation.offset() - before.offset;
     let written = grown.saturating_sub(slot_stats::select_bytes(before.selected, db));
     let replicas = cx.replication.replicas.attached().count() as u64;

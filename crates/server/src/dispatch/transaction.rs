@@ -28,7 +28,8 @@ pub(super) fn run_queued(server: &mut Server, index: ClientIndex, argv: &[&[u8]]
     server.propagation.expect(bytes);
     client.flags = client.flags.without(ClientFlags::MULTI.or(ClientFlags::DIRTY_EXEC).or(ClientFlags::DIRTY_CAS));
     client.flags = client.flags.or(ClientFlags::DENY_BLOCKING);
-    let (position, begun_us) = (client.out.position(), server.clock_us);
+    let position = client.out.position();
+    let begun_us = server.clock_us;
     if !client.flags.has(ClientFlags::REPLY_OFF) {
         Reply::new(&mut client.out, client.proto).array(queue.len());
     }
@@ -60,7 +61,8 @@ fn run_commands(
     queue: &mut std::collections::VecDeque<QueuedCommand>,
 ) -> bool {
     let output_bytes = |server: &Server| server.clients.get_at(index).map_or(0, |client| client.out.len());
-    let (mut checked_above, mut refused_count) = (output_bytes(server) + CHECKED_OUTPUT_MIN, None);
+    let mut checked_above = output_bytes(server) + CHECKED_OUTPUT_MIN;
+    let mut refused_count = None;
     while let Some(queued) = queue.pop_front() {
         if output_bytes(server) > checked_above {
             checked_above = output_bytes(server) + CHECKED_OUTPUT_STEP;
@@ -122,7 +124,8 @@ fn finish(
     if slot_stats::is_on(server) {
         let mut usage = std::mem::take(&mut server.metrics.slot_stats.transaction);
         let end = server.clients.at(index).map_or(position, |client| client.out.position());
-        (usage.cpu_us, usage.bytes_out) = (usage.cpu_us + us, end.saturating_sub(position));
+        usage.cpu_us = usage.cpu_us + us;
+        usage.bytes_out = end.saturating_sub(position);
         server.metrics.slot_stats.charge(usage);
     }
     let Some(client) = server.clients.at(index) else { return };

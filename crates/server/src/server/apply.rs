@@ -37,7 +37,8 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
 
 /// Copies configured values to the parts of the server that keep their own: at the start and after CONFIG SET.
 pub fn apply_config(server: &mut Server) {
-    let (config, settings) = (&server.config, Settings::of(&server.config));
+    let config = &server.config;
+    let settings = Settings::of(&server.config);
     log::hide_user_data(config.hide_user_data_from_log);
     server.keyspace.set_maxmemory_policy(settings.maxmemory_policy(config), config.lfu_decay_time as u32);
     let policy = &mut server.keyspace.policy;

@@ -11,7 +11,8 @@ pub enum ExecCondition<'a> {
 
 /// The keys of an EXEC request with their conditions. None if the request is malformed.
 pub fn parse<'a>(argv: &[&'a [u8]]) -> Option<Vec<(&'a [u8], ExecCondition<'a>)>> {
-    let (mut args, mut conditions) = (argv.iter().copied().skip(1), Vec::new());
+    let mut args = argv.iter().copied().skip(1);
+    let mut conditions = Vec::new();
     while let Some(word) = args.next() {
         let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         let key = args.next()?;

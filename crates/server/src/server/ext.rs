@@ -91,7 +91,8 @@ impl Server {
     /// Raises the peak of the memory usage to `used`.
     pub(crate) fn note_used_memory(&mut self, used: usize) {
         if used > self.stats.peak_memory {
-            (self.stats.peak_memory, self.ext_mut().peak_memory_time) = (used, self.now.unix().seconds());
+            self.stats.peak_memory = used;
+            self.ext_mut().peak_memory_time = self.now.unix().seconds();
         }
     }
 

@@ -246,7 +246,8 @@ impl Server {
             limit => (self.working_allowance(), limit.saturating_sub(usage.data)),
         };
         let bounded = |bytes: usize| bytes.min(process_bytes).clamp(BUDGET_MIN, UNLIMITED);
-        let (bytes, firm_bytes) = (bounded(firm.saturating_add(unused)), bounded(firm));
+        let bytes = bounded(firm.saturating_add(unused));
+        let firm_bytes = bounded(firm);
         let slack_bytes = firm_bytes.min(self.working_allowance()) / 4;
         Budget { usage, bytes, backlog_bytes, cache_stats_bytes, process_bytes, firm_bytes, slack_bytes }
     }
@@ -271,7 +272,8 @@ impl Server {
         if usage.working <= allowance_min {
             return 0;
         }
-        let (all, paused) = (self.clients.usage(), self.clients.paused_usage());
+        let all = self.clients.usage();
+        let paused = self.clients.paused_usage();
         // Strings that replies share with the keyspace take additional memory only after their keys are deleted.
         let replies = (all.replies - paused.replies)
             .max(all.unread - paused.unread)
@@ -290,7 +292,8 @@ impl Server {
     /// Derives the limits from the configuration and the host's limit.
     pub(crate) fn follow_memory_limits(&mut self) {
         let lowest = |one: usize, other: usize| [one, other].into_iter().filter(|&limit| limit > 0).min().unwrap_or(0);
-        let (config, memory) = (&mut self.config, &mut self.memory);
+        let config = &mut self.config;
+        let memory = &mut self.memory;
         let process_limit = lowest(memory.host_limit, config.process_memory_limit as usize);
         if std::mem::replace(&mut memory.process_limit, process_limit) != process_limit {
             // Probe in this turn, so that `pressure` and the spill threshold follow the new limit at once.

@@ -113,7 +113,8 @@ pub fn refusal(server: &Server, user: &[u8], id: CommandId, denied: Denied) -> C
 
 /// The reason for a refusal, with the name of the command, key, channel or database (ACL DRYRUN).
 pub fn verbose_refusal(server: &Server, user: &[u8], id: CommandId, argv: &[&[u8]], denied: Denied) -> String {
-    let (user, arg) = (shown(user), |at: usize| shown(argv[at]));
+    let user = shown(user);
+    let arg = |at: usize| shown(argv[at]);
     match denied {
         Denied::Command => {
             format!("User {user} has no permissions to run the '{}' command", server.commands.entry(id).full_name)
@@ -150,7 +151,8 @@ pub fn note_denied(
 /// Logs and counts a failed login. `object` is the command that tried to log in.
 pub fn note_failed_login(server: &mut Server, client: ClientId, object: &[u8], user: &[u8], context: Context) {
     let Some(index) = server.clients.index_of(client) else { return };
-    let (object, user) = (logged(object), logged(user));
+    let object = logged(object);
+    let user = logged(user);
     note(server, index, Refusal { reason: Reason::Auth, context, object, user });
 }
 
@@ -170,7 +172,8 @@ fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
         Reason::Database => &mut denied.database,
     };
     *count += 1;
-    let (max, now) = (server.config.acllog_max_len.max(0) as usize, server.now.unix());
+    let max = server.config.acllog_max_len.max(0) as usize;
+    let now = server.now.unix();
     let Some(client) = server.clients.get_at(index) else { return };
     let line = describe(server, client);
     server.acl.log.add(refusal, line, now, max);

@@ -216,13 +216,15 @@ impl Propagation {
             std::mem::swap(&mut self.bytes, &mut self.instead);
         } else if !self.replacement_ends.is_empty() {
             let mut start = 0;
-            let (instead, mut ends) = (std::mem::take(&mut self.instead), std::mem::take(&mut self.replacement_ends));
+            let instead = std::mem::take(&mut self.instead);
+            let mut ends = std::mem::take(&mut self.replacement_ends);
             for (db, end) in ends.drain(..) {
                 self.begin_command(db);
                 self.bytes.extend_from_slice(&instead[start..end]);
                 start = end;
             }
-            (self.instead, self.replacement_ends) = (instead, ends);
+            self.instead = instead;
+            self.replacement_ends = ends;
             self.instead.clear();
         } else if changed {
             self.command(db, argv);

@@ -178,7 +178,8 @@ impl CommandTable {
     /// Looks up a command by name, ignoring case.
     #[inline]
     pub fn lookup(&self, name: &[u8]) -> Option<CommandId> {
-        let (key, mask) = (name_key(name), self.slots.len() - 1);
+        let key = name_key(name);
+        let mask = self.slots.len() - 1;
         let mut at = key_hash(key) & mask;
         loop {
             let number = self.slots[at];

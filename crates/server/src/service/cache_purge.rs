@@ -127,7 +127,8 @@ impl Rounds {
     /// migrating, the next round includes their targets.
     fn end_round(&mut self, cx: &mut SearchContext<'_>, results: Results) -> Result<Step<u64>, CommandError> {
         self.calls = None;
-        let (left_before, mut cause) = (self.left.len(), None);
+        let left_before = self.left.len();
+        let mut cause = None;
         for (node, result) in results {
             match result {
                 Ok(Response::Swept(swept)) => {

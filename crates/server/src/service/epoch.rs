@@ -19,7 +19,8 @@ pub(super) const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
 pub(super) fn end(server: &mut Server) {
     request_acks(&mut server.replication, &mut server.propagation);
     let aof = &mut server.persistence.aof;
-    let (selected, start) = (server.propagation.selected(), server.propagation.ended_at());
+    let selected = server.propagation.selected();
+    let start = server.propagation.ended_at();
     let features = server.propagation.take_buffered_features();
     let run = server.propagation.gathered();
     if run.bytes.is_empty() {
@@ -56,7 +57,8 @@ pub(super) fn end(server: &mut Server) {
     let takes_commands = aof.takes_commands();
     if let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) {
         let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
-        let (position, is_stream) = (position(&server.replication, selected), !server.replication.has_diverged);
+        let position = position(&server.replication, selected);
+        let is_stream = !server.replication.has_diverged;
         if may_pin {
             writer.note_pinned(server.keyspace.pinned_databases());
         }

@@ -44,7 +44,8 @@ pub fn cron(
         return;
     }
     persistence.last_run = LastRun::Stopped;
-    let (files, replid) = (files(&persistence.aof, host, config), replication.replid.clone());
+    let files = files(&persistence.aof, host, config);
+    let replid = replication.replid.clone();
     let state = run_state(persistence, config, cluster);
     let version = Some((
         files.clone(),

@@ -80,7 +80,8 @@ fn read_manifest(cx: &mut PersistenceContext<'_>) -> bool {
     let parsed = match disk::read_all(&*cx.host.disk(), &path) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Manifest::default()),
         Err(error) => {
-            let (name, why) = (path.display(), reason(&error));
+            let name = path.display();
+            let why = reason(&error);
             log::warning(&format!("Fatal error: can't open the AOF manifest file {name} for reading: {why}"));
             return false;
         }
@@ -123,7 +124,8 @@ fn upgrade_old_file(aof: &mut Aof, host: &dyn Host) -> std::io::Result<()> {
     }
     disk.rename(&old, &aof.names.path(aof.names.stem()))?;
     disk.sync_dir(aof.names.dir())?;
-    let (file, dir) = (String::from_utf8_lossy(aof.names.stem()).into_owned(), aof.names.dir().display());
+    let file = String::from_utf8_lossy(aof.names.stem()).into_owned();
+    let dir = aof.names.dir().display();
     log::notice(&format!("Successfully migrated an old-style AOF file ({file}) into the AOF directory ({dir})."));
     Ok(())
 }
@@ -146,7 +148,8 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
             Some(batch) => Loaded::Commands(batch),
             None => state.loading.poll()?,
         };
-        let (on_existing, keyspace) = (state.on_existing, &mut server.keyspace);
+        let on_existing = state.on_existing;
+        let keyspace = &mut server.keyspace;
         let end = match next {
             Loaded::Head(head) => full_sync::replace_old_data(server, &head).err().map(Err),
             Loaded::Room(db, table) => {
@@ -213,7 +216,8 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
         };
         if let Some(end) = end {
             let state = server.persistence.loading.as_mut()?;
-            let (aside, access) = (state.aside.take(), state.access);
+            let aside = state.aside.take();
+            let access = state.access;
             let end = match aside {
                 Some(aside) => install_loaded_dataset(server, aside, end),
                 None => end,
@@ -360,7 +364,8 @@ pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
 }
 
 fn note_loaded(persistence: &mut Persistence, keyspace: &Keyspace, report: &LoadReport) {
-    let (loaded, expired) = (report.keys_loaded, report.keys_expired);
+    let loaded = report.keys_loaded;
+    let expired = report.keys_expired;
     let skipped = match report.empty_keys_skipped {
         0 => String::new(),
         count => format!(", empty keys skipped: {count}"),
@@ -422,8 +427,10 @@ fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
 
 /// Claims the files that this server is configured to write. Retries briefly, in case another server is shutting down.
 fn claim_files(cx: &mut PersistenceContext<'_>) -> Result<(), String> {
-    let (disk, process_id) = (cx.host.disk(), cx.identity.process_id);
-    let (claims, config) = (&mut cx.persistence.claims, cx.config);
+    let disk = cx.host.disk();
+    let process_id = cx.identity.process_id;
+    let claims = &mut cx.persistence.claims;
+    let config = cx.config;
     let claimant = Claimant { disk: &*disk, config, process_id };
     let files = [(Written::Rdb, !config.save.0.is_empty()), (Written::Aof, config.appendonly)];
     for _ in 1..CLAIM_TRIES {
@@ -438,7 +445,8 @@ fn claim_files(cx: &mut PersistenceContext<'_>) -> Result<(), String> {
 /// Continues loading at the end of a turn.
 pub fn work(server: &mut Server) {
     let Some(state) = &server.persistence.loading else { return };
-    let (started, from) = (state.started.mono, state.from);
+    let started = state.started.mono;
+    let from = state.from;
     state.loading.set_key_delay(server.config.key_load_delay.into());
     let end = slice(server, time_share::slice_us(server, SLICE_US));
     if from == LoadedFrom::Master {
@@ -510,7 +518,8 @@ fn finish_start(server: &mut Server, from: LoadedFrom) {
 /// Hard-links the loaded RDB file as the base of the first AOF, so that there is no window in which a crash loses
 /// acknowledged writes. Returns false if an AOF already exists or the link cannot be created.
 fn adopt_rdb_file(cx: &mut PersistenceContext<'_>) -> bool {
-    let (disk, path) = (cx.host.disk(), rdb_path(cx.config));
+    let disk = cx.host.disk();
+    let path = rdb_path(cx.config);
     if !cx.persistence.aof.manifest.is_empty() || aof::prepare(cx).is_err() {
         return false;
     }

@@ -21,7 +21,8 @@ pub(super) enum Origin {
 #[cold]
 pub(super) fn report(server: &mut Server, origin: Origin, name: &str, error: &CommandError) -> Result<(), String> {
     let printable = |text: &str| text.replace(char::is_control, " ");
-    let (name, error) = (printable(name), printable(&error.to_string()));
+    let name = printable(name);
+    let error = printable(&error.to_string());
     server.stats.unexpected_error_replies += 1;
     server.stats.count_error(&error);
     let (role, peer) = match origin {

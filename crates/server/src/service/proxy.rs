@@ -33,8 +33,10 @@ pub fn run(server: &mut Server) {
     while server.keyspace.ledger().bytes_of(Account::Proxy) > UNCHECKED_BYTES_MAX
         && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
     {
-        let (budget, proxy) = (server.memory_budget(), &mut server.proxy);
-        let (used, free_limit) = (budget.usage.bytes_of(Account::Proxy), budget.free_limit_for(Account::Proxy));
+        let budget = server.memory_budget();
+        let proxy = &mut server.proxy;
+        let used = budget.usage.bytes_of(Account::Proxy);
+        let free_limit = budget.free_limit_for(Account::Proxy);
         proxy.is_short_of_memory = budget.is_reached(Account::Proxy) || used > free_limit / 4;
         // Replies that cannot be requested again may use the process's free memory.
         let is_exhausted = used > free_limit && server.memory.pressure.is_near();
@@ -53,7 +55,8 @@ pub fn run(server: &mut Server) {
 fn serve(server: &mut Server, index: ClientIndex) {
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.get_at(index)) else { return };
-    let (id, is_short_of_memory) = (client.id, server.proxy.is_short_of_memory);
+    let id = client.id;
+    let is_short_of_memory = server.proxy.is_short_of_memory;
     if client.flags.has(ClientFlags::CLOSING) {
         return server.proxy.remove_client(index, id);
     }
@@ -73,7 +76,9 @@ fn serve(server: &mut Server, index: ClientIndex) {
             server.proxy.wake_at(index, server.now.mono.plus_us(PAUSED_US));
             break;
         }
-        let (out, rng, retention) = (&mut client.out, &mut server.rng, &mut server.keyspace.garbage.retention);
+        let out = &mut client.out;
+        let rng = &mut server.rng;
+        let retention = &mut server.keyspace.garbage.retention;
         // A subscriber's reply is never streamed, because a message could arrive in the middle of the incomplete reply.
         let may_begin = is_short_of_memory && client.subscriptions.is_none();
         let has_written = session.poll_reply(out, rng, retention)
@@ -89,7 +94,8 @@ fn serve(server: &mut Server, index: ClientIndex) {
     }
     let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) else { return };
     session.recount();
-    let (is_idle, has_window) = (session.is_idle(), session.has_window(is_short_of_memory));
+    let is_idle = session.is_idle();
+    let has_window = session.has_window(is_short_of_memory);
     let must_unpark = session.has_due_parked_parts() && !client.flags.has(ClientFlags::OUTPUT_PAUSED);
     if session.is_broken {
         log::verbose(&format!("Closing client id={}: its link failed during a write or a long reply", id.0));

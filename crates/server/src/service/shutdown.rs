@@ -259,8 +259,10 @@ fn report_replica_lag(server: &Server) {
     if server.is_replica() {
         return;
     }
-    let (end, now) = (server.replication.offset(), server.now.mono);
-    let (mut all, mut in_sync) = (0, 0);
+    let end = server.replication.offset();
+    let now = server.now.mono;
+    let mut all = 0;
+    let mut in_sync = 0;
     for (client, replica) in online(server) {
         all += 1;
         let behind = end.bytes_since(replica.ack_offset);
@@ -269,7 +271,8 @@ fn report_replica_lag(server: &Server) {
             continue;
         }
         let name = master::name_of(&server.replication, &server.clients, client);
-        let (lag, state) = (replica.lag(now), replica.state_name());
+        let lag = replica.lag(now);
+        let state = replica.state_name();
         log::warning(&format!(
             "Lagging replica {name} reported offset {behind} behind master, lag={lag}, state={state}."
         ));

@@ -103,7 +103,8 @@ pub(super) fn claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result
 
 /// Like `claim`, without logging a failure.
 pub(super) fn try_claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result<(), String> {
-    let (disk, process_id) = (cx.host.disk(), cx.identity.process_id);
+    let disk = cx.host.disk();
+    let process_id = cx.identity.process_id;
     cx.persistence.claims.claim(written, Claimant { disk: &*disk, config: cx.config, process_id })
 }
 
@@ -168,7 +169,8 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiti
     let path = path_of(&cx.config.dbfilename.display());
     // Each save has its own temporary file: the writer of a cancelled save may still be about to remove its file.
     cx.persistence.saves_begun += 1;
-    let (process, number) = (cx.identity.process_id, cx.persistence.saves_begun);
+    let process = cx.identity.process_id;
+    let number = cx.persistence.saves_begun;
     let temp = match how {
         Waiting::Yes => PathBuf::from(format!("temp-{process}.rdb")),
         Waiting::No => PathBuf::from(format!("temp-{process}.{number}.rdb")),
@@ -290,7 +292,8 @@ pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveR
         debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
         let Some(running) = &cx.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
-            (cx.persistence.running, cx.persistence.temp_file) = (None, None);
+            cx.persistence.running = None;
+            cx.persistence.temp_file = None;
             give_back_claims(cx.persistence, cx.config);
             return match end {
                 SnapshotEnd::Written(_) => {

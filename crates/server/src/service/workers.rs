@@ -67,7 +67,8 @@ fn start(
     if count == 0 {
         return None;
     }
-    let (wake, breathe) = (host.wake(), (urgency == Urgency::Low).then(|| host.breathe()));
+    let wake = host.wake();
+    let breathe = (urgency == Urgency::Low).then(|| host.breathe());
     let after_task = Arc::new(move || {
         wake();
         breathe.iter().for_each(|breathe| breathe());

@@ -144,7 +144,8 @@ impl Tracking {
 
     /// Removes all keys, and returns them to be freed on another thread.
     pub fn take_keys(&mut self) -> Keys {
-        (self.items, self.key_bytes) = (0, 0);
+        self.items = 0;
+        self.key_bytes = 0;
         std::mem::take(&mut self.keys)
     }
 

@@ -100,7 +100,8 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
     let existing: u64 = survey.owners().map(|node| node.info.key_count()).sum();
     let is_repeat =
         session.client.call(&marker_owner(survey)?.address, &["GET", MARKER]).await?.text() == source.fingerprint;
-    let (mut plan, whole) = (Vec::new(), if survey.nodes[0].is_standalone() { "server" } else { "cluster" });
+    let mut plan = Vec::new();
+    let whole = if survey.nodes[0].is_standalone() { "server" } else { "cluster" };
     match counted(existing, "key") {
         keys if arguments.flush => plan.push(format!("DELETE all keys of the {whole} ({keys})")),
         _ if existing == 0 => {}
@@ -122,7 +123,8 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
             require_memory(master, master.info.number("used_memory").saturating_sub(freed) + added + plain)?;
         }
     }
-    let (keys, files) = (counted(source.keys, "key"), counted(source.files.len(), "verified file"));
+    let keys = counted(source.keys, "key");
+    let files = counted(source.files.len(), "verified file");
     plan.push(format!("restore {keys} from {files} ({}) into {}", HumanBytes(source.bytes), describe(survey)));
     if source.expired_keys > 0 {
         plan.push(format!("skip {}", counted(source.expired_keys, "expired key")));
@@ -147,7 +149,8 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
 }
 
 async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
-    let (address, (product, _)) = (&master.address, master.product());
+    let address = &master.address;
+    let (product, _) = master.product();
     if product != "Russet" {
         bail!("{address} runs {product}; restoring requires Russet on every master");
     }
@@ -161,7 +164,8 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
         .unwrap_or_default();
     let needed = source.largest.0 + REQUEST_OVERHEAD_BYTES;
     if let Some(name) = config.0.keys().find(|name| config.number(name) < needed) {
-        let (key, needed_mb) = (source.largest.1.escape_ascii(), needed.div_ceil(1 << 20));
+        let key = source.largest.1.escape_ascii();
+        let needed_mb = needed.div_ceil(1 << 20);
         let tool = if master.is_standalone() { "cli redis://" } else { "cluster call " };
         bail!("key \"{key}\" exceeds {name}; run `russet {tool}{address} CONFIG SET {name} {needed_mb}mb` first");
     }
@@ -279,15 +283,18 @@ async fn create_indexes(session: &Session<'_>, master: &Node, source: &Source) -
 }
 
 async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<()> {
-    let (mut writers, mut writer_by_slot) = (Vec::new(), vec![0; SLOTS]);
+    let mut writers = Vec::new();
+    let mut writer_by_slot = vec![0; SLOTS];
     for master in survey.owners() {
         master.member.slots.iter().for_each(|slot| writer_by_slot[slot.index()] = writers.len());
         writers.push(Writer::open(session, master).await?);
     }
     let check_eviction =
         async |master| if arguments.allow_eviction { Ok(()) } else { require_no_eviction(session, master).await };
-    let (bar, mut payload, mut checked_at, mut keys) =
-        (bar("restoring", source.bytes, BYTES), Vec::new(), Instant::now(), 0);
+    let bar = bar("restoring", source.bytes, BYTES);
+    let mut payload = Vec::new();
+    let mut checked_at = Instant::now();
+    let mut keys = 0;
     for file in &source.files {
         let mut rdb = RdbFile::open(&file.path, &file.slots, &bar)?;
         while let Some((_, key)) = rdb.next_key()? {
@@ -314,7 +321,8 @@ async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arg
         writer.drain().await?;
     }
     for writer in &mut writers {
-        let (master, mut deadline) = (writer.master, session.options.deadline());
+        let master = writer.master;
+        let mut deadline = session.options.deadline();
         let replicas = match master.is_standalone() {
             true => master.online_replicas().len(),
             false => survey.replicas_of(master).filter(|replica| replica.is_link_up()).count(),

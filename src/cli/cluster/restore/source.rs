@@ -100,8 +100,10 @@ impl Source {
             bail!("{} is corrupt: its checksum differs from the manifest's", file.path.display());
         }
         self.fingerprint = sha256_hex(format!("{}{sha256}", self.fingerprint).as_bytes());
-        let (mut rdb, earlier) = (RdbFile::open(&file.path, &file.slots, bar)?, self.occupied.clone());
-        let (mut keys, mut payload) = (0, Vec::new());
+        let mut rdb = RdbFile::open(&file.path, &file.slots, bar)?;
+        let earlier = self.occupied.clone();
+        let mut keys = 0;
+        let mut payload = Vec::new();
         while let Some((slot, mut key)) = rdb.next_key()? {
             let entry = key.entry.read();
             keys += 1;
@@ -109,7 +111,8 @@ impl Source {
                 self.expired_keys += u64::from(entry.expire_at().is_some());
                 continue;
             }
-            (self.keys, self.highest_db) = (self.keys + 1, self.highest_db.max(key.db.0));
+            self.keys = self.keys + 1;
+            self.highest_db = self.highest_db.max(key.db.0);
             self.occupied.insert(slot);
             if earlier.has(slot) {
                 self.overlapping.get_or_insert_with(|| file.path.clone());

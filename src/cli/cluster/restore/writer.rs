@@ -34,7 +34,8 @@ impl<'a> Writer<'a> {
             self.drain().await?;
             self.connection.call(&["SELECT", &db.to_string()]).await?;
         }
-        let (key, expire_at) = (entry.key(), entry.expire_at().unwrap_or(0).to_string());
+        let key = entry.key();
+        let expire_at = entry.expire_at().unwrap_or(0).to_string();
         // Writing to a Vec cannot fail.
         let _ = write!(self.batch, "*6\r\n$7\r\nRESTORE\r\n${}\r\n", key.len());
         self.batch.extend_from_slice(key);

@@ -79,7 +79,10 @@ impl Changes {
             b"expired" | b"evicted" => {}
             b"hexpired" | b"sexpired" => self.shrunk_key = Some(key.to_vec()),
             b"del" if self.shrunk_key.as_deref() == Some(key) => {}
-            _ => (self.writes, self.shrunk_key) = (self.writes + 1, None),
+            _ => {
+                self.writes = self.writes + 1;
+                self.shrunk_key = None;
+            }
         }
     }
 
@@ -160,7 +163,10 @@ impl Parser {
                     let text = Bytes::copy_from_slice(input.split_to(end)[1..].trim_ascii_end());
                     return Ok(Some(vec!["-".into(), text]));
                 }
-                (b'*', Some(count), 0) => (self.missing_words, self.bytes_to_skip) = (count, end),
+                (b'*', Some(count), 0) => {
+                    self.missing_words = count;
+                    self.bytes_to_skip = end;
+                }
                 (b'$', Some(length), 1..) => {
                     let kept = if length > WORD_BYTES_MAX { 0 } else { length };
                     let Some(word) = input.get(end..end + kept) else { return Ok(None) };

@@ -80,7 +80,8 @@ pub(super) struct Scanned {
 
 /// Runs the copy. Returns the result of the verification, or None with `--no-switch`.
 pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Option<Scanned>> {
-    let (headroom, clock) = (Headroom::new(job, &masters.target), job.source.clock(&masters.source[0]).await?);
+    let headroom = Headroom::new(job, &masters.target);
+    let clock = job.source.clock(&masters.source[0]).await?;
     let spare_bytes = masters.source.iter().map(|node| capacity::reply_bytes_max(&node.info)).min().unwrap_or(0);
     let lane_count = (spare_bytes / SPARE_BYTES_PER_LANE).clamp(1, LANES_MAX);
     let mut copier = Copier {
@@ -147,7 +148,8 @@ impl Copier<'_> {
                 format!("Stop the source's writers now. Then press Enter, or run: kill -USR1 {}", std::process::id())
             }
         });
-        let (mut writes, mut written_at) = (self.writes(), Instant::now());
+        let mut writes = self.writes();
+        let mut written_at = Instant::now();
         while !self.job.controls.should_verify() && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
         {
             tokio::time::sleep(TICK).await;
@@ -159,7 +161,8 @@ impl Copier<'_> {
                 self.scan("copying", DEFERRED_BYTES_MAX).await?;
             }
             if self.writes() != writes {
-                (writes, written_at) = (self.writes(), Instant::now());
+                writes = self.writes();
+                written_at = Instant::now();
             }
         }
         Ok(())
@@ -170,8 +173,10 @@ impl Copier<'_> {
     async fn verify(&mut self) -> Result<bool> {
         self.catch_up().await?;
         let quiet_until = tokio::time::Instant::now() + QUIET_TIME_MIN;
-        let (writes, mut difference) = (self.writes(), String::new());
-        let (removals, automatic_removals) = (self.readers.lock().changes.removals, self.automatic_removals());
+        let writes = self.writes();
+        let mut difference = String::new();
+        let removals = self.readers.lock().changes.removals;
+        let automatic_removals = self.automatic_removals();
         for _ in 0..VERIFICATION_SCANS_MAX {
             let is_short = self.knows_unverified_keys();
             let found = if is_short {
@@ -226,7 +231,10 @@ impl Copier<'_> {
     /// Makes the target equal to the source in every key that does not change meanwhile. Deletions come first, to free
     /// memory. Returns an example of a difference.
     async fn scan(&mut self, label: &'static str, deferred_bytes_max: usize) -> Result<Option<String>> {
-        let (job, masters, mut scanned, mut difference) = (self.job, self.masters, Scanned::default(), None);
+        let job = self.job;
+        let masters = self.masters;
+        let mut scanned = Scanned::default();
+        let mut difference = None;
         self.unverified = self.unverified.take().map(|_| Changes::new(job.scope.clone()));
         // From here on, every change is either recorded or reported as missed, which causes another scan.
         self.readers.lock().changes.gap = None;
@@ -250,8 +258,8 @@ impl Copier<'_> {
                     if let Task::Sweep = task {
                         let foreign = keys.extract_if(.., |key| !job.progress.borrow().owns(Name::key(to, key)));
                         for key in foreign.filter(|key| job.scope.has_key(key)) {
-                            (scanned.foreign_keys, scanned.foreign_key) =
-                                (scanned.foreign_keys + 1, describe(to, &key));
+                            scanned.foreign_keys = scanned.foreign_keys + 1;
+                            scanned.foreign_key = describe(to, &key);
                         }
                     } else {
                         keys.retain(|key| job.scope.has_key(key));
@@ -295,7 +303,8 @@ impl Copier<'_> {
     }
 
     async fn copy_changes(&mut self) -> Result<()> {
-        let (scope, changed) = (&self.job.scope, self.readers.lock().changes.take_keys());
+        let scope = &self.job.scope;
+        let changed = self.readers.lock().changes.take_keys();
         if changed.contains_key(&None) {
             // Refresh the database pairs, because a change may have created the first key of its database.
             self.pairs.extend(scope.pairs(&self.job.source.refresh(&self.masters.source).await?));
@@ -321,7 +330,8 @@ impl Copier<'_> {
             // that the first write had detected.
             keys.sort_unstable();
             keys.dedup();
-            (lane.source.db, lane.target.db) = (from, to);
+            lane.source.db = from;
+            lane.target.db = to;
             let mut written = Vec::new();
             for batch in keys.chunks((lane.source.page_bytes as usize / key_bytes).clamp(1, BATCH_KEYS_MAX)) {
                 written.extend(lane.run(task, batch).await?);
@@ -337,7 +347,8 @@ impl Copier<'_> {
 
     /// Polls for changes that the feed does not report. Returns the current state of the target's masters.
     async fn poll(&mut self) -> Result<Vec<Node>> {
-        let (job, mut flushes) = (self.job, Vec::new());
+        let job = self.job;
+        let mut flushes = Vec::new();
         if self.last_scan.keys > 0 && self.started.elapsed() > RECOVERY_TIME {
             job.restarts.set(0);
         }
@@ -368,7 +379,8 @@ impl Copier<'_> {
         }
         self.pairs.extend(job.scope.pairs(&sources));
         job.polled_sources.replace(MasterState::of(&sources));
-        (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
+        self.sources = sources;
+        self.poll_at = Instant::now() + POLL_INTERVAL;
         let targets = job.target.refresh(&self.masters.target).await?;
         let mut total = self.earlier_evictions;
         for (old, new) in self.masters.target.iter().zip(&targets) {

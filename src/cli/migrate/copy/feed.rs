@@ -76,7 +76,8 @@ impl Feed {
     /// Chooses how to receive changes. Keyspace notifications are preferred, because they need no snapshot and carry no
     /// values.
     pub(super) async fn choose(job: &Job<'_>, Masters { source: masters, addresses, .. }: &Masters) -> Result<Feed> {
-        let (client, mut notifications) = (&job.source.session.client, Notifications::On);
+        let client = &job.source.session.client;
+        let mut notifications = Notifications::On;
         let is_ours = job.progress.borrow().has_enabled_notifications;
         for probe in
             futures_util::future::join_all(masters.iter().map(|node| probe_notifications(client, &node.address))).await
@@ -165,7 +166,8 @@ impl Feed {
 
     /// Disables the notifications that this copy has enabled.
     pub(super) async fn restore_source(&self, job: &Job<'_>) {
-        let (client, addresses) = (&job.source.session.client, self.enabled_on.take());
+        let client = &job.source.session.client;
+        let addresses = self.enabled_on.take();
         let mut is_restored = !addresses.is_empty();
         client.close_idle();
         for address in &addresses {
@@ -308,14 +310,17 @@ async fn attach(connection: &mut Connection) -> Result<u64> {
 
 /// Reads one master's changes until the connection fails.
 async fn read(mut connection: Connection, method: Method, index: usize, shared: Arc<Mutex<Shared>>) -> Result<()> {
-    let (table, mut parser, mut db) = (CommandTable::new(crate::commands::FAMILIES), Parser::default(), None);
-    let (mut heartbeat_at, mut received_at) = (Instant::now(), Instant::now());
+    let table = CommandTable::new(crate::commands::FAMILIES);
+    let mut parser = Parser::default();
+    let mut db = None;
+    let mut heartbeat_at = Instant::now();
+    let mut received_at = Instant::now();
     // The barrier at the time of each unanswered PING. An error reply, such as MISCONF, serves as well as a pong.
     let mut pings = VecDeque::new();
     loop {
         let barrier = {
-            let (mut shared, buffered) =
-                (shared.lock().unwrap_or_else(PoisonError::into_inner), connection.input.len());
+            let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let buffered = connection.input.len();
             while let Some(words) = parser.next(&mut connection.input).map_err(|cause| connection.failure(cause))? {
                 match (method, &words.iter().map(|word| &word[..]).collect::<Vec<_>>()[..]) {
                     (Method::Replication, [b"-", text]) => {

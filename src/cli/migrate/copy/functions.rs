@@ -36,7 +36,8 @@ pub(super) async fn copy(job: &Job<'_>, masters: &Masters) -> Result<()> {
 }
 
 pub(super) async fn differences<'a>(job: &Job<'_>, masters: &'a Masters) -> Result<Vec<Difference<'a>>> {
-    let (mut wanted, mut all) = (BTreeMap::new(), Vec::new());
+    let mut wanted = BTreeMap::new();
+    let mut all = Vec::new();
     if job.arguments.skips("functions") {
         return Ok(all);
     }
@@ -69,7 +70,8 @@ pub(super) async fn differences<'a>(job: &Job<'_>, masters: &'a Masters) -> Resu
 }
 
 async fn libraries(side: &Side<'_>, node: &Node) -> Result<BTreeMap<Bytes, Bytes>> {
-    let (client, address) = (&side.session.client, &node.address);
+    let client = &side.session.client;
+    let address = &node.address;
     let info = client.fields(address, &["INFO", "memory"]).await?;
     if info.text("number_of_libraries") == "0" {
         return Ok(BTreeMap::new());

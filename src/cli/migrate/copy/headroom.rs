@@ -26,14 +26,16 @@ impl<'a> Headroom<'a> {
     }
 
     pub(super) async fn reserve(&self, master: usize, bytes: u64) -> Result<()> {
-        let (credit, address) = (&self.credits[master], &self.masters[master].address);
+        let credit = &self.credits[master];
+        let address = &self.masters[master].address;
         if let Some(rest) = credit.get().checked_sub(bytes) {
             credit.set(rest);
             return Ok(());
         }
         let info = self.job.target.session.client.fields(address, &["INFO", "memory"]).await?;
         let Some(rest) = free_bytes(self.job, &info).checked_sub(bytes) else {
-            let (used, limit) = (HumanBytes(capacity::used(&info)), HumanBytes(capacity::limit(&info)));
+            let used = HumanBytes(capacity::used(&info));
+            let limit = HumanBytes(capacity::limit(&info));
             bail!("{address} is too small: it uses {used} of {limit}; {REMEDIES}");
         };
         // Grant only an eighth of the free memory, because sizes are estimates and other clients may write too.

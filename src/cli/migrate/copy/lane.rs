@@ -77,19 +77,22 @@ impl<'a> Lane<'a> {
     /// may be due to expiry or to the source's eviction.
     async fn retain_differing(&mut self, keys: &mut Vec<Bytes>) -> Result<Vec<Bytes>> {
         let horizon = || self.clock.now_ms().saturating_add(EXPIRY_HORIZON_MS);
-        let (depth, unlimited) = (Depth::Full { horizon_ms: horizon() }, Throttle::new(None));
+        let depth = Depth::Full { horizon_ms: horizon() };
+        let unlimited = Throttle::new(None);
         let tolerance_ms = if value::has_exact_expiry(&self.source) { 0 } else { EXPIRY_TOLERANCE_MS };
         let (expected, actual) = try_join(
             fingerprint::of(&mut self.source, keys, depth, &self.job.throttle),
             fingerprint::of(&mut self.target, keys, depth, &unlimited),
         )
         .await?;
-        let (horizon_ms, mut incomparable) = (horizon(), Vec::new());
+        let horizon_ms = horizon();
+        let mut incomparable = Vec::new();
         for (key, (expected, actual)) in std::mem::take(keys).into_iter().zip(expected.iter().zip(&actual)) {
             let is_expiring = [expected, actual]
                 .iter()
                 .all(|side| side.is_vanishing || side.expire_at != -1 && side.expire_at < horizon_ms);
-            let (source, target) = (self.source.node_of(&key), self.target.node_of(&key));
+            let source = self.source.node_of(&key);
+            let target = self.target.node_of(&key);
             let may_be_evicted = expected.expire_at == MISSING && capacity::can_evict(&source.info);
             let target_may_evict = self.job.target_evictions.get() > self.job.assumed_evictions.get()
                 && (expected.expire_at != -1 || target.info.text("maxmemory_policy").starts_with("allkeys"));
@@ -106,7 +109,8 @@ impl<'a> Lane<'a> {
     }
 
     async fn copy(&mut self, keys: &[Bytes]) -> Result<()> {
-        let (values, page_bytes) = (value::measure(&mut self.source, keys).await?, self.source.page_bytes);
+        let values = value::measure(&mut self.source, keys).await?;
+        let page_bytes = self.source.page_bytes;
         for batch in value::batches(&values, page_bytes) {
             if let [large] = batch
                 && large.bytes > page_bytes
@@ -118,7 +122,8 @@ impl<'a> Lane<'a> {
             }
             for (value, cause) in self.copy_whole(batch).await? {
                 if !pieces::copy(self, value).await? {
-                    let (key, kind) = (describe(self.source.db, &value.key), value.kind.escape_ascii());
+                    let key = describe(self.source.db, &value.key);
+                    let kind = value.kind.escape_ascii();
                     bail!("the target cannot load {key}, of type {kind}: {cause}; omit it with --exclude-prefix");
                 }
             }
@@ -155,7 +160,8 @@ impl<'a> Lane<'a> {
         }
         let (contents, expiry) = value::run_with_expiry(&mut self.source, values).await?;
         self.job.throttle.spend(contents.iter().map(value::size).sum()).await;
-        let (mut needed, mut written) = (vec![0u64; self.target.nodes.len()], Vec::with_capacity(values.len()));
+        let mut needed = vec![0u64; self.target.nodes.len()];
+        let mut written = Vec::with_capacity(values.len());
         for value in values.iter().filter(|value| value.kind != "none") {
             let bytes = &mut needed[self.target.owner(&value.key)];
             *bytes = bytes.saturating_add(value.memory());
@@ -177,7 +183,8 @@ impl<'a> Lane<'a> {
         }
         self.job.progress.borrow_mut().flush()?;
         let replies = self.target.run_tolerating(&[EXISTS, "ERR DUMP payload", "ERR Bad data"]).await?;
-        let (mut unreadable, mut result) = (Vec::new(), Ok(()));
+        let mut unreadable = Vec::new();
+        let mut result = Ok(());
         for ((value, is_new), reply) in written.into_iter().zip(replies) {
             match reply {
                 Frame::Error(cause) if !cause.starts_with(EXISTS) => {
@@ -196,7 +203,9 @@ impl<'a> Lane<'a> {
 
     /// Queues the write of a value. Returns whether the write must fail if the key exists (see `claim`).
     fn push_write(&mut self, value: &Value, content: &[u8], expire_at: i64) -> bool {
-        let (key, must_be_new, mut buffer) = (&value.key, self.claim(&value.key), itoa::Buffer::new());
+        let key = &value.key;
+        let must_be_new = self.claim(&value.key);
+        let mut buffer = itoa::Buffer::new();
         let time = buffer.format(expire_at.max(0)).as_bytes();
         match (value.kind == "string", expire_at > 0, must_be_new) {
             (true, true, true) => self.target.push("SET", key, &[content, b"PXAT", time, b"NX"]),
@@ -233,7 +242,8 @@ impl<'a> Lane<'a> {
         if value.bytes
             > capacity::reply_bytes_max(&self.job.source.session.client.fields(address, &["INFO", "memory"]).await?)
         {
-            let (key, size) = (describe(self.source.db, &value.key), HumanBytes(value.bytes));
+            let key = describe(self.source.db, &value.key);
+            let size = HumanBytes(value.bytes);
             bail!(
                 "{key} cannot be read in pieces, and {address} lacks {size} for the reply; raise its maxmemory, or pass --exclude-prefix"
             );

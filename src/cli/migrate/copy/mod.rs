@@ -162,7 +162,8 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
 
 impl Job<'_> {
     fn summary(&self, scanned: &Scanned) -> String {
-        let (about, target) = (if scanned.is_approximate { "about " } else { "" }, self.target.seed);
+        let about = if scanned.is_approximate { "about " } else { "" };
+        let target = self.target.seed;
         let mut text = format!("Copied and verified {about}{}", counted(scanned.keys, "key"));
         if let evicted @ 1.. = self.target_evictions.get() {
             text += &format!(", except for {} that the target has evicted", counted(evicted, "key"));

@@ -124,7 +124,8 @@ async fn copy_groups(Lane { source, target, .. }: &mut Lane<'_>, key: &[u8], tem
         return Ok(false);
     }
     for mut group in stream::groups(source, key).await? {
-        let (name, entries_read) = (group.name.clone(), group.entries_read.as_deref().unwrap_or(b"-1"));
+        let name = group.name.clone();
+        let entries_read = group.entries_read.as_deref().unwrap_or(b"-1");
         target.push("XGROUP CREATE", temporary, &[&name, &group.last_id, b"ENTRIESREAD", entries_read]);
         group.consumers.iter().for_each(|consumer| target.push("XGROUP CREATECONSUMER", temporary, &[&name, consumer]));
         target.run().await?;

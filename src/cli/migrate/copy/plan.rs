@@ -63,7 +63,9 @@ pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Resul
 }
 
 fn describe_keys(job: &Job<'_>, Masters { source, target, .. }: &Masters) -> Vec<String> {
-    let (scope, copy, (product, release)) = (&job.scope, &job.arguments.copy, source[0].product());
+    let scope = &job.scope;
+    let copy = &job.arguments.copy;
+    let (product, release) = source[0].product();
     let keys = counted(key_count(source), "key");
     let mut plan = vec![format!("copy {} ({product} {release}, {keys}) to {}", list(source), list(target))];
     plan.extend(used_databases(source).into_iter().map(|from| match scope.target_db(from) {
@@ -107,13 +109,15 @@ fn describe_pause(job: &Job<'_>, masters: &Masters, feed: &Feed) -> String {
 
 /// Checks that the filters select keys. The scan ends once each prefix has matched.
 async fn check_filters(job: &Job<'_>, Masters { source, .. }: &Masters, findings: &mut Findings) -> Result<()> {
-    let (scope, mut is_empty) = (&job.scope, true);
+    let scope = &job.scope;
+    let mut is_empty = true;
     if scope.covers(source) {
         return Ok(());
     }
     let mut unmatched: Vec<&String> = scope.prefixes.iter().collect();
     for db in scope.pairs(source).into_keys() {
-        let (mut database, mut scan) = (Database::new(&job.source.session, source, db), Scan::default());
+        let mut database = Database::new(&job.source.session, source, db);
+        let mut scan = Scan::default();
         while (is_empty || !unmatched.is_empty())
             && let Some(keys) = scan.next(&mut database).await?
         {
@@ -144,7 +148,8 @@ async fn check_filters(job: &Job<'_>, Masters { source, .. }: &Masters, findings
 }
 
 async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, findings: &mut Findings) -> Result<()> {
-    let (obstacles, reference) = (&mut findings.obstacles, job.source.clock(&source[0]).await?);
+    let obstacles = &mut findings.obstacles;
+    let reference = job.source.clock(&source[0]).await?;
     if key_count(source) == 0 && key_count(target) > 0 {
         obstacles.push(format!("the source is empty, and the target is not. {SWAP_HINT}"));
     }
@@ -197,12 +202,17 @@ async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, 
 
 /// Checks for target keys that would collide with the copy. Returns how many keys of each master belong to this copy.
 async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Findings) -> Result<Vec<u64>> {
-    let (mut owned, mut collisions, mut example) = (vec![0; masters.target.len()], 0u64, None);
-    let (total, used) = (key_count(&masters.target), used_databases(&masters.source));
-    let (bar, mut foreign) = (bar("inspecting the target", total, "{pos} of {len} keys"), 0u64);
+    let mut owned = vec![0; masters.target.len()];
+    let mut collisions = 0u64;
+    let mut example = None;
+    let total = key_count(&masters.target);
+    let used = used_databases(&masters.source);
+    let bar = bar("inspecting the target", total, "{pos} of {len} keys");
+    let mut foreign = 0u64;
     for (from, to) in job.scope.pairs(&masters.target) {
         let mut source = Database::new(&job.source.session, &masters.source, from);
-        let (mut target, mut scan) = (Database::new(&job.target.session, &masters.target, to), Scan::default());
+        let mut target = Database::new(&job.target.session, &masters.target, to);
+        let mut scan = Scan::default();
         while let Some(keys) = scan.next(&mut target).await? {
             bar.inc(keys.len() as u64);
             let (own, mut others): (Vec<_>, Vec<_>) =
@@ -248,7 +258,8 @@ async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Find
 
 /// Checks the types and the size of the source's keys. The source is scanned only if INFO is inconclusive.
 async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], findings: &mut Findings) -> Result<()> {
-    let (source, target) = (&masters.source, &masters.target);
+    let source = &masters.source;
+    let target = &masters.target;
     let available = target.iter().zip(owned).map(|(node, owned)| {
         let reusable = (capacity::needed(node, node) / node.info.key_count().max(1)).saturating_mul(*owned);
         if job.arguments.skips("maxmemory") { u64::MAX } else { free_bytes(job, &node.info).saturating_add(reusable) }
@@ -327,10 +338,13 @@ struct Census {
 }
 
 async fn measure_source(job: &Job<'_>, masters: &Masters, checks_rules: bool) -> Result<Census> {
-    let (mut types, mut needed, mut lost_rule) = (BTreeMap::new(), vec![0u64; masters.target.len()], None);
+    let mut types = BTreeMap::new();
+    let mut needed = vec![0u64; masters.target.len()];
+    let mut lost_rule = None;
     let bar = bar("inspecting the source", key_count(&masters.source), "{pos} of {len} keys");
     for (from, to) in job.scope.pairs(&masters.source) {
-        let (mut source, mut scan) = (Database::new(&job.source.session, &masters.source, from), Scan::default());
+        let mut source = Database::new(&job.source.session, &masters.source, from);
+        let mut scan = Scan::default();
         let target = Database::new(&job.target.session, &masters.target, to);
         while let Some(mut keys) = scan.next(&mut source).await? {
             bar.inc(keys.len() as u64);

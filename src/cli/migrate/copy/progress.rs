@@ -204,7 +204,9 @@ impl Progress {
     }
 
     fn load(&mut self, file: &File, arguments: &CopyArguments) -> Result<()> {
-        let (path, mut reader, mut lines) = (self.path.clone(), BufReader::new(file), [Vec::new(), Vec::new()]);
+        let path = self.path.clone();
+        let mut reader = BufReader::new(file);
+        let mut lines = [Vec::new(), Vec::new()];
         for line in &mut lines {
             reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', line).at(&path)?;
         }

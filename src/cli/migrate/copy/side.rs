@@ -105,7 +105,8 @@ impl<'a> Side<'a> {
     }
 
     pub(super) async fn clock(&self, node: &Node) -> Result<Clock> {
-        let (client, asked_at) = (&self.session.client, Instant::now());
+        let client = &self.session.client;
+        let asked_at = Instant::now();
         let unix_ms = match client.fields(&node.address, &["INFO", "server"]).await?.number("server_time_usec") {
             0 => unix_ms(&client.call(&node.address, &["TIME"]).await?),
             microseconds => (microseconds / 1000) as i64,
@@ -121,7 +122,8 @@ impl<'a> Side<'a> {
     /// Waits until the connected replicas have acknowledged all writes.
     pub(super) async fn await_replicas(&self, masters: &[Node]) -> Result<()> {
         for Node { address, mut info, .. } in self.refresh(masters).await? {
-            let (goal, mut deadline) = (info.number("master_repl_offset"), self.session.options.deadline());
+            let goal = info.number("master_repl_offset");
+            let mut deadline = self.session.options.deadline();
             while let missing @ 1.. = unacknowledged_bytes(&info, goal) {
                 deadline.approach(missing);
                 deadline.observe(&info);
@@ -145,7 +147,8 @@ impl<'a> Side<'a> {
     }
 
     async fn await_any(&self, seeds: &[Address]) -> Result<(Vec<Node>, Vec<Address>)> {
-        let (mut deadline, mut seeds) = (self.session.options.deadline(), seeds.iter().cycle());
+        let mut deadline = self.session.options.deadline();
+        let mut seeds = seeds.iter().cycle();
         loop {
             self.session.client.close_idle();
             match self.find(seeds.next().unwrap_or(self.seed), &mut deadline).await {
@@ -156,7 +159,8 @@ impl<'a> Side<'a> {
     }
 
     async fn find(&self, seed: &Address, deadline: &mut Deadline) -> Result<(Vec<Node>, Vec<Address>)> {
-        let (session, mut addresses) = (&self.session, vec![seed.clone()]);
+        let session = &self.session;
+        let mut addresses = vec![seed.clone()];
         let mut masters = vec![Node::query_any(&session.client, seed).await?];
         if masters[0].is_sentinel() {
             let found = Sentinel::find(session, seed, self.master_name).await?;

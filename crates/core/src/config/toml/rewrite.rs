@@ -111,7 +111,8 @@ impl OldFile<'_> {
 
     fn into_bytes(mut self) -> Vec<u8> {
         self.edits.sort_by_key(|(range, _)| range.start);
-        let (mut out, mut at) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut at = 0;
         for (range, text) in &self.edits {
             out.extend_from_slice(&self.old[at..range.start]);
             out.extend_from_slice(text.as_bytes());

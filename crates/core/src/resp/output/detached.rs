@@ -100,7 +100,8 @@ impl Output {
     /// early once at least `enough` bytes have been moved, or at a piece that must first be generated or read from a
     /// spill file.
     pub fn detach(&mut self, sendable: usize, enough: usize, to: &mut Detached) -> usize {
-        let (mut total, first) = (0, to.chunks.len());
+        let mut total = 0;
+        let first = to.chunks.len();
         while total < sendable.min(enough) && !self.awaits_writing() {
             let front = &self.pieces.front().map_or(self.tail.as_slice(), Piece::bytes)[self.sent..];
             let count = front.len().min(sendable - total);
@@ -108,7 +109,8 @@ impl Output {
                 to.chunks.push(self.detach_front(&to.ledger));
                 total += count;
             } else {
-                let (start, count) = (to.copied.len(), count.min(enough));
+                let start = to.copied.len();
+                let count = count.min(enough);
                 to.copied.extend_from_slice(&front[..count]);
                 match to.chunks[first..].last_mut() {
                     Some(Chunk { source: Source::Copied, range }) => range.end += count,

@@ -249,7 +249,8 @@ impl State {
         }
         let settings = self.settings.take()?;
         let result = self.try_append(&settings, bytes);
-        (self.settings, self.is_available) = (Some(settings), Some(result.is_ok()));
+        self.settings = Some(settings);
+        self.is_available = Some(result.is_ok());
         match &result {
             Ok(_) if self.total_bytes == 0 && !bytes.is_empty() => {
                 log::notice("The process is near its memory limit; spilling unsent replies to a file in dir");
@@ -318,7 +319,8 @@ mod tests {
     /// Creates an output that can be spilled to `disk`. The first spill file is created here, because `Spill` refuses
     /// to create one on an in-memory file system such as `MemoryDisk`.
     fn spilling_output(disk: &MemoryDisk) -> (Arc<Spill>, Output) {
-        let (spill, mut out) = (Arc::<Spill>::default(), Output::default());
+        let spill = Arc::<Spill>::default();
+        let mut out = Output::default();
         let budget = Arc::<DiskBudget>::default();
         budget.reply_reserve.store(1 << 20, Relaxed);
         let settings =
@@ -351,7 +353,9 @@ mod tests {
         for seed in 0..8 {
             let (spill, mut out) = spilling_output(&MemoryDisk::default());
             out.first_piece = u32::MAX - 5;
-            let (mut rng, mut expected, mut sent) = (Rng::new(seed), Vec::new(), Vec::new());
+            let mut rng = Rng::new(seed);
+            let mut expected = Vec::new();
+            let mut sent = Vec::new();
             for step in 0..200 {
                 let len = 1 + rng.below([100, 40_000, 300_000][step % 3]) as usize;
                 let bytes: Vec<u8> = (0..len).map(|index| (index / 7 + step) as u8).collect();

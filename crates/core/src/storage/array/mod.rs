@@ -139,7 +139,8 @@ impl Array {
         assert!(index <= INDEX_MAX);
         let (number, place) = self.slice_and_offset(index);
         if let Some(bytes) = cell.heap_bytes() {
-            (self.long, self.long_bytes) = (self.long + 1, self.long_bytes + bytes as u64);
+            self.long = self.long + 1;
+            self.long_bytes = self.long_bytes + bytes as u64;
         }
         let size = self.slice_size as usize;
         let old = match self.slices.get_mut(&number) {
@@ -181,7 +182,8 @@ impl Array {
         let before = self.count;
         let (first, first_place) = self.slice_and_offset(*indexes.start());
         let (last, last_place) = self.slice_and_offset(*indexes.end());
-        let (mut next, size) = (Some(first), self.slice_size as usize);
+        let mut next = Some(first);
+        let size = self.slice_size as usize;
         while let Some(from) = next.filter(|from| *from <= last) {
             let Some((&number, slice)) = self.slices.iter_from(Bound::Included(&from)).next() else { break };
             if number > last {
@@ -198,7 +200,9 @@ impl Array {
                 continue;
             }
             let Some(slice) = self.slices.get_mut(&number) else { break };
-            let (count, long, long_bytes) = (&mut self.count, &mut self.long, &mut self.long_bytes);
+            let count = &mut self.count;
+            let long = &mut self.long;
+            let long_bytes = &mut self.long_bytes;
             let slice = slice.make_mut();
             slice.remove_range(from..=to, limits, |cell| {
                 forget(cell, long, long_bytes);
@@ -296,7 +300,9 @@ impl Array {
     /// Asserts that the counts and the slices are consistent.
     pub fn check_invariants(&self) {
         self.slices.check_invariants();
-        let (mut count, mut long, mut long_bytes) = (0, 0, 0);
+        let mut count = 0;
+        let mut long = 0;
+        let mut long_bytes = 0;
         for (_, slice) in self.slices.iter() {
             slice.check_invariants(self.slice_size as usize);
             count += slice.len() as u64;
@@ -312,6 +318,7 @@ impl Array {
 /// Subtracts a removed element from the totals.
 fn forget(cell: &Cell, long: &mut u64, long_bytes: &mut u64) {
     if let Some(bytes) = cell.heap_bytes() {
-        (*long, *long_bytes) = (*long - 1, *long_bytes - bytes as u64);
+        *long = *long - 1;
+        *long_bytes = *long_bytes - bytes as u64;
     }
 }

@@ -200,7 +200,8 @@ impl Slice {
     /// fixed.
     fn widen(&mut self, place: usize, size: usize) {
         let Slice::Dense { start, cells, .. } = self else { return };
-        let (mut first, mut window) = (*start, cells.len());
+        let mut first = *start;
+        let mut window = cells.len();
         while place < first && window < size {
             let end = first + window;
             window = (window * 2).min(size);
@@ -217,7 +218,8 @@ impl Slice {
         wider.resize_with(*start - first, || Cell::EMPTY);
         wider.append(cells);
         wider.resize_with(window, || Cell::EMPTY);
-        (*start, *cells) = (first, wider);
+        *start = first;
+        *cells = wider;
     }
 
     pub fn check_invariants(&self, size: usize) {
@@ -256,7 +258,8 @@ impl<'a> Iterator for Run<'a> {
             }
             Run::Dense(place, cells) => loop {
                 let (first, rest) = cells.split_first()?;
-                (*place, *cells) = (*place + 1, rest);
+                *place = *place + 1;
+                *cells = rest;
                 if !first.is_empty() {
                     return Some((*place - 1, first));
                 }

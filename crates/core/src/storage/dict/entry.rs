@@ -161,7 +161,8 @@ fn leb_at(bytes: &[u8]) -> (usize, usize) {
     if bytes[0] & 0x80 == 0 {
         return (usize::from(bytes[0]), 1);
     }
-    let (mut n, mut at) = (usize::from(bytes[0] & 0x7f), 1);
+    let mut n = usize::from(bytes[0] & 0x7f);
+    let mut at = 1;
     loop {
         n |= usize::from(bytes[at] & 0x7f) << (7 * at);
         at += 1;

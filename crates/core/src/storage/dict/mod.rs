@@ -166,7 +166,8 @@ impl Dict {
                 }
             }
             let Some((hash, next)) = next else { return };
-            (*cursor, current) = (DictCursor { hash, index: 0 }, next);
+            *cursor = DictCursor { hash, index: 0 };
+            current = next;
         }
     }
 
@@ -183,7 +184,8 @@ impl Dict {
     /// been visited. Splits and merges move fields between segments but never change a position.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(FieldRef<'_>)) -> u64 {
         let mut position = cursor & ((1 << DEPTH_MAX) - 1);
-        let (mut visited, mut passed) = (0, 0);
+        let mut visited = 0;
+        let mut passed = 0;
         let count = count.max(1);
         let mut order = Vec::with_capacity(segment::ENTRIES_MAX);
         loop {

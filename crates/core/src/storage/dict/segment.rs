@@ -171,7 +171,8 @@ impl DictSegment {
         let new_bytes = new.bytes();
         let found = self.find(hash, field);
         let view = self.view();
-        let (count, end) = (view.count(), view.end());
+        let count = view.count();
+        let end = view.end();
         if let Some(index) = found {
             let old = view.entry(index).expire_at;
             let old_bytes = view.entry_bytes(index).len();
@@ -189,7 +190,8 @@ impl DictSegment {
         self.reserve(1, new_bytes);
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
-        let (offsets, entries) = (view.offsets_at(), view.entries_at());
+        let offsets = view.offsets_at();
+        let entries = view.entries_at();
         bytes[HEAD + count] = hash as u8;
         put_u16(bytes, offsets + 2 * count, end);
         set_count(bytes, count + 1);
@@ -218,7 +220,8 @@ impl DictSegment {
         if longest > BYTES_MAX && view.count() > 1 && !deepest {
             return false;
         }
-        let (field, value) = (entry.field.to_vec(), entry.value.to_vec());
+        let field = entry.field.to_vec();
+        let value = entry.value.to_vec();
         self.replace(index, &Parts { field: &field, value: &value, expire_at, is_large: false });
         true
     }
@@ -243,7 +246,8 @@ impl DictSegment {
         self.release_large(index);
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
-        let (count, range) = (view.count(), view.entry_range(index));
+        let count = view.count();
+        let range = view.entry_range(index);
         let offsets = view.offsets_at();
         resize_entry(bytes, index, range.len(), 0);
         bytes.copy_within(HEAD + index + 1..HEAD + count, HEAD + index);
@@ -262,7 +266,8 @@ impl DictSegment {
         // Unshare the block first, because the entries' references move from it to the two new segments.
         self.block.bytes_mut();
         let view = self.view();
-        let (mut counts, mut sizes) = ([0; 2], [0; 2]);
+        let mut counts = [0; 2];
+        let mut sizes = [0; 2];
         let count = view.count();
         let sides: Vec<bool> =
             (0..count).map(|i| crate::storage::directory::bit(seed.hash(view.field(i)), bit)).collect();
@@ -297,7 +302,8 @@ impl DictSegment {
 
     /// Whether the merged segment would be at most half full, in both entries and bytes.
     pub fn fits_with(&self, other: &DictSegment) -> bool {
-        let (a, b) = (self.view(), other.view());
+        let a = self.view();
+        let b = other.view();
         let count = a.count() + b.count();
         count <= ENTRIES_MAX / 2 && HEAD + 3 * count + a.end() + b.end() <= BYTES_MAX / 2
     }
@@ -306,8 +312,11 @@ impl DictSegment {
     fn push_packed(&mut self, tag: u8, entry: &[u8]) {
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
-        let (count, end, large) = (view.count(), view.end(), view.large());
-        let (offsets, entries) = (view.offsets_at(), view.entries_at());
+        let count = view.count();
+        let end = view.end();
+        let large = view.large();
+        let offsets = view.offsets_at();
+        let entries = view.entries_at();
         bytes[HEAD + count] = tag;
         put_u16(bytes, offsets + 2 * count, end);
         bytes[entries + end..entries + end + entry.len()].copy_from_slice(entry);
@@ -370,7 +379,8 @@ impl DictSegment {
     fn rebuild(&mut self, more_entries: usize, more_bytes: usize, slack: usize) {
         self.block.bytes_mut();
         let view = self.view();
-        let (count, end) = (view.count(), view.end());
+        let count = view.count();
+        let end = view.end();
         let (capacity, slots) = shape_for(count + more_entries, end + more_bytes, slack);
         let mut head = [0; HEAD];
         set_count(&mut head, count);
@@ -396,7 +406,8 @@ impl DictSegment {
         let view = self.view();
         assert!(view.count() <= view.slots() && view.slots() >= SLOTS_MIN);
         assert!(view.entries_at() + view.end() <= view.bytes.len());
-        let (mut end, mut large) = (0, 0);
+        let mut end = 0;
+        let mut large = 0;
         for index in 0..view.count() {
             let range = view.entry_range(index);
             assert_eq!(range.start - view.entries_at(), end);
@@ -437,7 +448,10 @@ fn shape_for(count: usize, entries_bytes: usize, slack: usize) -> (usize, usize)
 /// Resizes the entry at `index` from `old` to `new` bytes by shifting later entries. The capacity must be reserved.
 fn resize_entry(bytes: &mut [u8], index: usize, old: usize, new: usize) {
     let view = View::of(bytes);
-    let (count, end, offsets, entries) = (view.count(), view.end(), view.offsets_at(), view.entries_at());
+    let count = view.count();
+    let end = view.end();
+    let offsets = view.offsets_at();
+    let entries = view.entries_at();
     let after = view.entry_range(index).end;
     bytes.copy_within(after..entries + end, after - old + new);
     for offset in bytes[offsets + 2 * (index + 1)..offsets + 2 * count].chunks_exact_mut(2) {
@@ -466,7 +480,8 @@ impl<'a> View<'a> {
     /// The entry's byte range within the segment.
     #[inline(always)]
     fn entry_range(self, index: usize) -> std::ops::Range<usize> {
-        let (offsets, entries) = (self.offsets_at(), self.entries_at());
+        let offsets = self.offsets_at();
+        let entries = self.entries_at();
         let start = u16_at(self.bytes, offsets + 2 * index);
         let end = if index + 1 < self.count() { u16_at(self.bytes, offsets + 2 * index + 2) } else { self.end() };
         entries + start..entries + end

@@ -202,7 +202,8 @@ impl<'a> EntryMut<'a> {
         if !reference.encoding().is_object() {
             return None;
         }
-        let (pointer, at) = (reference.object_ptr(), reference.parts().value_at);
+        let pointer = reference.object_ptr();
+        let at = reference.parts().value_at;
         // SAFETY: the entry owns the box, and is borrowed exclusively. The pointer is written back before anyone reads it.
         let mut object = ManuallyDrop::new(unsafe { Box::from_raw(pointer) });
         if place == NodePlace::default() {
@@ -229,7 +230,8 @@ impl<'a> EntryMut<'a> {
 
     /// Makes a long inline string external, if the entry has outgrown the string's size class.
     fn move_out_if_smaller(&mut self) {
-        let (entry, at) = (self.read(), self.read().parts().value_at);
+        let entry = self.read();
+        let at = self.read().parts().value_at;
         if entry.encoding() != Encoding::Inline || !is_smaller_as_external(at, entry.inline_at(at).len()) {
             return;
         }
@@ -281,7 +283,8 @@ fn splice_entry(slot: &mut RawEntry, used: usize, at: usize, remove: usize, inse
     // SAFETY: the new allocation holds new_used bytes = at + insert + tail; the old one is owned by the slot. The gap is
     // zeroed so that no uninitialised byte is ever readable.
     unsafe {
-        let (old, new) = (slot.as_ptr(), entry.as_ptr());
+        let old = slot.as_ptr();
+        let new = entry.as_ptr();
         std::ptr::copy_nonoverlapping(old, new, at);
         std::ptr::write_bytes(new.add(at), 0, insert);
         std::ptr::copy_nonoverlapping(old.add(at + remove), new.add(at + insert), tail);

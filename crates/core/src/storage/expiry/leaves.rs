@@ -63,7 +63,8 @@ impl Leaves {
     /// Inserts a leaf after `before`, or as the first.
     pub(super) fn insert(&mut self, before: Option<Position>, leaf: Leaf) {
         if self.groups.is_empty() {
-            (self.firsts, self.groups) = (vec![leaf.key], vec![Vec::new()]);
+            self.firsts = vec![leaf.key];
+            self.groups = vec![Vec::new()];
         }
         let (index, offset) = before.map_or((0, 0), |Position(group, leaf)| (group, leaf + 1));
         let group = &mut self.groups[index];

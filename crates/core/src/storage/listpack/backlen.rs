@@ -22,7 +22,9 @@ pub fn widened(bytes: &[u8]) -> Option<Vec<u8>> {
     if bytes.len() <= DISPUTED_BYTES_MIN || u32::from_le_bytes(*bytes.first_chunk()?) as usize != bytes.len() {
         return None;
     }
-    let (mut wide, mut copied, mut at) = (Vec::new(), 0, HEADER);
+    let mut wide = Vec::new();
+    let mut copied = 0;
+    let mut at = HEADER;
     while let Some(body) = bytes.get(at..).and_then(checked_body_bytes) {
         let backlen_at = at + body;
         at = backlen_at + backlen_bytes(body);
@@ -30,7 +32,8 @@ pub fn widened(bytes: &[u8]) -> Option<Vec<u8>> {
             wide.reserve(bytes.len() - copied + 1);
             wide.extend_from_slice(&bytes[copied..backlen_at]);
             wide.extend_from_slice(&[0, 0xff]);
-            (copied, at) = (backlen_at + 1, at - 1);
+            copied = backlen_at + 1;
+            at = at - 1;
         }
     }
     if wide.is_empty() {

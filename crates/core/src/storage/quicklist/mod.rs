@@ -260,12 +260,14 @@ impl Quicklist {
     /// Compresses the nodes that have moved more than `depth` nodes away from both ends. From each side, it stops at
     /// the first compressed node, or after `count_max` nodes. `depth` must be positive.
     pub(crate) fn compress_interior(&mut self, depth: usize, count_max: usize) {
-        let (mut start, mut end) = (0, self.len);
+        let mut start = 0;
+        let mut end = self.len;
         for _ in 0..depth {
             if start >= end {
                 return;
             }
-            (start, end) = (start + self.locate(start).0.count(), end - self.locate(end - 1).0.count());
+            start = start + self.locate(start).0.count();
+            end = end - self.locate(end - 1).0.count();
         }
         let in_head = self.head.as_ref().map_or(0, |head| head.count());
         for order in [Order::Backward, Order::Forward] {
@@ -449,7 +451,8 @@ impl Quicklist {
     /// Estimates the list's heap memory: measures up to `samples` nodes from the head, and extrapolates to the rest.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         let nodes = self.node_count();
-        let (mut seen, mut bytes) = (0, 0);
+        let mut seen = 0;
+        let mut bytes = 0;
         let mut index = 0;
         while index < self.len && seen < samples.max(1) {
             let (node, _) = self.locate(index);

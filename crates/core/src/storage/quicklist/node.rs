@@ -200,7 +200,9 @@ impl Node {
     pub(super) fn split_off(&mut self, offset: usize) -> Node {
         let Node::Packed { bytes, count } = self else { unreachable!("a plain node has nothing to split") };
         let lp = bytes.bytes();
-        let (at, end, moved) = (seek(lp, offset), listpack::end(lp), *count as usize - offset);
+        let at = seek(lp, offset);
+        let end = listpack::end(lp);
+        let moved = *count as usize - offset;
         let rest = listpack::copy_between(lp, at, end, moved);
         listpack::remove_between(bytes, at, end, moved);
         *count = offset as u32;
@@ -309,7 +311,9 @@ impl ByteRegion for NodeBytes {
 
     #[inline]
     fn splice(&mut self, at: usize, remove: usize, insert: usize) {
-        let (old, len, start) = (self.buf.len(), self.len(), self.start);
+        let old = self.buf.len();
+        let len = self.len();
+        let start = self.start;
         assert!(at <= len && remove <= len - at);
         let behind = len - at - remove;
         let front = at < behind;

@@ -81,7 +81,8 @@ impl Spine {
             match &**branch {
                 Branch::Inner(children) => {
                     let (at, offset) = position(children, index, |child| child.elements);
-                    (branch, index) = (&children[at].branch, offset);
+                    branch = &children[at].branch;
+                    index = offset;
                 }
                 Branch::Leaf(slots) => {
                     let (at, offset) = position(slots, index, |slot| slot.count as usize);

@@ -261,7 +261,8 @@ impl Stream {
     /// Deletes entries of one node individually, until the trim threshold is reached.
     fn trim_node(&mut self, first: StreamId, trim: Trim) -> u64 {
         let Some(node) = self.nodes.get(&first) else { return 0 };
-        let (mut places, mut doomed) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut doomed = Vec::new();
         for entry in node.entries(first).filter(|entry| !entry.is_deleted) {
             let is_enough = match trim.threshold {
                 Threshold::MaxLen(len) => self.len - places.len() as u64 <= len,
@@ -345,7 +346,8 @@ impl Stream {
     pub fn memory_bytes(&self) -> usize {
         // Sample both ends, because new entries may be longer than old ones.
         let all = self.nodes.len();
-        let (first, last) = (all.min(MEMORY_SAMPLES), all.saturating_sub(MEMORY_SAMPLES).min(MEMORY_SAMPLES));
+        let first = all.min(MEMORY_SAMPLES);
+        let last = all.saturating_sub(MEMORY_SAMPLES).min(MEMORY_SAMPLES);
         let from_end = self.nodes.iter_back_from(Bound::Unbounded::<&StreamId>).take(last);
         let sampled = self.nodes.iter().take(first).chain(from_end);
         let bytes: usize = sampled.map(|(_, node)| node.memory_bytes()).sum();
@@ -360,7 +362,8 @@ impl Stream {
     pub fn check_invariants(&self) {
         self.nodes.check_invariants();
         self.groups.check_invariants();
-        let (mut len, mut last) = (0, StreamId::MIN);
+        let mut len = 0;
+        let mut last = StreamId::MIN;
         for (id, node) in self.nodes() {
             let (_, count) = Node::from_listpack(id, node.listpack()).expect("a valid node");
             assert!(count > 0, "an empty node is removed");

@@ -149,7 +149,8 @@ impl Node {
 
     /// Marks the entries at these offsets as deleted.
     pub(super) fn delete(&mut self, places: &[usize]) {
-        let (head, gone) = (self.head(), places.len() as i64);
+        let head = self.head();
+        let gone = places.len() as i64;
         let mut region = Region::of(self);
         for &at in places {
             let flags = Cursor { lp: region.bytes(), at }.int();
@@ -163,7 +164,8 @@ impl Node {
 
     /// Iterates over all entries, including deleted ones. `id` is the node's own ID.
     pub fn entries(&self, id: StreamId) -> Entries<'_> {
-        let (lp, head) = (self.listpack(), self.head());
+        let lp = self.listpack();
+        let head = self.head();
         Entries { lp, id, head, front: head.entries_at, back: listpack::end(lp) }
     }
 
@@ -237,7 +239,8 @@ impl<'a> Entry<'a> {
     /// The entry's fields and values.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = (Element<'a>, Element<'a>)> + use<'a> {
-        let (mut names, mut content) = (self.names, self.content);
+        let mut names = self.names;
+        let mut content = self.content;
         (0..self.field_count).map(move |_| {
             let name = match &mut names {
                 Some(names) => names.element(),
@@ -327,7 +330,9 @@ fn check(id: StreamId, lp: &[u8]) -> Result<u64, Malformed> {
     if int(&mut elements, "a stream node without the end of its head")? != 0 {
         return Err(fail(elements.offset(), "a stream node without the end of its head"));
     }
-    let (mut there, mut gone, mut before) = (0, 0, None);
+    let mut there = 0;
+    let mut gone = 0;
+    let mut before = None;
     while elements.offset() < listpack::end(lp) {
         let start = elements.offset();
         let flags = int(&mut elements, "a stream entry without flags")?;

@@ -54,7 +54,9 @@ impl Table {
     /// Visits up to `limit` keys that expire at or before `now`. The caller must then remove them. The work is
     /// proportional to `limit`, so more may remain: `next_due` shows that.
     pub(crate) fn take_expired(&mut self, now: i64, limit: usize, mut visit: impl FnMut(EntryRef<'_>)) {
-        let (mut keys_left, mut stripes_left, mut due) = (limit, limit, Vec::new());
+        let mut keys_left = limit;
+        let mut stripes_left = limit;
+        let mut due = Vec::new();
         while keys_left.min(stripes_left) > 0 && self.next_due().is_some_and(|at| at <= now) {
             due.clear();
             self.expiries.pop_due(now, BATCH.min(keys_left), &mut due);
@@ -114,7 +116,8 @@ impl Table {
         keys_left: &mut usize,
         visit: &mut impl FnMut(EntryRef<'_>),
     ) -> Option<i64> {
-        let (depth, mut earliest) = (self.directories.find(hash).1, None);
+        let depth = self.directories.find(hash).1;
+        let mut earliest = None;
         for entry in self.entries_near(hash, stripe) {
             // Few keys pass this filter, so few are hashed.
             let Some(at) = entry.expire_at().filter(|&at| earliest.is_none_or(|earliest| at < earliest)) else {
@@ -137,7 +140,8 @@ impl Table {
     fn entries_near(&self, hash: u64, stripe: usize) -> impl Iterator<Item = EntryRef<'_>> {
         let (segment, _) = self.directories.find(hash);
         let buckets = usize::from(segment.buckets());
-        let (first, last) = (stripe * buckets / STRIPES, ((stripe + 1) * buckets - 1) / STRIPES);
+        let first = stripe * buckets / STRIPES;
+        let last = ((stripe + 1) * buckets - 1) / STRIPES;
         (first..=last).for_each(|index| prefetch(segment.bucket(index).cast()));
         let mut entries = SmallVec::<[RawEntry; 64]>::new();
         for index in first..first + buckets {
@@ -181,7 +185,8 @@ impl Table {
     #[inline]
     fn lower_bound(&mut self, segment: SegmentPtr, hash: u64, at: i64) {
         let header = self.header(segment);
-        let (stripe, is_first) = (stripe_of(hash, header.depth), at < header.bounds.first);
+        let stripe = stripe_of(hash, header.depth);
+        let is_first = at < header.bounds.first;
         if is_first {
             self.unlist(segment, hash);
         }

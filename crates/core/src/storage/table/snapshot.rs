@@ -122,7 +122,9 @@ impl Table {
     /// (0 at the end). A segment with large entries is visited in part; the returned cursor is then within that
     /// segment, and never zero.
     pub fn take_segments(&mut self, mut cursor: u64, mut visit: impl FnMut(EntryRef<'_>)) -> u64 {
-        let (mut shown, mut walked, mut has_long_entries) = (0, 0, false);
+        let mut shown = 0;
+        let mut walked = 0;
+        let mut has_long_entries = false;
         loop {
             let hash = cursor << 16;
             let (segment, depth) = self.directories.find(hash);

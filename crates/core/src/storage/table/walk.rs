@@ -38,7 +38,8 @@ impl Table {
         const AHEAD: usize = 24;
         let (segment, depth) = self.directories.find(hash);
         // Collect the occupied slots without branching, which avoids a misprediction at each empty slot.
-        let (mut entries, mut count) = ([None; 64 * SLOTS], 0);
+        let mut entries = [None; 64 * SLOTS];
+        let mut count = 0;
         for index in 0..usize::from(segment.buckets()) {
             // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.
             for slot in unsafe { &*segment.bucket(index) }.slots {
@@ -131,7 +132,8 @@ impl Table {
             if rng.below(1 << 40) >= chance {
                 continue;
             }
-            let (index, slot) = (rng.below(buckets) as usize, rng.below(SLOTS as u64) as usize);
+            let index = rng.below(buckets) as usize;
+            let slot = rng.below(SLOTS as u64) as usize;
             // SAFETY: the segment is live.
             if let Some(raw) = unsafe { (*segment.bucket(index)).slots[slot] } {
                 // SAFETY: entries in slots are live.
@@ -168,7 +170,8 @@ impl Table {
         if self.len == 0 {
             return;
         }
-        let (mut hash, mut seen) = (place, 0);
+        let mut hash = place;
+        let mut seen = 0;
         // The number of empty buckets examined is limited to about one segment.
         let mut buckets_left = 64 + count;
         loop {
@@ -197,8 +200,8 @@ impl Table {
     /// after a SCAN has deleted those in one part of the table.
     pub fn sample_batch(&self, mut hash: u64, count: usize, mut visit: impl FnMut(u64, EntryRef<'_>)) {
         const BUCKETS_MAX: usize = 64;
-        let ((segment, depth), (area_len, common)) =
-            (self.directories.find(hash), self.directories.area_of(hash, self.len));
+        let (segment, depth) = self.directories.find(hash);
+        let (area_len, common) = self.directories.area_of(hash, self.len);
         // The number of buckets for `len` keys, if all segments were like this one. A batch spans several small slots.
         let (bucket_count, len) = match depth - common {
             0 => (self.bucket_count, self.len),
@@ -258,7 +261,8 @@ impl Table {
             self.unlist(segment, hash);
             // SAFETY: as above.
             let header = unsafe { segment.header().as_mut() };
-            (header.count, header.expiring) = (0, 0);
+            header.count = 0;
+            header.expiring = 0;
             if self.directories.count_out(hash, before - self.len) {
                 self.end_slot(hash);
             }
@@ -277,7 +281,8 @@ impl Table {
 
     /// Up to `max` keys in a slot. Unless the table is ordered by slot, this scans all keys.
     pub fn keys_in_slot(&self, slot: Slot, max: usize) -> Vec<Vec<u8>> {
-        let (mut keys, mut cursor) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut cursor = 0;
         let wanted = self.count_in_slot(slot).min(max);
         if self.hasher.order() == KeyOrder::BySlot {
             cursor = (slot.index() as u64) << (48 - SLOT_BITS);

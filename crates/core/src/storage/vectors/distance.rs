@@ -119,7 +119,8 @@ fn f32s_from<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'
     let parts = [a.0, a.1, b.0, b.1].map(|part| part[first..].as_chunks::<LANES>());
     let product = |[a_upper, a_lower, b_upper, b_lower]: [[u8; 2]; 4]| {
         let b_lower = if IS_EXACT { b_lower } else { assumed_lower(IS_SQUARES).to_le_bytes() };
-        let (a, b) = (halves::join(a_upper, a_lower), halves::join(b_upper, b_lower));
+        let a = halves::join(a_upper, a_lower);
+        let b = halves::join(b_upper, b_lower);
         if IS_SQUARES { (a - b) * (a - b) } else { a * b }
     };
     let mut sums = [0.0; LANES];
@@ -177,11 +178,13 @@ mod avx2 {
     fn f32s_avx2<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
         const STEP: usize = 32;
         let mut sums = [_mm256_setzero_ps(); 4];
-        let ((a_uppers, a_lowers), (b_uppers, b_lowers)) = (halves::of(a), b);
+        let (a_uppers, a_lowers) = halves::of(a);
+        let (b_uppers, b_lowers) = b;
         let a_runs = a_uppers.as_chunks::<STEP>().0.iter().zip(a_lowers.as_chunks::<STEP>().0);
         let b_runs = b_uppers.as_chunks::<STEP>().0.iter().zip(b_lowers.as_chunks::<STEP>().0);
         let add = |a, b, sum| {
-            let (a, b) = (_mm256_castsi256_ps(a), _mm256_castsi256_ps(b));
+            let a = _mm256_castsi256_ps(a);
+            let b = _mm256_castsi256_ps(b);
             let (a, b) = if IS_SQUARES { (_mm256_sub_ps(a, b), _mm256_sub_ps(a, b)) } else { (a, b) };
             _mm256_fmadd_ps(a, b, sum)
         };
@@ -191,7 +194,9 @@ mod avx2 {
                     // SAFETY: `part` is 0 or 1, and a run has twice 32 bytes.
                     unsafe { _mm256_loadu_si256(run.as_ptr().cast::<__m256i>().add(part)) }
                 };
-                let (a_upper, a_lower, b_upper) = (load(a.0), load(a.1), load(b.0));
+                let a_upper = load(a.0);
+                let a_lower = load(a.1);
+                let b_upper = load(b.0);
                 let b_lower = if IS_EXACT { load(b.1) } else { _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16) };
                 *front = add(_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpacklo_epi16(b_lower, b_upper), *front);
                 *back = add(_mm256_unpackhi_epi16(a_lower, a_upper), _mm256_unpackhi_epi16(b_lower, b_upper), *back);
@@ -221,19 +226,24 @@ mod avx2 {
     fn group_avx2<const IS_SQUARES: bool>(a: &[u8], group: &[&[Half]; GROUP]) -> [f32; GROUP] {
         const STEP: usize = 16;
         let (a_uppers, a_lowers) = halves::of(a);
-        let (dim, b_lower) = (a_uppers.len(), _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16));
+        let dim = a_uppers.len();
+        let b_lower = _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16);
         assert!(group.iter().all(|b| b.len() == dim));
         let add = |a, b, sum| {
-            let (a, b) = (_mm256_castsi256_ps(a), _mm256_castsi256_ps(b));
+            let a = _mm256_castsi256_ps(a);
+            let b = _mm256_castsi256_ps(b);
             let (a, b) = if IS_SQUARES { (_mm256_sub_ps(a, b), _mm256_sub_ps(a, b)) } else { (a, b) };
             _mm256_fmadd_ps(a, b, sum)
         };
-        let (mut sums, mut done) = ([_mm256_setzero_ps(); GROUP], 0);
+        let mut sums = [_mm256_setzero_ps(); GROUP];
+        let mut done = 0;
         while done + STEP <= dim {
             // SAFETY: each slice has at least `dim` halves, and `STEP` halves have 32 bytes.
             let load = |halves: &[Half]| unsafe { _mm256_loadu_si256(halves.as_ptr().add(done).cast()) };
-            let (a_upper, a_lower) = (load(a_uppers), load(a_lowers));
-            let (front, back) = (_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpackhi_epi16(a_lower, a_upper));
+            let a_upper = load(a_uppers);
+            let a_lower = load(a_lowers);
+            let front = _mm256_unpacklo_epi16(a_lower, a_upper);
+            let back = _mm256_unpackhi_epi16(a_lower, a_upper);
             for (sum, b) in sums.iter_mut().zip(group) {
                 let b_upper = load(b);
                 *sum = add(front, _mm256_unpacklo_epi16(b_lower, b_upper), *sum);

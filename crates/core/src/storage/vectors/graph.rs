@@ -79,7 +79,8 @@ impl Visited {
         unvisited.resize(links.len(), 0);
         let mut count = 0;
         for &id in links.iter().take_while(|&&id| id != NONE) {
-            let (word, bit) = (&mut self.0[id as usize / 64], 1 << (id % 64));
+            let word = &mut self.0[id as usize / 64];
+            let bit = 1 << (id % 64);
             // Always write `id`, and advance only if it was unvisited. A branch here would be unpredictable.
             unvisited[count] = id;
             count += usize::from(*word & bit == 0);
@@ -216,7 +217,8 @@ impl VectorSet {
     pub fn find_site(&self, vector: Stored, ef: usize, rng: &mut Rng) -> Site {
         // Each level contains 1/m of the elements of the level below.
         let level = ((-(1.0 - rng.unit()).ln() / (self.m as f64).ln()) as usize).min(LEVEL_MAX);
-        let (first, mut near) = (self.descend(&vector.bytes, level), Vec::<Vec<Near>>::new());
+        let first = self.descend(&vector.bytes, level);
+        let mut near = Vec::<Vec<Near>>::new();
         for level in (0..self.levels_up_to(level)).rev() {
             near.push(self.search_level(&vector, near.last().unwrap_or(&first), ef, level, None));
         }
@@ -266,7 +268,8 @@ impl VectorSet {
 
     /// Links an element to some of the candidates, preferring the nearest one in each direction.
     fn choose_neighbours(&mut self, id: u32, near: &[Near], level: usize) {
-        let (mut chosen, mut passed_over) = (Vec::with_capacity(self.m), Vec::new());
+        let mut chosen = Vec::with_capacity(self.m);
+        let mut passed_over = Vec::new();
         let mut left = DISTANCES_MAX;
         for &one in near.iter().take(CHOICES) {
             if chosen.len() == self.m || !self.has_free_link(id, level) {

@@ -26,7 +26,8 @@ pub(super) fn split(components: impl ExactSizeIterator<Item = f32>) -> Vec<u8> {
     let (uppers, lowers) = halves.split_at_mut(components.len());
     for (component, (upper, lower)) in components.zip(uppers.iter_mut().zip(lowers)) {
         let bits = component.to_bits();
-        (*upper, *lower) = (((bits >> 16) as u16).to_le_bytes(), (bits as u16).to_le_bytes());
+        *upper = ((bits >> 16) as u16).to_le_bytes();
+        *lower = (bits as u16).to_le_bytes();
     }
     halves.into_flattened()
 }

@@ -226,7 +226,8 @@ impl VectorSet {
         match &self.kernel {
             Kernel::F32(measure) => measure.distance(vector, halves::of(other)),
             Kernel::Int8(product) => {
-                let ((a, a_greatest), (b, b_greatest)) = (split_greatest(vector), split_greatest(other));
+                let (a, a_greatest) = split_greatest(vector);
+                let (b, b_greatest) = split_greatest(other);
                 // Rounded as Redis does it, so that scores match to the last digit.
                 clamp_cosine(1.0 - product(a, b) * ((a_greatest / 127.0) * (b_greatest / 127.0)))
             }

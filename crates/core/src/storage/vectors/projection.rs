@@ -42,7 +42,8 @@ impl Projection {
         (0..output_dim * self.input_dim).map(move |at| match &self.other {
             Some(matrix) => matrix[at],
             None => {
-                let (row, column) = (at / self.input_dim, at % self.input_dim);
+                let row = at / self.input_dim;
+                let column = at % self.input_dim;
                 let is_odd = (row & column).count_ones() % 2 == 1;
                 if is_odd { -unit } else { unit }
             }

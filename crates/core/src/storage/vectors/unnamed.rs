@@ -128,13 +128,16 @@ impl UnnamedSet {
     /// Returns a mask in which bit i is set if element `ids[i]` may be within the distance `limit` of `vector`, judging
     /// by the upper 16 bits of its components. IDs that belong to no element are ignored.
     pub fn may_be_within(&self, vector: &Stored, ids: &[u32; 64], limit: f32) -> u64 {
-        let (len, own) = (self.len(), halves::of(&vector.bytes).0);
-        let (mut rows, mut present) = ([own; 64], 0);
+        let len = self.len();
+        let own = halves::of(&vector.bytes).0;
+        let mut rows = [own; 64];
+        let mut present = 0;
         for (index, &id) in ids.iter().enumerate().filter(|(_, id)| (**id as usize) < len) {
             rows[index] = self.uppers(id);
             present |= 1 << index;
         }
-        let (groups, mut farther) = (rows.as_chunks::<GROUP>().0, 0);
+        let groups = rows.as_chunks::<GROUP>().0;
+        let mut farther = 0;
         for (index, group) in groups.iter().enumerate() {
             groups.get(index + 1).into_iter().flatten().for_each(|row| prefetch_all(row));
             if present >> (index * GROUP) & ((1 << GROUP) - 1) != 0 {

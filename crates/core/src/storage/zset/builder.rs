@@ -31,7 +31,9 @@ pub struct ZsetBuilder {
 
 impl ZsetBuilder {
     pub fn new(seed: HashSeed) -> ZsetBuilder {
-        let (leaves, last, entries) = (Vec::new(), Vec::new(), Vec::new());
+        let leaves = Vec::new();
+        let last = Vec::new();
+        let entries = Vec::new();
         ZsetBuilder { seed, order: None, leaves, pending: Texts::default(), last, entries }
     }
 
@@ -83,7 +85,8 @@ impl ZsetBuilder {
         if self.is_descending() {
             members.reverse();
         }
-        let (first_new, mut rest) = (self.leaves.len(), &members[..]);
+        let first_new = self.leaves.len();
+        let mut rest = &members[..];
         while !rest.is_empty() {
             let leaf = ScoreLeaf::from_prefix(rest);
             rest = &rest[leaf.count()..];

@@ -149,7 +149,8 @@ impl Zset {
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(f64, &[u8])) -> u64 {
         let mut wanted: Vec<(u32, f64)> = Vec::new();
         let mut ranks: Vec<Range<u64>> = Vec::new();
-        let (mut position, mut target) = (Some(cursor as u32), count.max(1));
+        let mut position = Some(cursor as u32);
+        let mut target = count.max(1);
         while let Some(from) = position {
             position = self.gather(from, target, &mut wanted);
             // Adding zero converts -0 to 0, so that `total_cmp` treats the two as equal.
@@ -176,7 +177,8 @@ impl Zset {
     /// Appends index entries to `wanted`, starting at the fingerprint `from`, until it holds `target` entries. Entries
     /// with equal fingerprints are never separated. Returns the fingerprint to resume from, or None at the end.
     fn gather(&self, from: u32, target: usize, wanted: &mut Vec<(u32, f64)>) -> Option<u32> {
-        let (mut position, mut passed) = (from, 0);
+        let mut position = from;
+        let mut passed = 0;
         while wanted.len() < target && passed < target.saturating_add(SCAN_EMPTY_MAX) {
             let (entries, next) = self.index.segment_at(position);
             let mut entries: Vec<(u32, f64)> = entries.filter(|entry| entry.0 >= position).collect();

@@ -213,8 +213,10 @@ impl IndexSegment {
     #[inline]
     fn find(&self, hash: u64, from: usize) -> Option<usize> {
         self.block.prefetch(HEAD + 4 * ENTRIES_MAX);
-        let (wanted, count) = ((hash >> 32) as u32, self.count());
-        let (words, mut at) = (self.block.bytes()[HEAD..].as_chunks().0, from);
+        let wanted = (hash >> 32) as u32;
+        let count = self.count();
+        let words = self.block.bytes()[HEAD..].as_chunks().0;
+        let mut at = from;
         // The last sixteen words may extend beyond the fingerprints.
         while let Some(sixteen) = words.get(at..)?.first_chunk().filter(|_| at < count) {
             match simd::equal_words(sixteen, wanted) {
@@ -253,7 +255,8 @@ impl IndexSegment {
             *self = IndexSegment::of(&entries, 0);
             return true;
         }
-        let (width, scores) = (width(bytes), scores_at(bytes));
+        let width = width(bytes);
+        let scores = scores_at(bytes);
         bytes[HEAD + 4 * count..][..4].copy_from_slice(&((hash >> 32) as u32).to_le_bytes());
         put_score(&mut bytes[scores + width * count..][..width], score);
         put_u16(bytes, 0, count + 1);
@@ -263,7 +266,8 @@ impl IndexSegment {
     fn remove(&mut self, index: usize) {
         let last = self.count() - 1;
         let bytes = self.block.bytes_mut();
-        let (width, scores) = (width(bytes), scores_at(bytes));
+        let width = width(bytes);
+        let scores = scores_at(bytes);
         bytes.copy_within(HEAD + 4 * last..HEAD + 4 * (last + 1), HEAD + 4 * index);
         bytes.copy_within(scores + width * last..scores + width * (last + 1), scores + width * index);
         put_u16(bytes, 0, last);
@@ -275,7 +279,8 @@ impl IndexSegment {
 
     fn set_score(&mut self, index: usize, score: f64) {
         let bytes = self.block.bytes_mut();
-        let (width, scores) = (width(bytes), scores_at(bytes));
+        let width = width(bytes);
+        let scores = scores_at(bytes);
         if width == 4 && !is_narrow(score) {
             let mut entries = self.entries();
             entries[index].1 = score;

@@ -69,13 +69,17 @@ impl ScoreLeaf {
 
     /// A leaf of as many of these ascending members as fit.
     pub(super) fn from_prefix(members: &[(f64, &[u8])]) -> ScoreLeaf {
-        let (mut count, mut bytes, mut width) = (0, 0, 4);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut width = 4;
         for &(score, member) in members {
             let member_bytes = if member.len() > INLINE_MAX { LARGE_POINTER_BYTES } else { member.len() };
             if is_full(count, bytes + member_bytes) {
                 break;
             }
-            (count, bytes, width) = (count + 1, bytes + member_bytes, if is_narrow(score) { width } else { 8 });
+            count = count + 1;
+            bytes = bytes + member_bytes;
+            width = if is_narrow(score) { width } else { 8 };
         }
         let mut leaf = ScoreLeaf::with_capacity(count, bytes, width);
         for (index, &(score, member)) in members[..count].iter().enumerate() {
@@ -143,7 +147,8 @@ impl ScoreLeaf {
     #[inline]
     pub fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
         let view = self.view();
-        let (mut low, mut high) = (0, view.count());
+        let mut low = 0;
+        let mut high = view.count();
         while low < high {
             let middle = low + (high - low) / 2;
             if before(view.score(middle), view.member(middle)) {
@@ -171,7 +176,8 @@ impl ScoreLeaf {
     pub fn search(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
         let view = self.view();
         // The search among scores has no branches to mispredict. The member is most often the first of its score.
-        let (mut low, mut high) = (self.score_partition_point(|there| there < score), view.count());
+        let mut low = self.score_partition_point(|there| there < score);
+        let mut high = view.count();
         let mut middle = low;
         while low < high {
             match if view.score(middle) > score { Ordering::Greater } else { view.member(middle).cmp(member) } {
@@ -189,7 +195,8 @@ impl ScoreLeaf {
         let is_large = member.len() > INLINE_MAX;
         let member_bytes = if is_large { LARGE_POINTER_BYTES } else { member.len() };
         let view = self.view();
-        let (count, end) = (view.count(), view.end());
+        let count = view.count();
+        let end = view.end();
         if is_full(count, end + member_bytes) {
             return false;
         }
@@ -202,7 +209,9 @@ impl ScoreLeaf {
         }
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
-        let (width, offsets, members) = (view.width(), view.offsets_at(), view.members_at());
+        let width = view.width();
+        let offsets = view.offsets_at();
+        let members = view.members_at();
         let at = if index < count { view.offset(index) } else { end };
         bytes.copy_within(members + at..members + end, members + at + member_bytes);
         bytes.copy_within(offsets + 2 * index..offsets + 2 * count, offsets + 2 * (index + 1));
@@ -231,10 +240,14 @@ impl ScoreLeaf {
             unsafe { large::release(view.packed(index)) };
             released += 1;
         }
-        let (count, end, width) = (view.count(), view.end(), view.width());
-        let (offsets, members) = (view.offsets_at(), view.members_at());
+        let count = view.count();
+        let end = view.end();
+        let width = view.width();
+        let offsets = view.offsets_at();
+        let members = view.members_at();
         let place = |index| if index < count { view.offset(index) } else { end };
-        let (from, to) = (place(range.start), place(range.end));
+        let from = place(range.start);
+        let to = place(range.end);
         bytes[7] -= released;
         bytes.copy_within(members + to..members + end, members + from);
         bytes.copy_within(offsets + 2 * range.end..offsets + 2 * count, offsets + 2 * range.start);
@@ -278,7 +291,8 @@ impl ScoreLeaf {
     pub fn append(&mut self, mut other: ScoreLeaf) {
         self.block.bytes_mut();
         other.block.bytes_mut();
-        let (a, b) = (self.view(), other.view());
+        let a = self.view();
+        let b = other.view();
         let new = gather(&[(a, 0..a.count()), (b, 0..b.count())], 0, 0, 4);
         other.block.bytes_mut()[7] = 0;
         self.replace_with_moved(new);
@@ -292,7 +306,8 @@ impl ScoreLeaf {
 
     /// Whether the merged leaf would be at most three quarters full.
     pub fn fits_with(&self, other: &ScoreLeaf) -> bool {
-        let (a, b) = (self.view(), other.view());
+        let a = self.view();
+        let b = other.view();
         let count = a.count() + b.count();
         count <= MEMBERS_MAX * 3 / 4 && HEAD + 10 * count + a.end() + b.end() <= BYTES_MAX * 3 / 4
     }
@@ -336,7 +351,9 @@ fn is_full(count: usize, bytes: usize) -> bool {
 /// Builds a leaf from these pieces, with the given spare capacity and a score width of at least `width`. It takes over
 /// the references to out-of-line members.
 fn gather(pieces: &[(View<'_>, Range<usize>)], more_members: usize, more_bytes: usize, width: usize) -> ScoreLeaf {
-    let (mut count, mut size, mut width) = (0, 0, width);
+    let mut count = 0;
+    let mut size = 0;
+    let mut width = width;
     for (view, range) in pieces {
         count += range.len();
         size += view.span(range).len();
@@ -346,8 +363,11 @@ fn gather(pieces: &[(View<'_>, Range<usize>)], more_members: usize, more_bytes: 
     let mut leaf = ScoreLeaf::with_capacity(count + more_members, size + more_bytes, width);
     let bytes = leaf.block.bytes_mut();
     let to = View::of(bytes);
-    let (offsets, members) = (to.offsets_at(), to.members_at());
-    let (mut at, mut end, mut large) = (0, 0, 0);
+    let offsets = to.offsets_at();
+    let members = to.members_at();
+    let mut at = 0;
+    let mut end = 0;
+    let mut large = 0;
     for (view, range) in pieces {
         let span = view.span(range);
         bytes[members + end..members + end + span.len()].copy_from_slice(&view.bytes[span.clone()]);

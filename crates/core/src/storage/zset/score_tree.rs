@@ -109,7 +109,8 @@ impl ScoreTree {
             Inserted::Split(separator, right) => {
                 let left = std::mem::replace(&mut self.root, Node::Leaf(ScoreLeaf::new()));
                 let counts = vec![left.count(), right.count()];
-                let (scores, members) = (vec![separator.0], vec![separator.1]);
+                let scores = vec![separator.0];
+                let members = vec![separator.1];
                 self.root = Node::Inner(Shared::new(Inner { children: vec![left, right], counts, scores, members }));
             }
         }
@@ -155,7 +156,8 @@ impl ScoreTree {
 
     /// The member's rank. None if it does not exist with this score.
     pub fn rank(&self, score: f64, member: &[u8]) -> Option<u64> {
-        let (mut node, mut rank) = (&self.root, 0);
+        let mut node = &self.root;
+        let mut rank = 0;
         loop {
             match node {
                 Node::Leaf(leaf) => return leaf.search(score, member).ok().map(|index| rank + index as u64),
@@ -229,7 +231,8 @@ impl ScoreTree {
     /// The rank that is reached by choosing a child of each inner node, and an index in the leaf.
     #[inline]
     fn rank_by(&self, in_inner: impl Fn(&Inner) -> usize, in_leaf: impl Fn(&ScoreLeaf) -> usize) -> u64 {
-        let (mut node, mut rank) = (&self.root, 0);
+        let mut node = &self.root;
+        let mut rank = 0;
         loop {
             match node {
                 Node::Leaf(leaf) => return rank + in_leaf(leaf) as u64,
@@ -275,7 +278,10 @@ impl ScoreTree {
     /// Bytes of all allocations: exact up to a few hundred leaves, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
         let per_leaf = size_of::<Node>() + 2 * size_of::<u64>() + size_of::<Box<[u8]>>();
-        let (mut bytes, mut seen, mut rank, mut leaves) = (0, 0, 0, 0);
+        let mut bytes = 0;
+        let mut seen = 0;
+        let mut rank = 0;
+        let mut leaves = 0;
         while let Some((leaf, index)) = self.leaf_at(rank) {
             bytes += leaf.memory_bytes() + per_leaf;
             seen += leaf.count() as u64;
@@ -529,7 +535,8 @@ impl Inner {
 
     /// The index of the child that contains the first member for which `before` is false.
     fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.scores.len());
+        let mut low = 0;
+        let mut high = self.scores.len();
         while low < high {
             let middle = low + (high - low) / 2;
             if before(self.scores[middle], &self.members[middle]) {
@@ -622,7 +629,8 @@ impl Inner {
     fn merge(&mut self, left: usize) {
         let right = self.children.remove(left + 1);
         self.counts[left] += self.counts.remove(left + 1);
-        let (score, member) = (self.scores.remove(left), self.members.remove(left));
+        let score = self.scores.remove(left);
+        let member = self.members.remove(left);
         match (&mut self.children[left], right) {
             (Node::Leaf(a), Node::Leaf(b)) => a.append(b),
             (Node::Inner(a), Node::Inner(b)) => {

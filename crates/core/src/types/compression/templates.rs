@@ -16,11 +16,17 @@ struct Passages(Vec<u8>);
 /// Returns two lists: one sample for each template that `dictionary` lacks, and the other samples that nearly duplicate
 /// those. None unless the duplicated passages exceed an eighth of all passages that the dictionary lacks.
 pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<[Vec<&'a [u8]>; 2]> {
-    let (mut known, mut added) = (Passages::new(), Passages::new());
+    let mut known = Passages::new();
+    let mut added = Passages::new();
     known.add(dictionary);
-    let (mut chosen, mut duplicates, mut all_unknown, mut all_repeated) = (Vec::new(), Vec::new(), 0, 0);
+    let mut chosen = Vec::new();
+    let mut duplicates = Vec::new();
+    let mut all_unknown = 0;
+    let mut all_repeated = 0;
     for sample in samples {
-        let (mut count, mut unknown, mut repeated) = (0, 0, 0);
+        let mut count = 0;
+        let mut unknown = 0;
+        let mut repeated = 0;
         for hash in hashes(sample) {
             count += 1;
             unknown += usize::from(!known.contains(hash));

@@ -86,7 +86,8 @@ impl Builder {
         // The hash only lets most small objects skip the search for duplicate names, so it need not resist collisions.
         let sample = |index: usize| name.get(index).map_or(0, |byte| usize::from(*byte));
         let hash = name.len() * 37 + sample(0) * 11 + sample(name.len() / 2) * 5 + sample(name.len().wrapping_sub(1));
-        let (word, bit) = (&mut open.name_bits[hash / 64 % 4], 1 << (hash % 64));
+        let word = &mut open.name_bits[hash / 64 % 4];
+        let bit = 1 << (hash % 64);
         open.may_repeat_name |= *word & bit != 0;
         *word |= bit;
     }

@@ -82,7 +82,8 @@ impl<'a> Decoder<'a> {
         if !elements.remainder().is_empty() {
             return Err(MALFORMED);
         }
-        let (mut open, unused_bits) = (self.builder.open(Kind::Array), 64 - 8 * width);
+        let mut open = self.builder.open(Kind::Array);
+        let unused_bits = 64 - 8 * width;
         for element in elements {
             let bits = element.iter().rev().fold(0, |bits, byte| bits << 8 | u64::from(*byte));
             self.builder.scalar(match tag {

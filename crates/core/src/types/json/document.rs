@@ -79,7 +79,9 @@ impl Document {
         if !matches!(self.0, Node::Tree(_)) || ranges().count() <= 1 + self.size() / packed::BYTES_MAX {
             return ranges().rev().for_each(|range| self.remove_range(range[0]..range[0] + range.len()));
         }
-        let (mut leaves, mut pending, mut removed) = (Vec::new(), Vec::new(), positions.iter().copied().peekable());
+        let mut leaves = Vec::new();
+        let mut pending = Vec::new();
+        let mut removed = positions.iter().copied().peekable();
         for (position, element) in self.container().values().enumerate() {
             if removed.next_if_eq(&position).is_none() {
                 tree::push_item(&mut leaves, &mut pending, Kind::Array, (b"", element.into()));
@@ -142,7 +144,8 @@ impl Document {
     fn edit_below(&mut self, targets: &[Target], depth: usize, parent: Option<Kind>, change: Change<'_>) {
         let (own, mut inner) = targets.split_at(targets.partition_point(|(location, _)| location.len() == depth));
         while let [(location, _), ..] = inner {
-            let (kind, position) = (self.container().kind(), location[depth]);
+            let kind = self.container().kind();
+            let position = location[depth];
             let edit_next = &mut |child: &mut Document| {
                 let count = inner.iter().take_while(|(location, _)| location[depth] == inner[0].0[depth]).count();
                 child.edit_below(&inner[..count], depth + 1, Some(kind), change);

@@ -38,7 +38,8 @@ impl<'a> Formatter<'a> {
     /// Creates a formatter. It charges only whitespace to the budget; the caller charges the values.
     pub fn new(style: Style<'a>, budget: &Budget) -> Formatter<'a> {
         let is_compact = style.indent.is_empty() && style.newline.is_empty() && style.space.is_empty();
-        let (style, whitespace_left) = ((!is_compact).then_some(style), Some(budget.bytes_left()));
+        let style = (!is_compact).then_some(style);
+        let whitespace_left = Some(budget.bytes_left());
         Formatter { out: Vec::with_capacity(512), style, whitespace_left, depth: 0, is_empty: true }
     }
 

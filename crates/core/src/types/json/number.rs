@@ -74,7 +74,8 @@ impl Number {
             let result = operator.on_integers(left.into(), right.into()).and_then(|result| result.try_into().ok());
             return result.map(Number::Int).ok_or(Error::IntegerOverflow);
         }
-        let (left, right) = (self.to_f64(), other.to_f64());
+        let left = self.to_f64();
+        let right = other.to_f64();
         let result = match operator {
             Operator::Add => left + right,
             Operator::Subtract => left - right,

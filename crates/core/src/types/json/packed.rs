@@ -145,7 +145,8 @@ pub(super) fn write_name(out: &mut Vec<u8>, kind: Kind, name: &[u8]) {
 /// The header of a container whose items satisfy `fits`.
 pub(super) fn header(kind: Kind, len: usize, items_bytes: usize) -> [u8; HEADER_BYTES] {
     debug_assert!(fits(len, items_bytes));
-    let (size, len) = ((items_bytes as u16).to_le_bytes(), (len as u16).to_le_bytes());
+    let size = (items_bytes as u16).to_le_bytes();
+    let len = (len as u16).to_le_bytes();
     [if kind == Kind::Array { ARRAY } else { OBJECT }, size[0], size[1], len[0], len[1]]
 }
 

@@ -94,7 +94,8 @@ fn widen(value: f32) -> f64 {
 
 /// The value of an IEEE 754 half-precision number.
 pub(super) fn half_to_f32(bits: u16) -> f32 {
-    let (exponent, fraction) = (i32::from(bits >> 10 & 31), f64::from(bits & 1023));
+    let exponent = i32::from(bits >> 10 & 31);
+    let fraction = f64::from(bits & 1023);
     let magnitude = match exponent {
         0 => fraction * power_of_two(-24),
         31 => f64::NAN,

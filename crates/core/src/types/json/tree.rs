@@ -138,7 +138,8 @@ impl Branch {
 
     fn of_leaves(mut level: Vec<Child>) -> Branch {
         while level.len() > FANOUT {
-            let (count, mut children) = (level.len().div_ceil(FANOUT), level.into_iter());
+            let count = level.len().div_ceil(FANOUT);
+            let mut children = level.into_iter();
             level = (0..count).map(|_| Branch::new(children.by_ref().take(FANOUT).collect()).into_child()).collect();
         }
         level.shrink_to_fit();
@@ -322,7 +323,8 @@ impl Child {
 /// Appends packed items to `leaves`, as runs that are as full as possible.
 pub(super) fn push_runs(leaves: &mut Vec<Child>, kind: Kind, mut items: &[u8]) {
     while !items.is_empty() {
-        let (mut rest, mut len) = (items, 1);
+        let mut rest = items;
+        let mut len = 1;
         let (name, value) = packed::take_item(kind, &mut rest);
         // A long name gets its own leaf. In a packed run, every change of the value would copy the name.
         if name.len() > packed::BYTES_MAX {
@@ -335,7 +337,8 @@ pub(super) fn push_runs(leaves: &mut Vec<Child>, kind: Kind, mut items: &[u8]) {
             if !packed::fits(len + 1, items.len() - next.len()) {
                 break;
             }
-            (rest, len) = (next, len + 1);
+            rest = next;
+            len = len + 1;
         }
         leaves.push(Child::Run { len: len as u16, items: items[..items.len() - rest.len()].into() });
         items = rest;
@@ -345,7 +348,8 @@ pub(super) fn push_runs(leaves: &mut Vec<Child>, kind: Kind, mut items: &[u8]) {
 /// The leaves that replace a run after `count` items at `offset` have been replaced by `item`.
 fn splice_run(kind: Kind, items: &[u8], offset: usize, count: usize, item: Option<NewItem<'_>>) -> Vec<Child> {
     let (before, after) = packed::split_around(kind, items, offset, count);
-    let (mut leaves, mut pending) = (Vec::new(), Vec::with_capacity(items.len() + 64));
+    let mut leaves = Vec::new();
+    let mut pending = Vec::with_capacity(items.len() + 64);
     pending.extend_from_slice(before);
     if let Some(item) = item {
         push_item(&mut leaves, &mut pending, kind, item);
@@ -365,7 +369,8 @@ pub(super) fn edit_run(
     position: usize,
     change: ItemChange<'_>,
 ) -> (Vec<Child>, Vec<u8>) {
-    let (mut leaves, mut pending) = (Vec::new(), Vec::with_capacity(items.len() + 64));
+    let mut leaves = Vec::new();
+    let mut pending = Vec::with_capacity(items.len() + 64);
     let mut next = Some(position);
     while let Some(position) = next.filter(|_| leaves.is_empty() && pending.len() <= 2 * packed::BYTES_MAX)
         && let mut rest @ [_, ..] = packed::skip(kind, items, position - first)
@@ -375,7 +380,8 @@ pub(super) fn edit_run(
         let mut value = Document::from(value);
         next = change(&mut value);
         push_item(&mut leaves, &mut pending, kind, (name, value));
-        (items, first) = (rest, position + 1);
+        items = rest;
+        first = position + 1;
     }
     pending.extend_from_slice(items);
     (leaves, pending)
@@ -408,7 +414,8 @@ fn index_names(leaves: &[Child]) -> Branch {
     }
     names.sort_unstable();
     names.dedup_by_key(|(name, _)| *name);
-    let (mut items, mut runs) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut runs = Vec::new();
     for (name, position) in names {
         packed::write_name(&mut items, Kind::Object, name);
         packed::write_value(&mut items, position_value(position));

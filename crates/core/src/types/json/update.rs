@@ -159,7 +159,8 @@ impl Document {
         let mut targets: SmallVec<[_; 1]> = applicable.map(|(index, (location, _))| (location, index)).collect();
         check_growth(&targets.iter().map(|(location, _)| location).collect::<SmallVec<[_; 1]>>(), growth, budget)?;
         targets.sort_unstable();
-        let (original, mut outcome) = ((targets.len() > 1).then(|| self.clone()), Ok(()));
+        let original = (targets.len() > 1).then(|| self.clone());
+        let mut outcome = Ok(());
         self.edit_each(&targets, &mut |value, index, container| {
             if outcome.is_ok() {
                 outcome = change(value, container, budget).map(|result| results[index] = Some(result));

@@ -125,8 +125,10 @@ impl Bloom {
     /// If the header is malformed, or the filter exceeds the budget.
     pub fn from_header(header: &[u8], mut budget: Budget) -> Result<Bloom, CreateError> {
         let mut header = HeaderReader(header);
-        let (items, count) = (header.next::<8>()?, header.next::<4>()?);
-        let (options, expansion) = (header.next::<4>()?, header.next::<4>()?);
+        let items = header.next::<8>()?;
+        let count = header.next::<4>()?;
+        let options = header.next::<4>()?;
+        let expansion = header.next::<4>()?;
         let mut shapes = Vec::new();
         for _ in 0..count.min(LAYERS_MAX + 1) {
             let fields = LayerFields {
@@ -165,7 +167,8 @@ impl Bloom {
     /// If the filter is full and cannot grow. It is unchanged then.
     #[inline]
     pub fn add(&mut self, item: &[u8], budget: impl FnOnce(&Bloom) -> Budget) -> Result<bool, AddError> {
-        let (hash, newest) = (self.hash(item), self.layers.len() - 1);
+        let hash = self.hash(item);
+        let newest = self.layers.len() - 1;
         if self.layers[..newest].iter().rev().any(|layer| layer.contains(hash)) {
             return Ok(false);
         }
@@ -199,7 +202,9 @@ impl Bloom {
     pub fn describe_layers(&self) -> impl Iterator<Item = String> {
         let width = if self.options & HASH_64 == 0 { 32 } else { 64 };
         self.layers.iter().map(move |layer| {
-            let (bytes, bits, Shape { hashes, capacity, items, .. }) = (layer.bitmap.len(), layer.bits(), layer.shape);
+            let bytes = layer.bitmap.len();
+            let bits = layer.bits();
+            let Shape { hashes, capacity, items, .. } = layer.shape;
             let ratio = crate::base::number::format_g(layer.shape.error_rate, 6);
             format!(
                 "bytes:{bytes} bits:{bits} hashes:{hashes} hashwidth:{width} capacity:{capacity} size:{items} ratio:{ratio}"
@@ -239,8 +244,10 @@ impl Layer {
         // A layer that is rounded up to a power of two holds more items.
         let rounded = if log2_bits > 0 { 1 << log2_bits } else { needed };
         let capacity = capacity.saturating_add(((rounded - needed) as f64 / bits_per_item) as u64);
-        let (bits, hashes) = (rounded.next_multiple_of(64), (LN_2 * bits_per_item).ceil() as u64);
-        let (bytes, log2_bits) = (bits / 8, log2_bits.into());
+        let bits = rounded.next_multiple_of(64);
+        let hashes = (LN_2 * bits_per_item).ceil() as u64;
+        let bytes = bits / 8;
+        let log2_bits = log2_bits.into();
         let fields = LayerFields { bytes, bits, items: 0, error_rate, bits_per_item, hashes, capacity, log2_bits };
         let shape = fields.validate().ok_or(CreateError::Invalid)?;
         Ok(Layer { bitmap: budget.zeroed(bytes)?, shape })
@@ -355,7 +362,8 @@ impl Sketch for Bloom {
     const VERSION: u64 = 4;
 
     fn load(fields: &mut dyn FieldReader, version: u64) -> Result<Bloom, &'static str> {
-        let (items, count) = (fields.number()?, fields.number()?);
+        let items = fields.number()?;
+        let count = fields.number()?;
         let options = if version >= 2 { fields.number()? } else { 0 };
         let expansion = if version >= 4 { fields.number()? } else { 2 };
         if !is_valid_chain(count, options, expansion) {
@@ -363,13 +371,16 @@ impl Sketch for Bloom {
         }
         let mut layers = Vec::with_capacity(count as usize);
         for _ in 0..count {
-            let (capacity, error_rate) = (fields.number()?, fields.double()?);
-            let (hashes, bits_per_item) = (fields.number()?, fields.double()?);
+            let capacity = fields.number()?;
+            let error_rate = fields.double()?;
+            let hashes = fields.number()?;
+            let bits_per_item = fields.double()?;
             let (bits, log2_bits) = match version {
                 0 => ((capacity as f64 * bits_per_item) as u64, 0),
                 _ => (fields.number()?, fields.number()?),
             };
-            let (bitmap, items) = (fields.paged()?, fields.number()?);
+            let bitmap = fields.paged()?;
+            let items = fields.number()?;
             let bytes = bitmap.len() as u64;
             let layer = LayerFields { bytes, bits, items, error_rate, bits_per_item, hashes, capacity, log2_bits };
             layers.push(Layer { bitmap, shape: layer.validate().ok_or(MALFORMED)? });

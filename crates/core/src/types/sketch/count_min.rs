@@ -101,7 +101,8 @@ impl CountMin {
     /// changed then. But counters of four bytes saturate instead of overflowing, as in the servers that know no other
     /// size, and None then means that all of the item's counters are saturated.
     pub fn change(&mut self, item: &[u8], increment: i64) -> Option<u64> {
-        let (count_max, saturates) = (self.count_max(), self.cell_size() == CELL_SIZE && increment >= 0);
+        let count_max = self.count_max();
+        let saturates = self.cell_size() == CELL_SIZE && increment >= 0;
         let fits = |row| {
             self.counter(self.offset(item, row)).checked_add_signed(increment).is_some_and(|count| count <= count_max)
         };
@@ -148,7 +149,8 @@ impl CountMin {
         own_weight: i64,
         others: &[(CountMin, i64)],
     ) -> Result<(), MergeOverflow> {
-        let (len, mut buffer) = (self.counters.len(), [[0; N]; MERGE_COUNTERS]);
+        let len = self.counters.len();
+        let mut buffer = [[0; N]; MERGE_COUNTERS];
         let chunks = (0..len).step_by(N * MERGE_COUNTERS).map(|at| (at, ((len - at) / N).min(MERGE_COUNTERS)));
         // The first pass only checks for overflow, so that the second pass can merge in place.
         chunks
@@ -220,8 +222,11 @@ impl Sketch for CountMin {
     const VERSION: u64 = 0;
 
     fn load(fields: &mut dyn FieldReader, version: u64) -> Result<CountMin, &'static str> {
-        let (width, depth, total) = (fields.number()?, fields.number()?, fields.number()?);
-        let (cell_size, counters) = (if version == 0 { CELL_SIZE } else { fields.number()? }, fields.paged()?);
+        let width = fields.number()?;
+        let depth = fields.number()?;
+        let total = fields.number()?;
+        let cell_size = if version == 0 { CELL_SIZE } else { fields.number()? };
+        let counters = fields.paged()?;
         if counter_bytes(width, depth, cell_size) != Some(counters.len() as u64) {
             return Err("a count-min sketch with invalid dimensions");
         }

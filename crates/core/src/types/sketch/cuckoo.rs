@@ -102,8 +102,10 @@ impl Cuckoo {
     /// If the header is malformed, or the filter exceeds the budget.
     pub fn from_header(header: &[u8], budget: Budget) -> Result<Cuckoo, CreateError> {
         let mut header = HeaderReader(header);
-        let (items, buckets) = (header.next::<8>()?, header.next::<8>()?);
-        let (deletes, count) = (header.next::<8>()?, header.next::<8>()?);
+        let items = header.next::<8>()?;
+        let buckets = header.next::<8>()?;
+        let deletes = header.next::<8>()?;
+        let count = header.next::<8>()?;
         let parameters =
             CuckooParameters::parse(buckets, header.next::<2>()?, header.next::<2>()?, header.next::<2>()?);
         let parameters = parameters.filter(|_| header.0.is_empty()).ok_or(CreateError::Invalid)?;
@@ -155,7 +157,9 @@ impl Cuckoo {
         layers_max: usize,
         budget: impl FnOnce(&Cuckoo) -> Budget,
     ) -> Result<(), InsertError> {
-        let (probe, size, newest) = (Probe::of(item), self.bucket_size(), self.layers.len() - 1);
+        let probe = Probe::of(item);
+        let size = self.bucket_size();
+        let newest = self.layers.len() - 1;
         let is_placed = self.layers.iter_mut().rev().any(|layer| layer.place(size, probe))
             || self.layers[newest].place_by_eviction(self.parameters, probe);
         if !is_placed {
@@ -174,14 +178,16 @@ impl Cuckoo {
 
     /// Deletes one occurrence of an item. False if there is none.
     pub fn delete(&mut self, item: &[u8]) -> bool {
-        let (probe, size) = (Probe::of(item), self.bucket_size());
+        let probe = Probe::of(item);
+        let size = self.bucket_size();
         let mut layers = self.layers.iter_mut().rev();
         let Some((slot, layer)) = layers.find_map(|layer| Some((layer.find(size, probe, probe.fingerprint)?, layer)))
         else {
             return false;
         };
         layer.slots.set(slot, [0]);
-        (self.items, self.deletes) = (self.items.saturating_sub(1), self.deletes.saturating_add(1));
+        self.items = self.items.saturating_sub(1);
+        self.deletes = self.deletes.saturating_add(1);
         if self.layers.len() > 1 && self.deletes > self.items / 10 {
             self.compact(Compaction::NewestLayers);
         }
@@ -219,7 +225,8 @@ impl Cuckoo {
             return Err(CreateError::Invalid);
         }
         let buckets: Option<Vec<u64>> = (0..count).map(|index| parameters.buckets_of(index)).collect();
-        let (buckets, size) = (buckets.ok_or(CreateError::Invalid)?, u64::from(parameters.bucket_size));
+        let buckets = buckets.ok_or(CreateError::Invalid)?;
+        let size = u64::from(parameters.bucket_size);
         budget.spend(buckets.iter().map(|buckets| buckets * size + size_of::<Layer>() as u64).sum())?;
         let mut layers = Vec::with_capacity(buckets.len());
         for buckets in buckets {
@@ -235,7 +242,8 @@ impl Cuckoo {
 
 impl CuckooParameters {
     fn parse(buckets: u64, bucket_size: u64, max_iterations: u64, expansion: u64) -> Option<CuckooParameters> {
-        let (bucket_size, max_iterations) = (bucket_size.try_into().ok()?, max_iterations.try_into().ok()?);
+        let bucket_size = bucket_size.try_into().ok()?;
+        let max_iterations = max_iterations.try_into().ok()?;
         Some(CuckooParameters { buckets, bucket_size, max_iterations, expansion: expansion.try_into().ok()? })
             .filter(CuckooParameters::is_valid)
     }
@@ -307,7 +315,8 @@ impl Layer {
 
     /// Offers each fingerprint to `place`, and removes those that it accepts. Returns true if the layer is then empty.
     fn move_out(&mut self, size: usize, mut place: impl FnMut(Probe) -> bool) -> bool {
-        let (mut is_empty, mut buffer) = (true, [0; 1024]);
+        let mut is_empty = true;
+        let mut buffer = [0; 1024];
         for start in (0..self.slots.len()).step_by(buffer.len()) {
             let chunk = &mut buffer[..(self.slots.len() - start).min(1024)];
             self.slots.read(start, chunk);
@@ -373,7 +382,9 @@ impl Sketch for Cuckoo {
     const VERSION: u64 = 4;
 
     fn load(fields: &mut dyn FieldReader, version: u64) -> Result<Cuckoo, &'static str> {
-        let (count, buckets, items) = (fields.number()?, fields.number()?, fields.number()?);
+        let count = fields.number()?;
+        let buckets = fields.number()?;
+        let items = fields.number()?;
         let [deletes, bucket_size, max_iterations, expansion] = match version {
             4.. => [fields.number()?, fields.number()?, fields.number()?, fields.number()?],
             _ => [0, 2, 20, 1],

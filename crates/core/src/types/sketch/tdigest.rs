@@ -99,7 +99,8 @@ impl TDigest {
             self.merge();
         }
         other.centroids().iter().for_each(|&centroid| self.push(centroid));
-        (self.min, self.max) = (self.min.min(other.min), self.max.max(other.max));
+        self.min = self.min.min(other.min);
+        self.max = self.max.max(other.max);
         Ok(())
     }
 
@@ -140,7 +141,8 @@ impl TDigest {
 
     /// Prepares for quantile and CDF queries, in time proportional to the number of centroids.
     pub fn distribution(&self) -> Distribution<'_> {
-        let (centroids, mut sum) = (self.centroids(), 0.0);
+        let centroids = self.centroids();
+        let mut sum = 0.0;
         let sums = centroids.iter().map(|centroid| {
             sum += centroid.weight;
             sum
@@ -150,11 +152,16 @@ impl TDigest {
 
     /// The estimated mean of the observations between two quantiles; NaN if there are none.
     pub fn trimmed_mean(&self, low: f64, high: f64) -> f64 {
-        let (from, to) = ((self.weight() * low).floor(), (self.weight() * high).ceil());
-        let (mut start, mut sum, mut weight) = (0.0, 0.0, 0.0);
+        let from = (self.weight() * low).floor();
+        let to = (self.weight() * high).ceil();
+        let mut start = 0.0;
+        let mut sum = 0.0;
+        let mut weight = 0.0;
         for centroid in self.centroids() {
             let overlap = (to.min(start + centroid.weight) - from.max(start)).max(0.0);
-            (start, sum, weight) = (start + centroid.weight, sum + centroid.mean * overlap, weight + overlap);
+            start = start + centroid.weight;
+            sum = sum + centroid.mean * overlap;
+            weight = weight + overlap;
         }
         sum / weight
     }
@@ -194,7 +201,8 @@ impl TDigest {
         }
         self.nodes.push(node);
         self.unmerged_weight += node.weight;
-        (self.min, self.max) = (self.min.min(node.mean), self.max.max(node.mean));
+        self.min = self.min.min(node.mean);
+        self.max = self.max.max(node.mean);
         self.centroids.take();
     }
 
@@ -221,7 +229,8 @@ impl TDigest {
     /// Returns the merged centroids. Adjacent centroids are combined as long as the result satisfies the scale
     /// function's weight limit at the quantiles of both its edges.
     fn merged(&self) -> Box<[Centroid]> {
-        let (mut nodes, total) = (self.sorted(), self.weight());
+        let mut nodes = self.sorted();
+        let total = self.weight();
         let mut scale = f64::from(self.compression) / (2.0 * std::f64::consts::PI * total * total.ln());
         loop {
             let mut below = 0.0;
@@ -250,7 +259,8 @@ impl TDigest {
     fn write(&self, out: &mut dyn FieldWriter, nodes: &[Centroid], merges: u64) {
         [self.compression.into(), self.min, self.max].into_iter().for_each(|value| out.double(value));
         [self.capacity() as u64, nodes.len() as u64, 0, merges].into_iter().for_each(|number| out.number(number));
-        let (means, weights) = (nodes.iter().map(|node| node.mean), nodes.iter().map(|node| node.weight));
+        let means = nodes.iter().map(|node| node.mean);
+        let weights = nodes.iter().map(|node| node.weight);
         for value in [self.weight(), 0.0].into_iter().chain(means).chain(weights) {
             out.double(value);
             out.end_element();
@@ -261,7 +271,8 @@ impl TDigest {
 impl Distribution<'_> {
     /// The estimated value below which the fraction `q` of the observations lies; NaN if there are none.
     pub fn quantile(&self, q: f64) -> f64 {
-        let (centroids, total) = (self.centroids, self.weight());
+        let centroids = self.centroids;
+        let total = self.weight();
         let Some(first) = centroids.first() else { return f64::NAN };
         let rank = q * total;
         if rank < 1.0 {
@@ -277,7 +288,8 @@ impl Distribution<'_> {
         let center_of = |index: usize| self.weights_below[index] + centroids[index].weight / 2.0;
         let containing = self.weights_below.partition_point(|&below| below <= rank) - 1;
         let index = containing - usize::from(rank < center_of(containing));
-        let (left, center) = (centroids[index], center_of(index));
+        let left = centroids[index];
+        let center = center_of(index);
         match centroids.get(index + 1) {
             Some(right) => {
                 let behind = rank - center - left.exact_half();
@@ -295,7 +307,8 @@ impl Distribution<'_> {
 
     /// The estimated fraction of the observations below `value`, plus half of those equal to it; NaN if there are none.
     pub fn cdf(&self, value: f64) -> f64 {
-        let (centroids, total) = (self.centroids, self.weight());
+        let centroids = self.centroids;
+        let total = self.weight();
         if centroids.is_empty() {
             return f64::NAN;
         }
@@ -358,9 +371,13 @@ impl Sketch for TDigest {
     const VERSION: u64 = 0;
 
     fn load(fields: &mut dyn FieldReader, _: u64) -> Result<TDigest, &'static str> {
-        let (compression, min, max) = (fields.double()?, fields.double()?, fields.double()?);
-        let (capacity, count, unmerged, merges) =
-            (fields.number()?, fields.number()?, fields.number()?, fields.number()?);
+        let compression = fields.double()?;
+        let min = fields.double()?;
+        let max = fields.double()?;
+        let capacity = fields.number()?;
+        let count = fields.number()?;
+        let unmerged = fields.number()?;
+        let merges = fields.number()?;
         let weight = fields.double()? + fields.double()?;
         let is_count = |value: f64, max: f64| (1.0..=max).contains(&value) && value.fract() == 0.0;
         let mut digest = TDigest { merges, ..TDigest::empty(compression as u32) };
@@ -390,7 +407,8 @@ impl Sketch for TDigest {
             if !(min.is_finite() && max.is_finite() && min <= max) {
                 return Err(MALFORMED);
             }
-            (digest.min, digest.max) = (min, max);
+            digest.min = min;
+            digest.max = max;
         }
         Ok(digest)
     }

@@ -86,7 +86,8 @@ impl TopK {
 
     /// Counts an item `increment` times. Returns the item that it displaces from the top-k list, if any.
     pub fn add(&mut self, item: &[u8], increment: u32) -> Option<Arc<[u8]>> {
-        let (fingerprint, mut count) = (murmur32(item, FINGERPRINT_SEED), 0);
+        let fingerprint = murmur32(item, FINGERPRINT_SEED);
+        let mut count = 0;
         for row in 0..self.parameters.depth {
             let offset = self.offset(item, row);
             let (owner, before) = self.cell(offset);
@@ -144,7 +145,8 @@ impl TopK {
     /// that is zero, the number of unused collisions, including the one that zeroed it.
     fn decay(&mut self, fingerprint: u32, mut count: u32, mut units: u32) -> (u32, u32) {
         while units > 0 {
-            let (probability, random) = (power(self.parameters.decay, count), self.draw(fingerprint));
+            let probability = power(self.parameters.decay, count);
+            let random = self.draw(fingerprint);
             if random >= probability {
                 if units == 1 {
                     break;
@@ -192,7 +194,8 @@ impl TopK {
     fn sift_down(&mut self, start: usize) {
         let mut index = start;
         while let Some(child) = (2 * index + 1..self.heap.len()).take(2).min_by_key(|&child| self.heap[child].count) {
-            let (count, least) = (self.heap[index].count, self.heap[child].count);
+            let count = self.heap[index].count;
+            let least = self.heap[child].count;
             if least > count || (least == count && index != start) {
                 return;
             }
@@ -220,7 +223,8 @@ fn power(mut base: f64, mut exponent: u32) -> f64 {
         if exponent % 2 == 1 {
             result *= base;
         }
-        (base, exponent) = (base * base, exponent / 2);
+        base = base * base;
+        exponent = exponent / 2;
     }
     result
 }
@@ -231,17 +235,23 @@ impl Sketch for TopK {
 
     fn load(fields: &mut dyn FieldReader, _: u64) -> Result<TopK, &'static str> {
         let mut dimension = || u32::try_from(fields.number()?).map_err(|_| MALFORMED);
-        let (k, width, depth) = (dimension()?, dimension()?, dimension()?);
+        let k = dimension()?;
+        let width = dimension()?;
+        let depth = dimension()?;
         let parameters = TopKParameters { k, width, depth, decay: fields.double()? };
         let cell_bytes = parameters.cell_bytes().ok_or(MALFORMED)?;
-        let (cells, entries) = (fields.paged()?, fields.paged()?);
+        let cells = fields.paged()?;
+        let entries = fields.paged()?;
         if cells.len() as u64 != cell_bytes || entries.len() != k as usize * HEAP_ENTRY_BYTES {
             return Err(MALFORMED);
         }
         let word = |index: usize, offset: usize| u32::from_le_bytes(entries.array(index * HEAP_ENTRY_BYTES + offset));
-        let (mut heap, mut name_bytes, mut buffer) = (Vec::with_capacity(k as usize), 0, Vec::new());
+        let mut heap = Vec::with_capacity(k as usize);
+        let mut name_bytes = 0;
+        let mut buffer = Vec::new();
         for index in 0..k as usize {
-            let (fingerprint, count) = (word(index, 0), word(index, 16));
+            let fingerprint = word(index, 0);
+            let count = word(index, 16);
             let name = fields.string(&mut buffer)?.strip_suffix(&[0]).ok_or("a top-k item without a final NUL")?;
             let is_used = !name.is_empty() || fingerprint != 0 || count != 0;
             name_bytes += name.len();
@@ -257,7 +267,8 @@ impl Sketch for TopK {
         out.paged(self.cells);
         let mut buffer = Vec::with_capacity(self.heap.len() * HEAP_ENTRY_BYTES);
         for (index, HeapEntry { fingerprint, count, name }) in self.heap.iter().enumerate() {
-            let (len, padding) = (name.as_ref().map_or(0, |name| name.len()), if index == 0 { self.draws } else { 0 });
+            let len = name.as_ref().map_or(0, |name| name.len());
+            let padding = if index == 0 { self.draws } else { 0 };
             buffer.extend([*fingerprint, len as u32, 0, 0, *count, padding].map(u32::to_le_bytes).as_flattened());
         }
         out.string(&buffer);

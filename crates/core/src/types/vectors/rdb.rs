@@ -68,9 +68,12 @@ pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {
 /// A description of the malformed part.
 pub(super) fn read(reader: &mut dyn FieldReader, salt: u64) -> Result<VectorSet, &'static str> {
     let blob = &mut Vec::new();
-    let (dim, count) = (reader.number()?, reader.number()?);
-    let (config, flags) = (reader.number()?, reader.number()?);
-    let (dim, m) = (dim as usize, (config >> 8) as usize);
+    let dim = reader.number()?;
+    let count = reader.number()?;
+    let config = reader.number()?;
+    let flags = reader.number()?;
+    let dim = dim as usize;
+    let m = (config >> 8) as usize;
     let quantization = match config & 0xff {
         0 => Quantization::F32,
         1 => Quantization::Int8,
@@ -93,7 +96,8 @@ pub(super) fn read(reader: &mut dyn FieldReader, salt: u64) -> Result<VectorSet,
     }
     let shape = Shape { dim, quantization, m, projection };
     let mut loader = Loader::new(shape.clone());
-    let (mut name, mut attributes) = (Vec::new(), Vec::new());
+    let mut name = Vec::new();
+    let mut attributes = Vec::new();
     for _ in 0..count {
         reader.string(&mut name)?;
         if flags & HAS_ATTRIBUTES != 0 {
@@ -125,14 +129,16 @@ fn read_parameters(reader: &mut dyn FieldReader, m: usize) -> Result<Parameters,
         left = left.checked_sub(1).ok_or("truncated vector set element")?;
         reader.number()
     };
-    let (number, level) = (next(reader)?, next(reader)?);
+    let number = next(reader)?;
+    let level = next(reader)?;
     let highest = (level & 0xff) as usize;
     if highest > LOADED_LEVEL_MAX {
         return Err("an element of a level that is out of range");
     }
     let mut neighbours = Vec::with_capacity(highest + 1);
     for at in 0..=highest {
-        let (count, most) = (next(reader)?, next(reader)?);
+        let count = next(reader)?;
+        let most = next(reader)?;
         // Redis temporarily allows an element m more links than usual.
         let allowed = if at == 0 { m * 3 } else { m * 2 } as u64;
         if count > most || most > allowed {
@@ -149,6 +155,7 @@ fn read_parameters(reader: &mut dyn FieldReader, m: usize) -> Result<Parameters,
         reader.number()?;
         left -= 1;
     }
-    let (length, greatest) = (f32::from_bits(last as u32), f32::from_bits((last >> 32) as u32));
+    let length = f32::from_bits(last as u32);
+    let greatest = f32::from_bits((last >> 32) as u32);
     Ok(Parameters { number, neighbours, length, greatest })
 }

@@ -66,7 +66,8 @@ impl Ghosts {
     }
 
     fn slot(&mut self, hash: u64) -> Option<&mut u32> {
-        let (index, span) = ((hash >> 16) as usize, self.pages.len().next_power_of_two());
+        let index = (hash >> 16) as usize;
+        let span = self.pages.len().next_power_of_two();
         let page = (index / PAGE_SLOTS) & (span - 1);
         let page = if page < self.pages.len() { page } else { page - span / 2 };
         self.pages.get_mut(page)?.get_mut(index % PAGE_SLOTS)

@@ -176,7 +176,8 @@ impl Keyspace {
 
     /// Removes the best candidate from the pool, stores its key as the victim, and records it in the ghost table.
     fn choose_adaptively(&mut self) -> Option<Candidate> {
-        let (model, pool) = (&mut self.adaptive.as_mut()?.model, &mut self.evict_pool);
+        let model = &mut self.adaptive.as_mut()?.model;
+        let pool = &mut self.evict_pool;
         loop {
             let best = pool.candidates.pop()?;
             let entry = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash);

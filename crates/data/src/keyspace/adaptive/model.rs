@@ -287,7 +287,8 @@ impl Model {
             costs[STALE_RANGE..].fill(f32::MAX);
             let mut best = [Residency::default(); STALE_RANGE];
             for range in (range_of(0)..STALE_RANGE).rev() {
-                let (cell, age) = (&mut cells[range], first_age(range));
+                let cell = &mut cells[range];
+                let age = first_age(range);
                 // The `prior` reuse rate has the weight of one access. It makes an untrained model keep recently and
                 // frequently used keys.
                 let prior = 0.1 * (class + 1) as f64 / (age + 128.0) / (1.0 + age / 16_384.0);

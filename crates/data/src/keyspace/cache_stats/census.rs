@@ -33,7 +33,9 @@ fn sample<'a>(tables: impl Iterator<Item = &'a Table>, total: usize, count: &mut
         return tables.for_each(|table| table.for_each(|entry| count(entry, 1)));
     }
     // Use a fixed seed, so that the figures stay the same while the keys do not change.
-    let (mut rng, mut keys, mut places) = (Rng::new(0), 0, Vec::with_capacity(BUCKETS));
+    let mut rng = Rng::new(0);
+    let mut keys = 0;
+    let mut places = Vec::with_capacity(BUCKETS);
     for table in tables {
         keys += table.len();
         places.resize_with((keys * BUCKETS + total / 2) / total, || (table, table.random_place(&mut rng)));
@@ -42,7 +44,8 @@ fn sample<'a>(tables: impl Iterator<Item = &'a Table>, total: usize, count: &mut
     for (index, (table, place)) in places.into_iter().enumerate() {
         // Give every sampled bucket the same total weight, because the buckets of small slots hold fewer keys than
         // others.
-        let (mut len, mut position) = (0, 0);
+        let mut len = 0;
+        let mut position = 0;
         table.sample(place, 1, |_| len += 1);
         table.sample(place, 1, |entry| {
             count(entry, share(share(total, BUCKETS, index), len, position));

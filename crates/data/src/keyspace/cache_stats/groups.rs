@@ -35,7 +35,8 @@ impl Shape {
         let literal =
             if key.starts_with(b":") { key.iter().take_while(|byte| matches!(byte, b'0'..=b':')).count() } else { 0 };
         let mut shape = Shape::literal(&key[..literal]);
-        let (mut rest, mut is_tag) = (&key[literal..key.len().min(KEY_BYTES_MAX).max(literal)], false);
+        let mut rest = &key[literal..key.len().min(KEY_BYTES_MAX).max(literal)];
+        let mut is_tag = false;
         while !rest.is_empty() && shape.len < PREFIX_BYTES_MAX {
             let (token, tail) = rest.split_at(rest.iter().position(is_separator).unwrap_or(rest.len()));
             let digits = token.iter().filter(|byte| byte.is_ascii_digit()).count();
@@ -129,7 +130,10 @@ impl Groups {
                     self.hand = (self.hand + 1) % CANDIDATES_MAX;
                     match &mut self.keys[self.hand] {
                         keys if keys.count_ones() > 1 => *keys &= *keys - 1,
-                        keys => (*keys, self.fingerprints[self.hand]) = (bit, fingerprint),
+                        keys => {
+                            *keys = bit;
+                            self.fingerprints[self.hand] = fingerprint;
+                        }
                     }
                 }
             }

@@ -119,7 +119,8 @@ pub fn reset(keyspace: &mut Keyspace) {
     stats.countdowns = Default::default();
     stats.prefixes.reset();
     stats.insertion = None;
-    (stats.second, stats.since_second) = (keyspace.now.seconds(), keyspace.now.seconds());
+    stats.second = keyspace.now.seconds();
+    stats.since_second = keyspace.now.seconds();
     stats.update_charge();
 }
 
@@ -220,7 +221,8 @@ impl CacheStats {
     #[inline(always)]
     pub(super) fn note_change(&mut self, db: DbIndex, hash: u64) {
         if self.uses.covers(hash) {
-            (self.changing, self.insertion) = (Some((db, hash)), None);
+            self.changing = Some((db, hash));
+            self.insertion = None;
         }
     }
 
@@ -333,7 +335,8 @@ impl CacheStats {
     /// Counts the events since the last samples, and begins a new second and period if they are due.
     fn advance(&mut self, now: UnixMillis) {
         self.countdowns.iter_mut().for_each(|countdown| countdown.settle(&mut self.prefixes));
-        let (last, second) = (self.second, now.seconds());
+        let last = self.second;
+        let second = now.seconds();
         if second == last {
             return;
         }
@@ -343,7 +346,8 @@ impl CacheStats {
         for _ in 0..period.abs_diff(last / PERIOD_SECONDS).min(2) {
             self.prefixes.end_period();
         }
-        (self.second, self.since_second) = (second, self.since_second.max((period - 1) * PERIOD_SECONDS).min(second));
+        self.second = second;
+        self.since_second = self.since_second.max((period - 1) * PERIOD_SECONDS).min(second);
     }
 
     /// A report without the number of keys and their memory.

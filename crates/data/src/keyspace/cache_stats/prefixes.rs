@@ -206,15 +206,19 @@ impl Period {
     /// Divides the misses among the causes. Misses that the sample cannot explain within its margin of error get an
     /// unknown cause, because they come from a few hot keys outside the sample, which need not resemble the others.
     fn figures(&self, older: &Period) -> Figures {
-        let (mut figures, mut evidence, misses) = (self.counts, *self, self.counts[Figure::Misses]);
+        let mut figures = self.counts;
+        let mut evidence = *self;
+        let misses = self.counts[Figure::Misses];
         if misses > 0 && self.missed_key_count() < SAMPLES_MIN && self.coverage() != 1.0 {
             evidence.add(older);
         }
-        let (coverage, key_count) = (evidence.coverage(), evidence.missed_key_count());
+        let coverage = evidence.coverage();
+        let key_count = evidence.missed_key_count();
         let correction = coverage.recip().min(1.0 + 3.0 / (key_count.max(1) as f64).sqrt());
         let factor = correction * misses as f64 / evidence.counts[Figure::Misses].max(1) as f64;
         // Round the running sum instead of each term, so that the causes add up exactly.
-        let (mut sum, mut assigned) = (0.0_f64, 0);
+        let mut sum = 0.0_f64;
+        let mut assigned = 0;
         for cause in Figure::CAUSES {
             sum += evidence.counts[cause] as f64 * factor;
             figures[cause] = (sum.round() as u64).min(misses) - assigned;

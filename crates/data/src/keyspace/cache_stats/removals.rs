@@ -101,7 +101,8 @@ impl Removals {
         if must_grow {
             self.grow();
         }
-        let (index, mut moving) = (self.index_of(tag), Record { tag, state });
+        let index = self.index_of(tag);
+        let mut moving = Record { tag, state };
         for record in &mut self.buckets[index] {
             std::mem::swap(record, &mut moving);
             if moving.tag == tag || moving.state == VACANT {

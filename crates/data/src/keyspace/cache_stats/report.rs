@@ -92,7 +92,8 @@ impl Report {
     /// are idle.
     pub fn merge(reports: &[Report]) -> Report {
         let mut merged = Report::default();
-        let (mut sum, mut total_rate) = (Curve { is_reliable: true, ..Curve::default() }, 0.0_f64);
+        let mut sum = Curve { is_reliable: true, ..Curve::default() };
+        let mut total_rate = 0.0_f64;
         for report in reports {
             merged.seconds = merged.seconds.max(report.seconds);
             for (name, figures) in &report.rows {

@@ -52,7 +52,8 @@ impl Uses {
 
     /// Stops sampling until the next call of `configure`, which discards the sizing simulation.
     pub(super) fn clear(&mut self) {
-        (self.is_obsolete, self.threshold) = (self.is_obsolete || self.threshold > 0, 0);
+        self.is_obsolete = self.is_obsolete || self.threshold > 0;
+        self.threshold = 0;
     }
 
     #[inline(always)]
@@ -139,7 +140,8 @@ impl Uses {
         // Reset the tables when the sample grows: keys that rejoin it may have been used or removed since they left it.
         if threshold == 0 || threshold > self.threshold {
             let (repeat_slots, slots) = if threshold == 0 { (0, 0) } else { (REPEAT_SLOTS, SLOTS) };
-            (self.repeats, self.last_uses) = (vec![0; repeat_slots], vec![Default::default(); slots]);
+            self.repeats = vec![0; repeat_slots];
+            self.last_uses = vec![Default::default(); slots];
         }
         self.threshold = threshold;
     }
@@ -154,7 +156,8 @@ impl Uses {
         if let Some((owner, used_at)) = self.last_uses.get_mut(id.0 as usize % SLOTS)
             && (*owner == id || *owner == KeyId::default() || (owner.0 >> 32) as u32 >= self.threshold)
         {
-            (*owner, *used_at) = (id, now.seconds());
+            *owner = id;
+            *used_at = now.seconds();
         }
         Item { bytes: footprint::estimate(entry), expire_at: entry.expire_at(), is_exempt: self.exempt.contains(&db) }
     }

@@ -62,8 +62,11 @@ struct CompressionJob {
 
 impl Worker {
     pub(super) fn spawn(host: &mut dyn Host, cpulist: &str) -> std::io::Result<Worker> {
-        let ((to_job, from_node), (to_node, from_job)) = (channel(), channel());
-        let (breathe, cpu_us, cpulist) = (host.breathe(), host.cpu_clock(), cpulist.to_owned());
+        let (to_job, from_node) = channel();
+        let (to_node, from_job) = channel();
+        let breathe = host.breathe();
+        let cpu_us = host.cpu_clock();
+        let cpulist = cpulist.to_owned();
         host.spawn("compression", Box::new(CompressionJob { from_node, to_node, breathe, cpu_us, cpulist }))?;
         Ok(Worker { to_job, from_job, bytes_in_flight: 0 })
     }
@@ -141,10 +144,13 @@ impl Job for CompressionJob {
                 Received::Empty => return Progress::Idle,
                 Received::Closed => return Progress::Done,
             };
-            let (codec, start_us, mut unyielded) = (batch.codec.clone(), (self.cpu_us)(), 0);
+            let codec = batch.codec.clone();
+            let start_us = (self.cpu_us)();
+            let mut unyielded = 0;
             for item in &mut batch.items {
                 // The temporary buffers and the result are charged before they are allocated.
-                let (before, reserved) = (item.memory_bytes(), 4 * item.record.len as usize);
+                let before = item.memory_bytes();
+                let reserved = 4 * item.record.len as usize;
                 batch.charge.add(reserved);
                 // After a panic, the value stays uncompressed.
                 drop(contain_panic(|| item.compress(&codec)));

@@ -207,7 +207,8 @@ impl Compression {
     }
 
     fn note_unqueued_values(&mut self) {
-        (self.wants_scan, self.has_unqueued_values) = (true, true);
+        self.wants_scan = true;
+        self.has_unqueued_values = true;
     }
 
     fn thresholds(&self) -> Option<Thresholds> {
@@ -223,7 +224,8 @@ impl Compression {
             thresholds.map(|thresholds| Arc::new(Codec::new(thresholds, self.totals.clone(), self.ledger.clone())));
         self.worker.take_if(|_| thresholds.is_none());
         (self.pending, self.pending_bytes, self.wanted, self.finished) = Default::default();
-        (self.scan, self.wants_scan) = (None, true);
+        self.scan = None;
+        self.wants_scan = true;
         self.wake();
     }
 
@@ -257,7 +259,8 @@ impl Keyspace {
         let Some(codec) = state.codec.as_ref().filter(|_| has_space && state.has_batch()).cloned() else {
             return false;
         };
-        let (mut items, mut plain_bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut plain_bytes = 0;
         for _ in 0..state.pending.len().min(BATCH_KEYS) {
             let Some(item) = self.take_pending() else { continue };
             plain_bytes += item.record.len as usize;
@@ -311,7 +314,8 @@ impl Keyspace {
         }
         for _ in 0..SCAN_BUCKETS {
             let Some((index, cursor)) = state.scan else { return };
-            let (db, table) = (DbIndex(index as u16), self.dbs[index].table());
+            let db = DbIndex(index as u16);
+            let table = self.dbs[index].table();
             let next = table.scan(cursor, |entry| {
                 let record = |len: usize| Record { db, hash: table.hash(entry.key()), len: len as u32 };
                 match (entry.value(), string::compressible(entry)) {

@@ -108,7 +108,8 @@ impl Miniature {
 
     /// Inserts or overwrites a key, and assigns its bits. The miniature must not be full.
     pub(super) fn write(&mut self, cx: &mut Context, mut key: Resident) {
-        let (id, position) = (cx.sample[key.record].id, cx.sample[key.record].positions[self.number]);
+        let id = cx.sample[key.record].id;
+        let position = cx.sample[key.record].positions[self.number];
         key.bits = match (self.live(position, cx.now).map(|old| old.bits), &mut self.model) {
             (Some(bits), Some(model)) => model.overwritten(bits),
             (Some(bits), None) => lru::overwritten(bits, &cx.access, cx.now, &mut cx.rng),
@@ -173,7 +174,8 @@ impl Miniature {
     /// Takes one sample, and returns the position of the victim if there is one.
     fn choose(&mut self, cx: &mut Context, attempt: usize) -> Option<usize> {
         // Sample twice as many keys, to compensate for lacking the real cache's pool of candidates.
-        let (keys, count) = (self.keys(), cx.eviction.samples * 2);
+        let keys = self.keys();
+        let count = cx.eviction.samples * 2;
         let first = cx.rng.below(keys as u64) as usize / count * count;
         let first = first.min(keys.saturating_sub(count));
         let run = &self.residents[first..keys.min(first + count)];

@@ -247,7 +247,8 @@ impl Simulation {
 
     fn set_rate(&mut self, rate: f64) {
         self.threshold = (rate * f64::from(u32::MAX)) as u32;
-        let (rate, Setup { limit_bytes, fixed_bytes, .. }) = (self.rate(), self.setup);
+        let rate = self.rate();
+        let Setup { limit_bytes, fixed_bytes, .. } = self.setup;
         for (miniature, factor) in self.miniatures.iter_mut().zip(FACTORS) {
             miniature.capacity_bytes = ((limit_bytes as f64 * factor - fixed_bytes as f64) * rate) as usize;
         }

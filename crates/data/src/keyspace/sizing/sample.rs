@@ -59,7 +59,8 @@ impl Sample {
 
     /// Adds a record for this key ID, and returns its index. The table must not be full.
     pub(super) fn insert(&mut self, id: u64) -> u16 {
-        let (bucket, mut index) = (self.bucket(id), self.free);
+        let bucket = self.bucket(id);
+        let mut index = self.free;
         let record = Record { id, ttl_ms: 0, awaits_refill: false, positions: [NONE; _], next: self.heads[bucket] };
         if index == NONE {
             index = self.records.len() as u16;

@@ -173,7 +173,8 @@ impl Background {
     /// Submits the manifest that lists a new incremental file.
     pub(crate) fn list_new_file(&mut self, manifest: NewManifest) {
         self.send(Order::Persist(manifest));
-        (self.sync_order, self.listing_order) = (0, Some(self.sent));
+        self.sync_order = 0;
+        self.listing_order = Some(self.sent);
     }
 
     /// Whether a restart could still ignore the open incremental file, because no manifest lists it.

@@ -217,7 +217,8 @@ impl<'a> Check<'a> {
     /// Reads the RDB preamble. Returns the data after it.
     fn preamble(&mut self, path: &Path, stream: Box<dyn Read + Send>, size: u64) -> Result<Tail, End> {
         let mut loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), self.options);
-        let (console, now) = (&mut *self.console, self.options.now);
+        let console = &mut *self.console;
+        let now = self.options.now;
         let path = path.display().to_string();
         if !rdb::check::check(&mut loader, &path, now, &mut |line| console.show(&format!("{line}\n"))) {
             return Err(self.fail("RDB preamble of AOF file is not sane, aborting.\n"));
@@ -253,7 +254,8 @@ struct Scan {
 impl Scan {
     /// Returns the length of the valid prefix, and the problem that follows it.
     fn run(&mut self, begin: u64, until: Option<i64>) -> (u64, Option<Problem>) {
-        let (mut valid, mut in_multi) = (begin, false);
+        let mut valid = begin;
+        let mut in_multi = false;
         loop {
             if !in_multi {
                 valid = self.at;
@@ -319,7 +321,8 @@ impl Scan {
     fn number(&mut self, mark: u8) -> Result<u64, Problem> {
         let line = self.read_line()?;
         if line.first() != Some(&mark) {
-            let (want, got) = (char::from(mark), line.first().copied().map(char::from));
+            let want = char::from(mark);
+            let got = line.first().copied().map(char::from);
             return Err(Problem::At(self.mark, format!("Expected prefix '{want}', got: '{}'", got.unwrap_or(' '))));
         }
         let digits = line[1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -364,7 +367,9 @@ impl Scan {
     /// Consumes up to `len` bytes. Returns the first `kept` of them, the last two of them, and the number of bytes
     /// consumed.
     fn pass(&mut self, len: u64, kept: usize) -> io::Result<(Vec<u8>, [u8; 2], u64)> {
-        let (mut first, mut last, mut got) = (Vec::new(), [0; 2], 0);
+        let mut first = Vec::new();
+        let mut last = [0; 2];
+        let mut got = 0;
         while got < len {
             let bytes = match self.source.fill_buf() {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,

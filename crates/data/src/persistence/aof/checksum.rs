@@ -64,7 +64,8 @@ impl Checksum {
 
     /// The `#SUM` annotation line that covers all bytes hashed so far.
     pub(crate) fn line(&self) -> [u8; LINE_BYTES] {
-        let (mut line, digest) = (*b"#SUM:00000000\r\n", self.digest());
+        let mut line = *b"#SUM:00000000\r\n";
+        let digest = self.digest();
         for (index, digit) in line[PREFIX.len()..][..8].iter_mut().enumerate() {
             *digit = b"0123456789abcdef"[(digest >> (28 - 4 * index)) as usize & 15];
         }

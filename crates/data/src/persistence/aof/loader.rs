@@ -57,7 +57,8 @@ impl FileToLoad {
         manifest: &Manifest,
         path: impl Fn(&[u8]) -> PathBuf,
     ) -> Result<(Vec<FileToLoad>, u64), LoadError> {
-        let (mut files, mut total) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut total = 0;
         for file in manifest.files() {
             let is_base = manifest.base.as_ref() == Some(file);
             let (file, bytes) = FileToLoad::find(disk, &file.name, &path(&file.name), is_base)?;
@@ -228,7 +229,8 @@ impl AofSource {
                     self.report
                         .aux
                         .extend(report.aux.into_iter().filter(|(name, _)| name == REDIS_8_STREAM.as_bytes()));
-                    let (loaded, expired) = (report.keys_loaded, report.keys_expired);
+                    let loaded = report.keys_loaded;
+                    let expired = report.keys_expired;
                     log::notice(&format!("Done loading RDB, keys loaded: {loaded}, keys expired: {expired}."));
                     let loader = source.into_loader();
                     let offset = loader.offset();
@@ -268,7 +270,8 @@ impl AofSource {
                     }
                     // An empty file keeps the position of the previous file.
                     if reader.offset() > 0 {
-                        (self.position, self.is_intact) = (reader.position(), is_intact);
+                        self.position = reader.position();
+                        self.is_intact = is_intact;
                     }
                     None
                 }
@@ -280,7 +283,8 @@ impl AofSource {
     /// zeros if the file's size reached the disk before its data did; such a tail is torn, not corrupt.
     fn stop_without_zeros(&self, file: &FileToLoad, valid: u64) -> io::Result<Stop> {
         let mut tail = BufReader::with_capacity(1 << 20, self.disk.open_at(&file.path, valid)?);
-        let (mut offset, mut len) = (valid, valid);
+        let mut offset = valid;
+        let mut len = valid;
         while let chunk @ [_, ..] = tail.fill_buf()? {
             if let Some(last) = chunk.iter().rposition(|&byte| byte != 0) {
                 len = offset + last as u64 + 1;
@@ -300,7 +304,9 @@ impl AofSource {
     /// Handles the reason `stop` for which reading `file` ended. Returns None if the file is valid or was repaired, and
     /// otherwise the error that aborts loading.
     fn end_of(&self, file: &FileToLoad, stop: Stop) -> Option<LoadError> {
-        let (name, shown, is_last) = (&file.name, file.in_directory(), self.files.is_empty());
+        let name = &file.name;
+        let shown = file.in_directory();
+        let is_last = self.files.is_empty();
         match stop {
             Stop::End => None,
             Stop::Io(error) => Some(LoadError::Aof(format!(

@@ -85,7 +85,10 @@ impl FileInfo {
             return Err(BAD);
         }
         let number = |word: &[u8]| std::str::from_utf8(word).ok().and_then(|word| word.parse::<i64>().ok());
-        let (mut name, mut seq, mut kind, mut offsets) = (Vec::new(), 0, None, (None, None));
+        let mut name = Vec::new();
+        let mut seq = 0;
+        let mut kind = None;
+        let mut offsets = (None, None);
         for pair in words.chunks_exact(2) {
             let [key, value] = pair else { continue };
             match key.to_ascii_lowercase().as_slice() {

@@ -99,7 +99,8 @@ impl Limit {
     /// minutes.
     pub fn holds_back(&mut self, now: MonoTime) -> (bool, Option<u64>) {
         if self.consecutive_failures < Limit::THRESHOLD {
-            (self.minutes, self.next) = (0, None);
+            self.minutes = 0;
+            self.next = None;
             return (false, None);
         }
         match self.next {

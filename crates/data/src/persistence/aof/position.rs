@@ -36,8 +36,8 @@ impl Position {
         let text = std::str::from_utf8(line.strip_prefix(PREFIX.as_bytes())?).unwrap_or_default();
         let mut words = text.split(' ');
         let replid = words.next().filter(|replid| replid.len() == 40);
-        let (offset, db) =
-            (words.next().and_then(|word| word.parse().ok()), words.next().and_then(|word| word.parse().ok()));
+        let offset = words.next().and_then(|word| word.parse().ok());
+        let db = words.next().and_then(|word| word.parse().ok());
         Some(match (replid, offset, db) {
             (Some(replid), Some(offset), Some(db)) => Some(Position { replid: replid.to_owned(), offset, db }),
             _ => None,
@@ -70,7 +70,10 @@ impl Tracker {
             self.checksum = (end, position.db);
         }
         match Position::parse(line) {
-            Some(position) => (self.last, self.notes) = (position.map(|position| (position, end)), 0),
+            Some(position) => {
+                self.last = position.map(|position| (position, end));
+                self.notes = 0;
+            }
             None => self.notes += end - start,
         }
     }

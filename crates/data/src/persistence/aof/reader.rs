@@ -47,7 +47,8 @@ pub struct CommandBatch {
 impl CommandBatch {
     /// A batch of these commands.
     pub(crate) fn of(file: Arc<str>, all: &[Vec<Vec<u8>>]) -> CommandBatch {
-        let (mut bytes, mut args) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut args = Vec::new();
         for arg in all.iter().flatten() {
             args.push((bytes.len(), arg.len()));
             bytes.extend_from_slice(arg);
@@ -243,7 +244,8 @@ impl CommandReader {
             return Err(stop);
         }
         let stop = loop {
-            let (begin, args) = (self.at, self.args.len());
+            let begin = self.at;
+            let args = self.args.len();
             match self.command() {
                 Ok(()) => self.note_command(begin, args),
                 Err(stop) => {
@@ -291,7 +293,8 @@ impl CommandReader {
         let read = rest[..rest.len().min(AHEAD_BYTES)].to_vec();
         let offset = self.offset() + read.len() as u64;
         let stream = Box::new(LazyFile { file: self.file.clone(), offset, stream: None });
-        let (file, name) = (self.file.clone(), self.name.clone());
+        let file = self.file.clone();
+        let name = self.name.clone();
         let mut ahead = CommandReader::new(file, name, self.argument_max, (read, stream), self.offset());
         loop {
             ahead.command()?;
@@ -453,7 +456,8 @@ impl CommandReader {
             None => return Err(Stop::End),
             Some(b'#') => {
                 let (from, end) = self.line(NOTE_MAX)?;
-                let (start, after) = (self.start + from as u64, self.start + self.at as u64);
+                let start = self.start + from as u64;
+                let after = self.start + self.at as u64;
                 self.tracker.note(&self.window[from..end], start, after);
                 self.pinned = pinned::parse_annotation(&self.window[from..end]).or(self.pinned);
                 return Ok(());

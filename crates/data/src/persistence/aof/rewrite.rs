@@ -254,7 +254,8 @@ impl CommandSink {
         expiring: impl Iterator<Item = (Element<'e>, i64)>,
     ) -> io::Result<()> {
         for (name, at) in expiring {
-            let (mut time, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+            let mut time = itoa::Buffer::new();
+            let mut digits = itoa::Buffer::new();
             self.command(&[command, key, time.format(at).as_bytes(), keyword, b"1", name.as_bytes(&mut digits)]);
             self.spill()?;
         }
@@ -268,7 +269,8 @@ impl CommandSink {
     fn filter<T: Sketch + Layered>(&mut self, command: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(filter) = sketch::read::<T>(entry) else { return Ok(()) };
         self.command(&[command, entry.key(), b"1", &filter.header()]);
-        let (mut cursor, mut chunk) = (1, Vec::new());
+        let mut cursor = 1;
+        let mut chunk = Vec::new();
         for layer in filter.layers() {
             for offset in (0..layer.len()).step_by(SPILL_BYTES) {
                 chunk.resize(SPILL_BYTES.min(layer.len() - offset), 0);
@@ -308,7 +310,8 @@ impl CommandSink {
 
     fn array(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(array) = array::read(entry) else { return Ok(()) };
-        let (mut place, mut failed) = (0, None);
+        let mut place = 0;
+        let mut failed = None;
         array.visit(0..=INDEX_MAX, Order::Forward, |index, item| {
             if place % ITEMS_MAX == 0 {
                 self.head(2 + 2 * ITEMS_MAX.min(array.count() as usize - place));
@@ -333,7 +336,8 @@ impl CommandSink {
         let pending = stream.groups().flat_map(|(_, group)| group.pending().iter().map(|(id, _)| *id));
         let gone: BTreeSet<StreamId> =
             pending.filter(|id| *id <= stream.last_id && stream.get(*id).is_none()).collect();
-        let (mut placeholders, mut first) = (gone.iter().peekable(), None);
+        let mut placeholders = gone.iter().peekable();
+        let mut first = None;
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
             first.get_or_insert(entry.id);
             while let Some(id) = placeholders.next_if(|id| **id < entry.id) {
@@ -376,7 +380,9 @@ impl CommandSink {
 
     fn stream_ids(&mut self, key: &[u8], stream: &Stream, added: u64) {
         let [last, added, deleted] = [stream.last_id.to_string(), added.to_string(), stream.max_deleted_id.to_string()];
-        let (last, added, deleted) = (last.as_bytes(), added.as_bytes(), deleted.as_bytes());
+        let last = last.as_bytes();
+        let added = added.as_bytes();
+        let deleted = deleted.as_bytes();
         self.command(&[b"XSETID", key, last, b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]);
     }
 
@@ -390,9 +396,12 @@ impl CommandSink {
             }
             for (id, ()) in state.pending().iter() {
                 let Some(pending) = group.pending().get(id) else { continue };
-                let (id, time) = (id.to_string(), pending.delivered_at().to_string());
+                let id = id.to_string();
+                let time = pending.delivered_at().to_string();
                 let deliveries = pending.deliveries.to_string();
-                let (id, time, deliveries) = (id.as_bytes(), time.as_bytes(), deliveries.as_bytes());
+                let id = id.as_bytes();
+                let time = time.as_bytes();
+                let deliveries = deliveries.as_bytes();
                 let head = [b"XCLAIM", key, name, consumer.bytes(), b"0", id, b"TIME", time];
                 self.command(&[&head[..], &[b"RETRYCOUNT", deliveries, b"JUSTID", b"FORCE"]].concat());
                 self.spill()?;
@@ -400,7 +409,8 @@ impl CommandSink {
         }
         for id in group.given_back() {
             let Some(pending) = group.pending().get(&id) else { continue };
-            let (id, deliveries) = (id.to_string(), pending.deliveries.to_string());
+            let id = id.to_string();
+            let deliveries = pending.deliveries.to_string();
             let head = [b"XNACK", key, name, b"FAIL", b"IDS", b"1", id.as_bytes()];
             self.command(&[&head[..], &[b"RETRYCOUNT", deliveries.as_bytes(), b"FORCE"]].concat());
             self.spill()?;
@@ -411,8 +421,10 @@ impl CommandSink {
     /// Writes the stream's idempotency records. Only records of existing entries can be expressed as commands.
     fn additions(&mut self, key: &[u8], stream: &Stream) -> io::Result<()> {
         if (stream.idmp_duration, stream.idmp_maxsize) != stream::IDMP_DEFAULTS {
-            let (duration, maxsize) = (stream.idmp_duration.to_string(), stream.idmp_maxsize.to_string());
-            let (duration, maxsize) = (duration.as_bytes(), maxsize.as_bytes());
+            let duration = stream.idmp_duration.to_string();
+            let maxsize = stream.idmp_maxsize.to_string();
+            let duration = duration.as_bytes();
+            let maxsize = maxsize.as_bytes();
             self.command(&[b"XCFGSET", key, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", maxsize]);
         }
         for (producer, remembered) in stream.additions.iter().flat_map(|additions| additions.producers(0)) {

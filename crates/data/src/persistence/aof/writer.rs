@@ -112,7 +112,8 @@ impl Writer {
     pub fn forget_pending(&mut self) {
         self.pending = Vec::new();
         self.has_noted_pinned = false;
-        (self.position, self.has_unknown_position) = (None, true);
+        self.position = None;
+        self.has_unknown_position = true;
     }
 
     /// Buffers the commands of one event loop iteration. `position` is the replication ID, offset and selected database

@@ -104,11 +104,12 @@ impl ZstdFrame<'_> {
         /// More than any block of a frame.
         const READ_BYTES_MAX: usize = 256 << 10;
         while !self.has_ended {
-            let (mut output, mut input) =
-                (OutBuffer::around(&mut *buffer), InBuffer::around(&self.pending[self.consumed..]));
+            let mut output = OutBuffer::around(&mut *buffer);
+            let mut input = InBuffer::around(&self.pending[self.consumed..]);
             let wanted = self.context.decompress_stream(&mut output, &mut input);
             let wanted = wanted.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
-            (self.consumed, self.has_ended) = (self.consumed + input.pos(), wanted == 0);
+            self.consumed = self.consumed + input.pos();
+            self.has_ended = wanted == 0;
             if output.pos() > 0 {
                 return Ok(output.pos());
             }

@@ -424,7 +424,8 @@ impl Decoder {
     fn set_of_pairs(&self, reader: &Reader<'_>, head: Head<'_>, soonest: i64) -> Result<Option<OwnedEntry>, BadFormat> {
         let Some(first) = self.elements.iter().next() else { return Ok(None) };
         let mut building = Building::start(&self.limits, head, Type::Set, self.elements.len() / 2, first);
-        let (mut all, mut earliest) = (self.elements.iter(), None);
+        let mut all = self.elements.iter();
+        let mut earliest = None;
         while let Some(member) = all.next() {
             let at = all.next().and_then(parse_i64).filter(|at| (0..=EXPIRE_AT_MAX).contains(at));
             let expire =
@@ -622,7 +623,8 @@ fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &m
                 1 if blob.len() >= LONG_BYTES
                     && let Element::Str(text) = listpack::get(blob, listpack::HEADER) =>
                 {
-                    let (start, len) = (text.as_ptr().addr() - blob.as_ptr().addr(), text.len());
+                    let start = text.as_ptr().addr() - blob.as_ptr().addr();
+                    let len = text.len();
                     blob.truncate(start + len);
                     blob.drain(..start);
                     building.push_buffer(blob);

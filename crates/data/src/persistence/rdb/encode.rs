@@ -80,7 +80,8 @@ type Chunks<'a> = &'a dyn Fn(&mut dyn FnMut(&[u8]));
 /// compressed twice.
 #[cold]
 pub(super) fn compress_chunks(out: &mut impl Out, len: usize, chunks: Chunks<'_>) -> bool {
-    let (mut lzf, mut packed_len) = (lzf::Compressor::default(), 0);
+    let mut lzf = lzf::Compressor::default();
+    let mut packed_len = 0;
     chunks(&mut |chunk| packed_len += lzf.compress_chunk(chunk).len());
     // Redis cannot decompress a string of 4 GiB or more.
     if packed_len + 4 > len || u32::try_from(len).is_err() {
@@ -246,7 +247,8 @@ pub fn value_of_copy(
     fidelity: Fidelity,
 ) {
     let entry = copy.entry();
-    let (type_, soonest) = (entry.value_type(), next_field_expiry(entry).unwrap_or(0));
+    let type_ = entry.value_type();
+    let soonest = next_field_expiry(entry).unwrap_or(0);
     if !matches!(entry.encoding(), Encoding::Dict | Encoding::Tree | Encoding::Module) {
         return value(out, entry, kind, compression);
     }

@@ -107,7 +107,8 @@ pub(crate) fn read_payload(payload: &[u8], version: u64) -> Catalog {
         return or_warn(Err("a definition is too large"), "a slot migration");
     }
     // Append a terminator in case the payload lacks one; `read_aux` stops at the first terminator.
-    let (payload, mut fields) = ([payload, &[0]].concat(), vec![AuxField::Number(1)]);
+    let payload = [payload, &[0]].concat();
+    let mut fields = vec![AuxField::Number(1)];
     let definitions = module::read_aux(&mut Reader::of_bytes(&payload), |field| fields.push(field))
         .map_err(|_| "corrupt module data")
         .and_then(|()| load(&mut AuxFields(fields.into_iter()), version));

@@ -15,7 +15,9 @@ pub fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
         return None;
     }
     let mut all = Vec::new();
-    let (mut at, mut before, mut last) = (10, 0, 10);
+    let mut at = 10;
+    let mut before = 0;
+    let mut last = 10;
     while at < bytes.len() - 1 {
         let start = at;
         let (previous, size) = match bytes[at] {
@@ -32,7 +34,9 @@ pub fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
             return None;
         }
         all.push(element);
-        (before, last, at) = (next - start, start, next);
+        before = next - start;
+        last = start;
+        at = next;
     }
     let is_counted = count == all.len() || count == usize::from(u16::MAX);
     (is_counted && (tail == last || all.is_empty())).then_some(all)

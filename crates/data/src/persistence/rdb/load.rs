@@ -336,7 +336,8 @@ impl<'a> RdbLoader<'a> {
 
     /// Also yields AUX fields and database selections as items.
     pub fn tell_all(&mut self) {
-        (self.yields_metadata, self.yields_commands) = (true, true);
+        self.yields_metadata = true;
+        self.yields_commands = true;
     }
 
     /// The part of the file that is being read, or in which loading failed.
@@ -388,10 +389,13 @@ impl<'a> RdbLoader<'a> {
         if !self.begun || self.reader.offset() < self.unsplit_until {
             return None;
         }
-        let (mut ahead, mut len, mut bytes) = (self.reader.lookahead(), 0, 0usize);
+        let mut ahead = self.reader.lookahead();
+        let mut len = 0;
+        let mut bytes = 0usize;
         for _ in 0..keys_max {
             let Some(more) = super::skip::key(&mut ahead).filter(|_| bytes < bytes_max) else { break };
-            (len, bytes) = (ahead.offset() as usize, bytes.saturating_add(more));
+            len = ahead.offset() as usize;
+            bytes = bytes.saturating_add(more);
         }
         drop(ahead);
         if len < PART_BYTES_MIN {
@@ -431,7 +435,8 @@ impl<'a> RdbLoader<'a> {
         if !known.contains(&version) && !self.options.any_version {
             return Err(LoadError::Version(version));
         }
-        (self.report.version, self.is_valkey) = (version, signature.starts_with(b"VALKEY"));
+        self.report.version = version;
+        self.is_valkey = signature.starts_with(b"VALKEY");
         // A command between the keys may still extend the life of an expired key.
         self.has_replicas = self.is_valkey && version > u32::from(VERSION_VALKEY);
         Ok(())
@@ -467,7 +472,8 @@ impl<'a> RdbLoader<'a> {
                     if number >= self.options.databases as u64 {
                         return Err(LoadError::Databases(self.options.databases));
                     }
-                    (self.db, self.has_selected) = (DbIndex(number as u16), true);
+                    self.db = DbIndex(number as u16);
+                    self.has_selected = true;
                     if self.yields_metadata {
                         return Ok(Some(Item::Selected(self.db)));
                     }
@@ -501,7 +507,8 @@ impl<'a> RdbLoader<'a> {
                 // In a file of Redis, this byte precedes a module's metadata of a key.
                 opcode::ARRIVAL if self.is_valkey || !self.has_selected => {
                     self.doing = Doing::ReadLength;
-                    let (name, count) = (self.reader.string()?, self.reader.number()?);
+                    let name = self.reader.string()?;
+                    let count = self.reader.number()?;
                     let mut ranges = Vec::new();
                     for _ in 0..count {
                         ranges.push((self.reader.number()?, self.reader.number()?));
@@ -510,7 +517,8 @@ impl<'a> RdbLoader<'a> {
                 }
                 opcode::AUX => {
                     self.doing = Doing::ReadAux;
-                    let (name, value) = (self.reader.string()?, self.reader.string()?);
+                    let name = self.reader.string()?;
+                    let value = self.reader.string()?;
                     if self.yields_metadata {
                         return Ok(Some(Item::Aux(name, value)));
                     }
@@ -601,7 +609,8 @@ impl<'a> RdbLoader<'a> {
     /// or is an empty collection.
     fn key(&mut self, kind: u8) -> Result<Option<LoadedKey>, LoadError> {
         let Notes { expire, access, is_blessed } = std::mem::take(&mut self.notes);
-        (self.doing, self.kind) = (Doing::ReadKey, Some(kind));
+        self.doing = Doing::ReadKey;
+        self.kind = Some(kind);
         self.key.clear();
         self.reader.string_to(&mut self.key)?;
         self.doing = Doing::ReadValue;
@@ -630,7 +639,8 @@ impl<'a> RdbLoader<'a> {
         }
         let entry = entry.inspect_err(|_| {
             if !self.yields_metadata {
-                let (key, kind) = (self.key.escape_ascii().to_string(), kind_name(kind));
+                let key = self.key.escape_ascii().to_string();
+                let kind = kind_name(kind);
                 log::warning(&format!("Reading key '{}' of type {kind}: integrity check failed", log::user_data(&key)));
             }
         })?;

@@ -178,7 +178,8 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
 /// Writes one LZF string as a sequence of compressed chunks. The compressed length must be written first, so the data
 /// is compressed twice.
 fn write_compressed(out: &mut impl Out, bytes: PagedBytes) {
-    let (mut compressor, mut packed_len) = (lzf::Compressor::default(), 0);
+    let mut compressor = lzf::Compressor::default();
+    let mut packed_len = 0;
     bytes.chunks(|chunk| {
         packed_len += compressor.compress_chunk(chunk).len();
         out.count_compressed(chunk.len());

@@ -82,7 +82,8 @@ impl<'a> Reader<'a> {
 
     /// Moves `count` buffered bytes into a new reader, and appends the byte `last` to them.
     pub(super) fn split_off(&mut self, count: usize, last: u8) -> Reader<'static> {
-        let (start, window) = (self.offset(), [&self.window[self.at..][..count], &[last]].concat());
+        let start = self.offset();
+        let window = [&self.window[self.at..][..count], &[last]].concat();
         self.at += count;
         Reader { start, end: Some(self.offset() + 1), window: Cow::Owned(window), ..Reader::of_bytes(&[]) }
     }
@@ -111,7 +112,8 @@ impl<'a> Reader<'a> {
         let offset = self.offset();
         let (rest, source) = std::mem::replace(self, Reader::of_bytes(&[])).into_rest();
         let file = Box::new(std::io::Cursor::new(rest).chain(source.unwrap_or_else(|| Box::new(std::io::empty()))));
-        (self.frame, self.end) = (Some(Box::new(Frame::new(codec, FrameInput { file, offset }))), None);
+        self.frame = Some(Box::new(Frame::new(codec, FrameInput { file, offset })));
+        self.end = None;
     }
 
     /// Verifies that the current frame has no unread content, and continues with the input after the frame. Returns
@@ -157,9 +159,12 @@ impl<'a> Reader<'a> {
         self.checksum();
         let window = self.window.to_mut();
         window.drain(..self.at);
-        (self.start, self.at, self.summed) = (self.start + self.at as u64, 0, 0);
+        self.start = self.start + self.at as u64;
+        self.at = 0;
+        self.summed = 0;
         while window.len() < count {
-            let (from, step) = (window.len(), STEP_BYTES.max(window.len() / 4));
+            let from = window.len();
+            let step = STEP_BYTES.max(window.len() / 4);
             window.resize(from + step, 0);
             let read = match (&mut self.source, &mut self.frame) {
                 (Some(source), _) => source.read(&mut window[from..]),
@@ -285,7 +290,8 @@ impl<'a> Reader<'a> {
             Length::Encoded(1) => StringHead::Number(i16::from_le_bytes(self.array()?).into()),
             Length::Encoded(2) => StringHead::Number(i32::from_le_bytes(self.array()?).into()),
             Length::Encoded(3) => {
-                let (packed, len) = (self.size()?, self.size()?);
+                let packed = self.size()?;
+                let len = self.size()?;
                 if len as u64 > (packed as u64).saturating_mul(UNPACK_MAX).saturating_add(64) {
                     return Err(self.bad("a compressed string that is too short for its declared length"));
                 }
@@ -334,7 +340,8 @@ impl<'a> Reader<'a> {
                 return Err(self.bad(CORRUPT));
             };
             visit(part);
-            (stored, plain) = (stored - used, plain - part.len());
+            stored = stored - used;
+            plain = plain - part.len();
             self.at -= count - used;
         }
         if plain == 0 { Ok(()) } else { Err(self.bad(CORRUPT)) }
@@ -361,7 +368,8 @@ impl<'a> Reader<'a> {
                 self.take(chunk.len()).map(|bytes| chunk.copy_from_slice(bytes)).map_err(what)
             }),
             Length::Encoded(3) => {
-                let (packed, len) = (self.size().map_err(what)?, self.size().map_err(what)?);
+                let packed = self.size().map_err(what)?;
+                let len = self.size().map_err(what)?;
                 let mut stream = lzf::Decompressor::new(self.take(packed).map_err(what)?);
                 if len > len_max {
                     return Err(TOO_LARGE);

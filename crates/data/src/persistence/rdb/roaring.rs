@@ -19,7 +19,8 @@ const BITSET_BYTES: usize = 8192;
 
 /// Sets the bits of `roaring` in the zeroed `string`. None if it is malformed, or has a bit beyond the string.
 pub(super) fn expand(mut roaring: &[u8], string: &mut [u8]) -> Option<()> {
-    let (input, mut bits) = (&mut roaring, Bits { string, next: 0 });
+    let input = &mut roaring;
+    let mut bits = Bits { string, next: 0 };
     for _ in 0..u64::from_le_bytes(take(input)?) {
         let high = u64::from(u32::from_le_bytes(take(input)?)) << 32;
         let (count, run_flags) = match (word(input)?, word(input)?) {
@@ -32,7 +33,8 @@ pub(super) fn expand(mut roaring: &[u8], string: &mut [u8]) -> Option<()> {
             input.split_off(..4 * count)?;
         }
         for index in 0..count {
-            let (base, values) = (high | u64::from(word(&mut heads)?) << 16, usize::from(word(&mut heads)?) + 1);
+            let base = high | u64::from(word(&mut heads)?) << 16;
+            let values = usize::from(word(&mut heads)?) + 1;
             let is_run = run_flags.is_some_and(|flags| flags[index / 8] >> (index % 8) & 1 == 1);
             (bits.container(input, base, values, is_run)? == values).then_some(())?;
         }
@@ -72,11 +74,13 @@ impl Bits<'_> {
     fn set(&mut self, offsets: RangeInclusive<u64>) -> Option<()> {
         let (first, last) = offsets.into_inner();
         let range = usize::try_from(first / 8).ok()?..=usize::try_from(last / 8).ok()?;
-        let (head, tail) = (0xff >> (first % 8), 0xff << (7 - last % 8));
+        let head = 0xff >> (first % 8);
+        let tail = 0xff << (7 - last % 8);
         match self.string.get_mut(range).filter(|_| first >= self.next)? {
             [only] => *only |= head & tail,
             [start, middle @ .., end] => {
-                (*start, *end) = (*start | head, tail);
+                *start = *start | head;
+                *end = tail;
                 middle.fill(0xff);
             }
             [] => {}

@@ -32,7 +32,8 @@ impl FileSink {
     /// Creates a sink that writes to `temp`, and renames that file to `path` on commit. `incremental_sync` is
     /// `rdb-save-incremental-fsync`.
     pub fn new(disk: Arc<dyn Disk>, temp: &Path, path: &Path, incremental_sync: bool, breathe: Breathe) -> FileSink {
-        let (temp, path) = (disk.absolute(temp), disk.absolute(path));
+        let temp = disk.absolute(temp);
+        let path = disk.absolute(path);
         FileSink { disk, temp, path, file: None, incremental_sync, unsynced: 0, breathe, replaced: None }
     }
 
@@ -42,7 +43,9 @@ impl FileSink {
             let created = self.disk.create(&self.temp);
             (self.breathe)();
             if let Err(error) = &created {
-                let (temp, dir, why) = (self.temp.display(), parent(&self.path).display(), reason(error));
+                let temp = self.temp.display();
+                let dir = parent(&self.path).display();
+                let why = reason(error);
                 log::warning(&format!(
                     "Failed opening the temp RDB file {temp} (in server root dir {dir}) for saving: {why}"
                 ));

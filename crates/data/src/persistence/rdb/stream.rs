@@ -63,7 +63,8 @@ fn node(reader: &mut Reader<'_>, id: StreamId, blob: &mut Vec<u8>) -> Result<Opt
     if let StringHead::Plain(len) | StringHead::Compressed { len, .. } = head
         && (LONG_BYTES..=RESERVED_BYTES_MAX).contains(&len)
     {
-        let (mut result, mut filled) = (Ok(()), 0);
+        let mut result = Ok(());
+        let mut filled = 0;
         let node = Node::filled(id, len, |bytes| {
             result = reader.long_body(head, &mut |part| {
                 bytes[filled..][..part.len()].copy_from_slice(part);
@@ -100,7 +101,8 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
             return Err(reader.bad("duplicate pending entry in a consumer group"));
         }
     }
-    let (mut name, mut owned) = (Vec::new(), Vec::with_capacity(pending.len()));
+    let mut name = Vec::new();
+    let mut owned = Vec::with_capacity(pending.len());
     for _ in 0..reader.count(10)? {
         name.clear();
         reader.string_to(&mut name)?;
@@ -140,13 +142,16 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
 }
 
 fn additions(reader: &mut Reader<'_>, stream: &mut Stream) -> Result<(), BadFormat> {
-    let (duration, maxsize) = (reader.number()?, reader.number()?);
+    let duration = reader.number()?;
+    let maxsize = reader.number()?;
     if !(1..=86_400).contains(&duration) || !(1..=10_000).contains(&maxsize) {
         return Err(reader.bad("stream idempotency settings out of range"));
     }
-    (stream.idmp_duration, stream.idmp_maxsize) = (duration as u32, maxsize as u32);
+    stream.idmp_duration = duration as u32;
+    stream.idmp_maxsize = maxsize as u32;
     let mut additions = Additions::default();
-    let (mut producer, mut id) = (Vec::new(), Vec::new());
+    let mut producer = Vec::new();
+    let mut id = Vec::new();
     for _ in 0..reader.count(2)? {
         producer.clear();
         reader.string_to(&mut producer)?;

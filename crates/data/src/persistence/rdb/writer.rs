@@ -307,7 +307,8 @@ impl RdbWriter {
         if self.options.omits_module_types {
             return false;
         }
-        let (mut piece, mut charge) = (piece.take(), ledger.charge_to(Account::Snapshots, 0));
+        let mut piece = piece.take();
+        let mut charge = ledger.charge_to(Account::Snapshots, 0);
         self.pending.push_back(workers.submit(move || {
             // The compressor's buffers are about as large as the output.
             charge.add(2 * bytes);
@@ -374,7 +375,8 @@ impl PieceSink for RdbWriter {
 
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
-        let (options, keys) = (KeyOptions::of(&self.options), piece.len());
+        let options = KeyOptions::of(&self.options);
+        let keys = piece.len();
         if self.submit(piece, options) {
             (0..keys).for_each(|_| after_key());
             return self.write_pending(self.workers.as_ref().map_or(0, |(workers, _)| workers.pending_max()));

@@ -102,10 +102,14 @@ fn short_decimal(text: &[u8]) -> Option<c_double> {
     if text.len() > 15 || !text.first()?.is_ascii_digit() {
         return None;
     }
-    let (mut digits, mut scale) = (0, 0);
+    let mut digits = 0;
+    let mut scale = 0;
     for byte in text {
         match byte {
-            b'0'..=b'9' => (digits, scale) = (digits * 10 + i64::from(byte - b'0'), scale * 10),
+            b'0'..=b'9' => {
+                digits = digits * 10 + i64::from(byte - b'0');
+                scale = scale * 10;
+            }
             b'.' if scale == 0 => scale = 1i64,
             _ => return None,
         }

@@ -190,7 +190,8 @@ fn comparisons(text_len: usize, pattern: &[u8], caret: Caret) -> Option<u64> {
                         b'%' => drop(rest.next()),
                         _ => {}
                     }
-                    (is_first, parts) = (false, parts + 1);
+                    is_first = false;
+                    parts = parts + 1;
                 }
             }
             _ => {}

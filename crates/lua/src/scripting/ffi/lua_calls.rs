@@ -118,7 +118,8 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
         // The reply's buffer stays valid here, because only the next command call changes it.
         let reply = &*reply;
         push_reply(state, reply, 0);
-        let (is_error, len) = (raises && reply.first() == Some(&b'-'), reply.len());
+        let is_error = raises && reply.first() == Some(&b'-');
+        let len = reply.len();
         if len > KEPT_MAX {
             *kept = None;
             if len > LARGE_BYTES {
@@ -175,7 +176,8 @@ unsafe fn serve(state: *mut ffi::lua_State, kept: *mut Kept) -> Option<*const [u
 unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> &[u8] {
     // A linear search is enough, because most reply lines have only two or three bytes.
     let end = reply.iter().position(|byte| *byte == b'\r').unwrap_or(reply.len());
-    let (line, rest) = (reply.get(1..end).unwrap_or_default(), reply.get(end + 2..).unwrap_or_default());
+    let line = reply.get(1..end).unwrap_or_default();
+    let rest = reply.get(end + 2..).unwrap_or_default();
     let push_text = |text: &[u8]| {
         // SAFETY: the caller upholds this function's safety contract.
         unsafe { ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len()) };
@@ -287,7 +289,9 @@ impl Runner {
         report: Function,
     ) -> Result<Runner> {
         let other = lua.create_sequence_from([false])?;
-        let (mut state, mut function, mut other_registry_index) = (std::ptr::null_mut(), 0, 0);
+        let mut state = std::ptr::null_mut();
+        let mut function = 0;
+        let mut other_registry_index = 0;
         // SAFETY: eight values are on the stack, and become the upvalues of the closure that replaces them. It is kept
         // in the registry, and returned.
         let kept = unsafe {
@@ -296,7 +300,8 @@ impl Runner {
                 other_registry_index = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
                 ffi::lua_pushcclosure(own, run_script, 8);
                 ffi::lua_pushvalue(own, -1);
-                (state, function) = (own, ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX));
+                state = own;
+                function = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
             })?
         };
         // SAFETY: the Lua state is alive, and reserved stack space is never released.

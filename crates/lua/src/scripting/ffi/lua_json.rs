@@ -169,7 +169,8 @@ fn write_text(out: &mut Vec<u8>, text: &[u8]) {
 /// # Safety
 /// The stack must have two free slots.
 unsafe fn array_len(state: *mut ffi::lua_State) -> Option<i64> {
-    let (mut count, mut last) = (0, 0);
+    let mut count = 0;
+    let mut last = 0;
     // SAFETY: the caller upholds this function's safety contract. `lua_next` receives only keys of the table.
     unsafe {
         ffi::lua_pushnil(state);
@@ -182,7 +183,8 @@ unsafe fn array_len(state: *mut ffi::lua_State) -> Option<i64> {
                 ffi::lua_settop(state, -2);
                 return (index <= BYTES_MAX as f64).then_some(0);
             }
-            (count, last) = (count + 1, last.max(index as i64));
+            count = count + 1;
+            last = last.max(index as i64);
         }
     }
     (last <= SPARSE_SAFE || last <= count * 2).then_some(last)

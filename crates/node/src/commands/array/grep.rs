@@ -84,7 +84,8 @@ struct Query<'a> {
 
 impl<'a> Query<'a> {
     fn parse(argv: &'a [&'a [u8]], first: usize) -> Result<Query<'a>, CommandError> {
-        let (mut asked, mut args) = (Vec::new(), Args::new(argv, first));
+        let mut asked = Vec::new();
+        let mut args = Args::new(argv, first);
         let mut query =
             Query { predicates: Vec::new(), all: false, limit: u64::MAX, with_values: false, case: Case::Sensitive };
         while args.left() > 0 {
@@ -186,8 +187,11 @@ fn end(arg: &[u8]) -> Result<Option<u64>, CommandError> {
 fn argrep(cx: &mut DataContext<'_>) -> CommandResult {
     let ends = [end(cx.argv[2])?, end(cx.argv[3])?];
     let query = Query::parse(cx.argv, 4)?;
-    let (array, reply) = (lookup(&mut cx.db, cx.argv[1])?, &mut cx.reply);
-    let (mark, mut found, mut digits) = (reply.mark(), 0, itoa::Buffer::new());
+    let array = lookup(&mut cx.db, cx.argv[1])?;
+    let reply = &mut cx.reply;
+    let mark = reply.mark();
+    let mut found = 0;
+    let mut digits = itoa::Buffer::new();
     if let Some(array) = array {
         let [from, to] = ends.map(|end| end.unwrap_or(array.len().saturating_sub(1)));
         let (indexes, order) = range(from, to);

@@ -175,7 +175,8 @@ fn write<R>(
     event: &'static str,
     write: impl FnOnce(&mut Array, SliceLimits) -> Result<R, CommandError>,
 ) -> Result<R, CommandError> {
-    let (key, limits) = (cx.argv[1], array::limits(cx.config));
+    let key = cx.argv[1];
+    let limits = array::limits(cx.config);
     let written = match cx.db.lookup_write(key) {
         Some(mut entry) => write(array::write(&mut entry).ok_or(CommandError::WrongType)?, limits)?,
         None => {
@@ -192,7 +193,8 @@ fn write<R>(
 }
 
 fn arset(cx: &mut DataContext<'_>) -> CommandResult {
-    let (first, values) = (index(cx.argv[2])?, &cx.argv[3..]);
+    let first = index(cx.argv[2])?;
+    let values = &cx.argv[3..];
     if first.checked_add(values.len() as u64 - 1).is_none_or(|last| last > INDEX_MAX) {
         return Err(CommandError::err("array index overflow"));
     }
@@ -253,7 +255,8 @@ fn arring(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn arseek(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, next) = (cx.argv[1], parse_part(cx.argv[2]).ok_or(CommandError::err(BAD_INDEX))?);
+    let key = cx.argv[1];
+    let next = parse_part(cx.argv[2]).ok_or(CommandError::err(BAD_INDEX))?;
     let found = match cx.db.lookup_write(key) {
         None => false,
         Some(mut entry) => {
@@ -275,7 +278,8 @@ fn delete(
     event: &'static str,
     remove: impl FnOnce(&mut Array, SliceLimits) -> u64,
 ) -> CommandResult {
-    let (key, limits) = (cx.argv[1], array::limits(cx.config));
+    let key = cx.argv[1];
+    let limits = array::limits(cx.config);
     let (removed, is_empty) = match cx.db.lookup_write(key) {
         None => (0, false),
         Some(mut entry) => {

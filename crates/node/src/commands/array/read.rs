@@ -214,13 +214,15 @@ fn armget(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let (start, end) = (index(cx.argv[2])?, index(cx.argv[3])?);
+    let start = index(cx.argv[2])?;
+    let end = index(cx.argv[3])?;
     let (indexes, order) = range(start, end);
     let array = lookup(&mut cx.db, cx.argv[1])?;
     if indexes.end() - indexes.start() >= RANGE_MAX {
         return Err(CommandError::err(format!("range exceeds maximum of {RANGE_MAX} items")));
     }
-    let (mut left, reply) = (indexes.end() - indexes.start() + 1, &mut cx.reply);
+    let mut left = indexes.end() - indexes.start() + 1;
+    let reply = &mut cx.reply;
     reply.array(left as usize);
     if let Some(array) = array {
         if left >= SLICED_ELEMENTS_MIN as u64 {
@@ -241,7 +243,8 @@ fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
 
 #[cold]
 fn argetrange_sliced(cx: &DataContext<'_>, start: u64, end: u64) -> Outcome {
-    let (total, mut done) = (start.abs_diff(end) + 1, 0);
+    let total = start.abs_diff(end) + 1;
+    let mut done = 0;
     let nth = move |offset: u64| if start <= end { start + offset } else { start - offset };
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         // This limits the number of nulls in one slice of the reply.
@@ -288,15 +291,18 @@ fn arlastitems(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn arscan(cx: &mut DataContext<'_>) -> CommandResult {
-    let (start, end) = (index(cx.argv[2])?, index(cx.argv[3])?);
+    let start = index(cx.argv[2])?;
+    let end = index(cx.argv[3])?;
     let limit = match &cx.argv[4..] {
         [] => u64::MAX,
         [word, limit] if word.eq_ignore_ascii_case(b"LIMIT") => parse_limit(limit)?,
         [_, _] => return Err(CommandError::Syntax),
         _ => return Err(CommandError::Arity("arscan".into())),
     };
-    let (array, reply) = (lookup(&mut cx.db, cx.argv[1])?, &mut cx.reply);
-    let (mark, len_before) = (reply.mark(), reply.len());
+    let array = lookup(&mut cx.db, cx.argv[1])?;
+    let reply = &mut cx.reply;
+    let mark = reply.mark();
+    let len_before = reply.len();
     let mut scan = Scan { next: array.map(|_| start), end, count: 0, limit };
     if let Some(array) = array {
         scan.write(array, reply, |_| false);
@@ -509,7 +515,8 @@ impl Number {
                 return Number::Int(reduced);
             }
         }
-        let (a, b) = (self.long(), other.long());
+        let a = self.long();
+        let b = other.long();
         match reduction {
             Reduction::Sum => Number::Long(a.add(b)),
             Reduction::Min => {
@@ -531,9 +538,11 @@ impl Number {
 }
 
 fn arop(cx: &mut DataContext<'_>) -> CommandResult {
-    let (start, end) = (index(cx.argv[2])?, index(cx.argv[3])?);
+    let start = index(cx.argv[2])?;
+    let end = index(cx.argv[3])?;
     let operation = Operation::parse(&cx.argv[4..])?;
-    let (array, reply) = (lookup(&mut cx.db, cx.argv[1])?, &mut cx.reply);
+    let array = lookup(&mut cx.db, cx.argv[1])?;
+    let reply = &mut cx.reply;
     let indexes = range(start, end).0;
     let mut count = 0;
     match operation {

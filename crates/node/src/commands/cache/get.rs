@@ -45,7 +45,8 @@ struct Options {
 
 impl Options {
     fn parse(argv: &[&[u8]]) -> Result<Options, CommandError> {
-        let (mut lease_ms, mut wait_ms) = (None, None);
+        let mut lease_ms = None;
+        let mut wait_ms = None;
         let mut args = Args::new(argv, 2);
         while args.left() > 0 {
             let option = if wait_ms.is_none() && args.take_word("WAIT") {
@@ -82,16 +83,19 @@ fn get(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
     let options = Options::parse(cx.argv)?;
-    let (key, index, now) = (cx.argv[1], cx.db_index(), cx.now.mono);
+    let key = cx.argv[1];
+    let index = cx.db_index();
+    let now = cx.now.mono;
     let may_wait = options.wait_ms > 0 && !cx.deny_blocking;
     let db = cx.server.keyspace.db(index);
-    let (is_leased, fallback) = (db.is_leased(key, now), db.fallback(key, now));
+    let is_leased = db.is_leased(key, now);
+    let fallback = db.fallback(key, now);
     if is_leased && fallback.is_none() && may_wait {
         cx.server.keyspace.leases.stats.waits += 1;
         return Ok(wait_for_fill(key, options.wait_ms));
     }
-    let (is_stale, is_absent) =
-        (matches!(fallback, Some(Fallback::Stale(_))), matches!(fallback, Some(Fallback::Absent)));
+    let is_stale = matches!(fallback, Some(Fallback::Stale(_)));
+    let is_absent = matches!(fallback, Some(Fallback::Absent));
     cx.reply.array(3);
     if let Some(Fallback::Stale(entry)) = fallback {
         cx.reply.simple("stale");
@@ -129,7 +133,8 @@ fn wait_for_fill(key: &[u8], timeout_ms: u64) -> Outcome {
 /// Would this caller's CACHE.SET be accepted now? A lease that cannot be used would only make other clients wait.
 fn may_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
     let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
-    let (db, server) = (cx.db_index(), &mut *cx.server);
+    let db = cx.db_index();
+    let server = &mut *cx.server;
     let is_refused = !may_keep_record(server, db, key)
         || server.keyspace.for_script && server.scripting.is_caller_read_only
         || memory::is_exhausted(server)

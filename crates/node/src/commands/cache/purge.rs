@@ -29,7 +29,9 @@ pub(super) const PURGE: Command = Command {
 };
 
 fn purge(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (prefix, db, caller) = (cx.argv[1], cx.db_index(), Caller::of(cx));
+    let prefix = cx.argv[1];
+    let db = cx.db_index();
+    let caller = Caller::of(cx);
     if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
         return Err(CommandError::err(format!("The prefix must have 1 to {PREFIX_BYTES_MAX} bytes")));
     }

@@ -92,7 +92,9 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::Arity("cl.throttle".into()));
     }
     let number = |arg: &[u8]| u64::try_from(context::integer(arg)?).map_err(|_| CommandError::NotPositive);
-    let (max_burst, count, period_seconds) = (number(cx.argv[2])?, number(cx.argv[3])?, number(cx.argv[4])?);
+    let max_burst = number(cx.argv[2])?;
+    let count = number(cx.argv[3])?;
+    let period_seconds = number(cx.argv[4])?;
     let quantity = cx.argv.get(5).map_or(Ok(1), |arg| context::integer(arg))?;
     if count == 0 || period_seconds == 0 {
         return Err(CommandError::err("count and period must be greater than zero"));
@@ -103,7 +105,8 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
             "rate limit is out of range: a token must take at least 1 ns, and a full burst must end before the year 2262",
         ));
     };
-    let (key, index) = (cx.argv[1], cx.db_index());
+    let key = cx.argv[1];
+    let index = cx.db_index();
     let arrival_ns = cx.server.keyspace.db(index).lookup_before_write(key).map_or(Ok(0), arrival_time_ns)?;
     let used_ns = arrival_ns.saturating_sub(now_ns);
     let decision = quota.decide(used_ns, quantity);
@@ -111,7 +114,8 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.server.stats.throttled_requests += 1;
     } else if decision.reset_after_ns != used_ns {
         let arrival_ns = now_ns + decision.reset_after_ns;
-        let (value, expire_at) = (arrival_ns as i64, arrival_ns.div_ceil(MILLISECOND_NS) as i64);
+        let value = arrival_ns as i64;
+        let expire_at = arrival_ns.div_ceil(MILLISECOND_NS) as i64;
         let mut digits = itoa::Buffer::new();
         let text = if cx.server.propagation.enabled { digits.format(value) } else { "" };
         store(

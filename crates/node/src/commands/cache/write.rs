@@ -129,7 +129,9 @@ impl<'a> Options<'a> {
 
 fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     let options = Options::parse(Args::new(cx.argv, 3), cx.now.unix(), "cache.set")?;
-    let (key, value, index) = (cx.argv[1], cx.argv[2], cx.db_index());
+    let key = cx.argv[1];
+    let value = cx.argv[2];
+    let index = cx.db_index();
     if reject_invalid_token(cx, index, options.token) {
         return Ok(Outcome::Done);
     }
@@ -159,7 +161,8 @@ fn absent(cx: &mut ServerContext<'_>) -> CommandResult {
     if options.stale_ms.is_some() {
         return Err(CommandError::Syntax);
     }
-    let (key, index) = (cx.argv[1], cx.db_index());
+    let key = cx.argv[1];
+    let index = cx.db_index();
     if reject_invalid_token(cx, index, options.token) {
         return Ok(Outcome::Done);
     }
@@ -183,7 +186,9 @@ fn invalidate(cx: &mut ServerContext<'_>) -> CommandResult {
     if args.left() > 0 {
         return Err(CommandError::Syntax);
     }
-    let (key, index, now) = (cx.argv[1], cx.db_index(), cx.now.mono);
+    let key = cx.argv[1];
+    let index = cx.db_index();
+    let now = cx.now.mono;
     let mut db = cx.server.keyspace.db(index);
     let type_ = db.peek(key).map(|entry| entry.value_type());
     let copy = match type_ {
@@ -210,7 +215,9 @@ fn invalidate(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn release(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (key, token, index) = (cx.argv[1], cx.argv[2], cx.db_index());
+    let key = cx.argv[1];
+    let token = cx.argv[2];
+    let index = cx.db_index();
     let mut db = cx.server.keyspace.db(index);
     let is_valid = db.is_valid_token(key, token, cx.now.mono);
     if is_valid {

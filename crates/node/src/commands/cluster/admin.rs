@@ -54,7 +54,8 @@ pub(super) const CLUSTER_COUNT_FAILURE_REPORTS: Command = Command {
     handler: Handler::Server(count_failure_reports),
 };
 fn count_failure_reports(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, id) = (cx.now, cx.argv[2]);
+    let now = cx.now;
+    let id = cx.argv[2];
     let cluster = cluster_of(cx)?;
     let node = cluster.find_node(id)?;
     let count = cluster.count_failure_reports(now, node);
@@ -117,7 +118,8 @@ pub(super) const CLUSTER_FORGET: Command = Command {
     handler: Handler::Server(forget),
 };
 fn forget(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, id) = (cx.now, cx.argv[2]);
+    let now = cx.now;
+    let id = cx.argv[2];
     cluster_of(cx)?.forget(now, id)?;
     done(cx)
 }
@@ -137,7 +139,8 @@ pub(super) const CLUSTER_MEET: Command = Command {
     handler: Handler::Server(meet),
 };
 fn meet(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, argv) = (cx.now, cx.argv);
+    let now = cx.now;
+    let argv = cx.argv;
     cluster_of(cx)?;
     check_count(cx, 5)?;
     let port_in = |arg: &[u8], what: &str| {
@@ -151,7 +154,8 @@ fn meet(cx: &mut ServerContext<'_>) -> CommandResult {
     let ip = std::str::from_utf8(argv[2]).ok().and_then(|ip| ip.parse::<IpAddr>().ok());
     let ports = u16::try_from(port).ok().zip(u16::try_from(bus_port).ok()).filter(|(port, bus)| *port > 0 && *bus > 0);
     let Some((ip, (port, bus_port))) = ip.zip(ports) else {
-        let (ip, port) = (shown(argv[2]), shown(argv[3]));
+        let ip = shown(argv[2]);
+        let port = shown(argv[3]);
         return Err(CommandError::err(format!("Invalid node address specified: {ip}:{port}")));
     };
     cluster_of(cx)?.meet(now, ip.to_canonical().to_string(), port, bus_port);
@@ -173,7 +177,8 @@ pub(super) const CLUSTER_REPLICATE: Command = Command {
     handler: Handler::Server(replicate),
 };
 fn replicate(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, id) = (cx.now, cx.argv[2]);
+    let now = cx.now;
+    let id = cx.argv[2];
     let has_keys = cx.server.keyspace.total_keys() > 0;
     match &cx.argv[3..] {
         [] => cluster_of(cx)?.replicate(now, id, has_keys)?,
@@ -259,7 +264,8 @@ pub(super) const CLUSTER_SET_CONFIG_EPOCH: Command = Command {
     handler: Handler::Server(set_config_epoch),
 };
 fn set_config_epoch(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, arg) = (cx.now, cx.argv[2]);
+    let now = cx.now;
+    let arg = cx.argv[2];
     let cluster = cluster_of(cx)?;
     let epoch = context::integer(arg)?;
     let refusal = || CommandError::err(format!("Invalid config epoch specified: {epoch}"));

@@ -329,7 +329,8 @@ fn replicas_by_id(cluster: &Cluster, master: NodeKey) -> Vec<(NodeKey, &Node)> {
 
 /// A node in the reply of CLUSTER SHARDS.
 fn write_member(reply: &mut Reply<'_>, cluster: &Cluster, key: NodeKey, node: &Node, transport: ClientTransport) {
-    let (port, tls_port) = (cluster.client_port(node, false), cluster.client_port(node, true));
+    let port = cluster.client_port(node, false);
+    let tls_port = cluster.client_port(node, true);
     let offset = if key == MYSELF { cluster.local.repl_offset } else { node.repl_offset };
     let health = if node.flags.has(NodeFlags::FAIL) {
         "fail"

@@ -120,7 +120,8 @@ pub(super) const CLUSTER_MIGRATESLOTS: Command = Command {
     handler: Handler::Server(migrateslots),
 };
 fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (argv, mut at) = (cx.argv, 2);
+    let argv = cx.argv;
+    let mut at = 2;
     let is_auth = |at: usize| argv.get(at).is_some_and(|word| word.eq_ignore_ascii_case(b"AUTH"));
     (4..argv.len()).filter(|&at| is_auth(at - 1) || is_auth(at - 2)).for_each(|at| cx.redact(at));
     cluster_of(cx)?;
@@ -276,7 +277,8 @@ fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     };
     for about in running {
         if let Some(range) = slots.ranges().iter().find(|range| overlaps(range, about)) {
-            let (first, last) = (range.start(), range.end());
+            let first = range.start();
+            let last = range.end();
             return Err(CommandError::err(format!("overlapping import exists for slot range: {first}-{last}")));
         }
     }
@@ -398,7 +400,8 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Handles a message from a Redis 8 node that imports slots from this node.
 fn handle_importer_message(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
-    let (argv, client) = (cx.argv, cx.client);
+    let argv = cx.argv;
+    let client = cx.client;
     match (word, &argv[3..]) {
         (b"CONF", options @ [_, _, ..]) => {
             export_redis::introduce(&mut MigrationContext::of(cx.server), client, options)?;

@@ -70,7 +70,8 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
 fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
     let from = parse_cursor(cx.argv[1])?;
-    let (mut walk, mut only) = (Walk::default(), None);
+    let mut walk = Walk::default();
+    let mut only = None;
     let mut args = Args::new(cx.argv, 2);
     while args.left() >= 2 {
         if walk.take_option(&mut args)? {
@@ -121,7 +122,8 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
 /// `_PROXY SCAN`: scans from the cursor's slot up to the next slot that this node does not hold completely.
 pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> CommandResult {
     let from = parse_u64(cx.argv[2]).ok_or_else(|| CommandError::err("invalid cursor"))?;
-    let (mut args, db) = (Args::new(cx.argv, 3), cx.db_index());
+    let mut args = Args::new(cx.argv, 3);
+    let db = cx.db_index();
     let mut walk = if args.take_word("NO-EVICT") { Walk::parse_blessed(args)? } else { Walk::parse(args)? };
     let pinned = cx.server.keyspace.pinned_slot(db);
     let Some(slot) = cursor::slot_of(from).map(|slot| pinned.unwrap_or(slot)) else {
@@ -145,7 +147,8 @@ pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> Command
 /// Scans from an offset within a slot, at most up to the slot `end`. Returns the table's cursor, or `u64::MAX` at the
 /// end of the table.
 fn advance(cx: &mut ServerContext<'_>, walk: &mut Walk<'_>, slot: Slot, offset: u64, end: usize) -> u64 {
-    let (db, mut cursor) = (cx.db_index(), (slot.index() as u64) << TABLE_OFFSET_BITS | offset);
+    let db = cx.db_index();
+    let mut cursor = (slot.index() as u64) << TABLE_OFFSET_BITS | offset;
     while walk.continues() && cursor >> TABLE_OFFSET_BITS < end as u64 {
         let next = walk.step(&mut cx.server.keyspace.db(db), cursor, cx.now.unix());
         cursor = if next == 0 { u64::MAX } else { next };

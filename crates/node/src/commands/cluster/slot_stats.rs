@@ -84,7 +84,8 @@ fn slot_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     let own = cluster_of(cx)?.shard_slots();
     let slots: Vec<Slot> = match argv[2].to_ascii_lowercase().as_slice() {
         b"slotsrange" if argv.len() == 5 => {
-            let (first, last) = (parse_slot(argv[3])?, parse_slot(argv[4])?);
+            let first = parse_slot(argv[3])?;
+            let last = parse_slot(argv[4])?;
             if first > last {
                 let text = format!("Start slot number {first} is greater than end slot number {last}");
                 return Err(CommandError::err(text));
@@ -127,7 +128,8 @@ fn slot_stats(cx: &mut ServerContext<'_>) -> CommandResult {
 /// Parses the options of ORDERBY. Returns how many slots to report, and whether the order is ascending. `Err(None)`
 /// means a syntax error.
 fn order(argv: &[&[u8]]) -> Result<(usize, bool), Option<CommandError>> {
-    let (mut limit, mut is_ascending) = (None, None);
+    let mut limit = None;
+    let mut is_ascending = None;
     let mut rest = argv[4..].iter();
     while let Some(word) = rest.next() {
         let is_repeated = match word.to_ascii_lowercase().as_slice() {

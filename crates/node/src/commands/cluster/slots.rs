@@ -250,7 +250,8 @@ pub(super) const CLUSTER_GETKEYSINSLOT: Command = Command {
 };
 fn getkeysinslot(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
-    let (slot, most) = (context::integer(cx.argv[2])?, context::integer(cx.argv[3])?);
+    let slot = context::integer(cx.argv[2])?;
+    let most = context::integer(cx.argv[3])?;
     let slot = u64::try_from(slot).ok().and_then(Slot::new);
     let Some((slot, most)) = slot.zip(usize::try_from(most).ok()) else {
         return Err(CommandError::err("Invalid slot or number of keys"));
@@ -310,7 +311,8 @@ pub(super) const CLUSTER_SETSLOT: Command = Command {
     handler: Handler::Server(setslot),
 };
 fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, argv) = (cx.now, cx.argv);
+    let now = cx.now;
+    let argv = cx.argv;
     let is_from_master = cx.client().flags.has(ClientFlags::MASTER);
     let cluster = cluster_of(cx)?;
     if cluster.nodes().myself().is_replica() && !is_from_master {
@@ -357,7 +359,8 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
         );
         return Ok(Outcome::Done);
     }
-    let (server, client) = (&mut *cx.server, cx.client);
+    let server = &mut *cx.server;
+    let client = cx.client;
     let has_keys = setslot::has_keys(&server.keyspace, slot);
     cluster_of(cx)?.check_slot(slot, action, has_keys)?;
     if action == SlotAction::Stable {
@@ -418,7 +421,8 @@ pub(super) fn parse_slot_ranges(argv: &[&[u8]], name: &'static str) -> Result<Ve
     }
     let mut slots = Vec::new();
     for [first, last] in pairs {
-        let (first, last) = (parse_slot(first)?, parse_slot(last)?);
+        let first = parse_slot(first)?;
+        let last = parse_slot(last)?;
         if first > last {
             let text = format!("start slot number {first} is greater than end slot number {last}");
             return Err(CommandError::err(text));

@@ -516,7 +516,8 @@ const CLIENT_SETINFO: Command = Command {
     handler: Handler::Server(client_setinfo),
 };
 fn client_setinfo(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (option, value) = (cx.argv[2], cx.argv[3]);
+    let option = cx.argv[2];
+    let value = cx.argv[3];
     let is_name = option.eq_ignore_ascii_case(b"lib-name");
     if !is_name && !option.eq_ignore_ascii_case(b"lib-ver") {
         return Err(CommandError::err(format!("Unrecognized option '{}'", shown(option))));

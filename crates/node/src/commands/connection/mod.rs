@@ -141,7 +141,8 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
             None => return Err(CommandError::err("Protocol version is not an integer or out of range")),
         });
     }
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     while let Some(option) = args.next() {
         if option.eq_ignore_ascii_case(b"auth") && args.left() >= 2 {
             let at = args.position();
@@ -172,7 +173,8 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.client().proto = proto;
         cx.reply.set_proto(proto);
     }
-    let (id, is_replica) = (cx.client.0, cx.server.is_replica());
+    let id = cx.client.0;
+    let is_replica = cx.server.is_replica();
     let version = cx.server.redis_version();
     let zone = &cx.server.config.availability_zone;
     let reply = &mut cx.reply;

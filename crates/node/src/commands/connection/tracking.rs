@@ -71,7 +71,8 @@ pub(super) const CLIENT_TRACKING: Command = Command {
     handler: Handler::Server(client_tracking),
 };
 fn client_tracking(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (mut options, mut prefixes) = (TrackingOptions::default(), Vec::new());
+    let mut options = TrackingOptions::default();
+    let mut prefixes = Vec::new();
     let mut args = Args::new(cx.argv, 3);
     while let Some(option) = args.next() {
         match option.to_ascii_lowercase().as_slice() {
@@ -176,7 +177,8 @@ fn first_overlapping(known: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Option<usize
             note(root_index);
             note(index);
         } else {
-            (root, root_index) = (prefix, index);
+            root = prefix;
+            root_index = index;
         }
     }
     first

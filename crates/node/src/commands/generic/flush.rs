@@ -160,7 +160,8 @@ fn flush(
 
 fn flushdb(cx: &mut DataContext<'_>) -> CommandResult {
     let index = cx.db.index();
-    let (lazy, may_wait) = (cx.config.lazyfree_lazy_user_flush, !cx.deny_blocking);
+    let lazy = cx.config.lazyfree_lazy_user_flush;
+    let may_wait = !cx.deny_blocking;
     if flush(cx.db.keyspace(), Some(index), cx.argv, lazy, may_wait)? == ReplyTiming::WhenFreed {
         return Ok(Outcome::Wait(WaitReason::LazyFree));
     }
@@ -252,7 +253,8 @@ fn waitaof(cx: &mut ServerContext<'_>) -> CommandResult {
              not propagated.",
         ));
     }
-    let (id, offset) = (cx.client, cx.client().write_offset);
+    let id = cx.client;
+    let offset = cx.client().write_offset;
     let aof = &cx.server.persistence.aof;
     if local > 0 && !cx.server.config.appendonly {
         return Err(CommandError::coded(aof::WAITAOF_OFF));

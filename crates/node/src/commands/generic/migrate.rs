@@ -58,7 +58,9 @@ pub(super) const MIGRATE: Command = Command {
 };
 
 fn migrate(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (mut copies, mut replaces, mut auth) = (false, false, Vec::new());
+    let mut copies = false;
+    let mut replaces = false;
+    let mut auth = Vec::new();
     let mut keys = vec![cx.argv[3]];
     let mut args = Args::new(cx.argv, 6);
     while args.left() > 0 {

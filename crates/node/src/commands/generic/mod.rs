@@ -267,7 +267,8 @@ fn type_(cx: &mut DataContext<'_>) -> CommandResult {
 
 /// Renames a key. Returns false if the new name exists and must not be replaced.
 fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandError> {
-    let (from, to) = (cx.argv[1], cx.argv[2]);
+    let from = cx.argv[1];
+    let to = cx.argv[2];
     if cx.db.lookup_before_write(from).is_none() {
         return Err(CommandError::NoSuchKey);
     }
@@ -323,7 +324,8 @@ fn same_objects() -> CommandError {
 /// Refuses a destination database in which the key would belong to a different slot. Replayed commands are exempt,
 /// because they may predate the database's pinning.
 fn check_same_slot(cx: &mut DataContext<'_>, target: DbIndex) -> Result<(), CommandError> {
-    let (source, keyspace) = (cx.db.index(), cx.db.keyspace());
+    let source = cx.db.index();
+    let keyspace = cx.db.keyspace();
     if keyspace.pinned_slot(source) != keyspace.pinned_slot(target) && !cx.is_repeated() {
         return Err(CommandError::err("Keys cannot be moved or copied into or out of a pinned database"));
     }
@@ -378,8 +380,10 @@ enum Copied {
 }
 
 fn copy(cx: &mut DataContext<'_>) -> CommandResult {
-    let (from, to) = (cx.argv[1], cx.argv[2]);
-    let (mut target, mut replace) = (cx.db.index(), false);
+    let from = cx.argv[1];
+    let to = cx.argv[2];
+    let mut target = cx.db.index();
+    let mut replace = false;
     let mut args = Args::new(cx.argv, 3);
     while args.left() > 0 {
         if args.take_word("REPLACE") {
@@ -399,7 +403,9 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     };
-    let (type_, expire, is_raw): (Type, _, _) = (entry.value_type(), entry.expire_at(), entry.is_raw());
+    let type_: Type = entry.value_type();
+    let expire = entry.expire_at();
+    let is_raw = entry.is_raw();
     let copied = match entry.value() {
         Value::Int(number) => Copied::Int(number),
         Value::Compressed(value) => Copied::Compressed(value.into()),

@@ -148,7 +148,8 @@ const POLICY_SWITCH_NOTE: &str =
     "Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 
 fn object_freq(cx: &mut DataContext<'_>) -> CommandResult {
-    let (policy, now) = (cx.db.keyspace().policy, cx.now);
+    let policy = cx.db.keyspace().policy;
+    let now = cx.now;
     let Some(entry) = cx.db.lookup_object(cx.argv[2]) else {
         cx.reply.null();
         return Ok(Outcome::Done);
@@ -162,7 +163,8 @@ fn object_freq(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn object_idletime(cx: &mut DataContext<'_>) -> CommandResult {
-    let (access, now) = (cx.db.keyspace().policy.access, cx.now);
+    let access = cx.db.keyspace().policy.access;
+    let now = cx.now;
     let Some(entry) = cx.db.lookup_object(cx.argv[2]) else {
         cx.reply.null();
         return Ok(Outcome::Done);

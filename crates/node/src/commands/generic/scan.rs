@@ -90,7 +90,8 @@ fn keys(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>) -> Outcome {
-    let (mut scan, mut count) = (None, 0);
+    let mut scan = None;
+    let mut count = 0;
     SlicedReply::outcome(None, move |keyspace, reply| {
         let scan = scan.get_or_insert_with(|| keyspace.begin_key_scan(db, std::mem::take(&mut pattern)));
         let Some(names) = scan.next_batch(keyspace) else { return Step::Done(Header::Array(count)) };
@@ -164,7 +165,8 @@ pub(in crate::commands) struct Walk<'a> {
 impl Default for Walk<'_> {
     fn default() -> Self {
         // The initial capacity is enough for the default COUNT.
-        let (found, found_lens) = (Vec::with_capacity(1024), Vec::with_capacity(32));
+        let found = Vec::with_capacity(1024);
+        let found_lens = Vec::with_capacity(32);
         Walk {
             pattern: None,
             type_: None,

@@ -154,7 +154,8 @@ impl<'a> Options<'a> {
 
 /// The elements of a list, set or sorted set, in its own order.
 fn elements_of(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(Option<Type>, Texts), CommandError> {
-    let (mut elements, mut digits) = (Texts::default(), itoa::Buffer::new());
+    let mut elements = Texts::default();
+    let mut digits = itoa::Buffer::new();
     let copy = cx.db.set_without_expired(key);
     let Some(entry) = cx.db.lookup_read(key) else { return Ok((None, elements)) };
     let entry = copy.as_ref().map_or(entry, crate::storage::OwnedEntry::read);
@@ -252,7 +253,9 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
     }
     // A set is unordered, but a result that is stored or passed to a script must be deterministic.
     if (options.store.is_some() || cx.db.keyspace().for_script) && type_ == Some(Type::Set) && !is_sorted {
-        (is_sorted, options.alpha, options.by) = (true, true, None);
+        is_sorted = true;
+        options.alpha = true;
+        options.by = None;
     }
     let count = elements.len() as i64;
     let (start, end) = match options.limit {

@@ -311,12 +311,15 @@ fn with_fields_last<'a>(argv: &'a [&'a [u8]], width: usize) -> Cow<'a, [&'a [u8]
 }
 
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
-    let (argv, key) = (&*with_fields_last(cx.argv, 1), cx.argv[1]);
+    let argv = &*with_fields_last(cx.argv, 1);
+    let key = cx.argv[1];
     lookup_before_write(&mut cx.db, key)?;
     let at = FIELDS.parse_time(cx, unit, argv[2], name)?;
-    let (mut condition, mut fields_at) = (Condition::Always, 3);
+    let mut condition = Condition::Always;
+    let mut fields_at = 3;
     while let Some(both) = argv.get(fields_at).and_then(|word| condition.and(Condition::parse(word)?)) {
-        (condition, fields_at) = (both, fields_at + 1);
+        condition = both;
+        fields_at = fields_at + 1;
     }
     let not_positive = "Parameter `numFields` should be greater than 0";
     let names = FIELDS.parse(argv, fields_at, i64::from(i32::MAX), not_positive)?;
@@ -345,7 +348,8 @@ fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (&*with_fields_last(cx.argv, 1), cx.argv[1]);
+    let argv = &*with_fields_last(cx.argv, 1);
+    let key = cx.argv[1];
     lookup_before_write(&mut cx.db, key)?;
     let unit = TimeUnit::of_option(argv[2]);
     let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
@@ -457,7 +461,8 @@ impl<'a> SetEx<'a> {
 
     /// Propagates the request in the form that every server accepts, with an absolute time.
     fn propagate(&self, cx: &mut DataContext<'_>, key: &[u8]) {
-        let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let mut time = itoa::Buffer::new();
+        let mut count = itoa::Buffer::new();
         let mut argv: Vec<&[u8]> = vec![b"HSETEX", key];
         match self.presence {
             Presence::Any => {}
@@ -480,7 +485,8 @@ impl<'a> SetEx<'a> {
 }
 
 fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (&*with_fields_last(cx.argv, 2), cx.argv[1]);
+    let argv = &*with_fields_last(cx.argv, 2);
+    let key = cx.argv[1];
     let request = SetEx::parse(cx, argv)?;
     let exists = lookup_before_write(&mut cx.db, key)?.is_some();
     if request.key_must_exist == Some(!exists) {
@@ -502,7 +508,8 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let past = matches!(request.ttl, FieldTtl::At(at) if is_past(cx, at));
     let ttl = if past { FieldTtl::Clear } else { request.ttl };
-    let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+    let limits = limits(cx);
+    let seed = cx.db.keyspace().hash_seed();
     write(cx, key, |entry| {
         if past {
             hash::make_expirable(entry);
@@ -551,7 +558,8 @@ fn take_values<'n>(cx: &mut DataContext<'_>, key: &[u8], names: &[&'n [u8]]) -> 
 }
 
 fn hgetdel(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key) = (cx.argv, cx.argv[1]);
+    let argv = cx.argv;
+    let key = cx.argv[1];
     lookup_before_write(&mut cx.db, key)?;
     let names = FIELDS.parse_counted(argv, 2)?;
     cx.db.expire_fields(key, names.iter().copied());

@@ -113,7 +113,9 @@ fn discard_all(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn set(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (key, name, values) = (cx.argv[2], cx.argv[3], &cx.argv[4..]);
+    let key = cx.argv[2];
+    let name = cx.argv[3];
+    let values = &cx.argv[4..];
     let client = cx.client();
     let fieldset = client.fieldsets.as_ref().and_then(|fieldsets| fieldsets.get(name)).cloned();
     let index = client.db;

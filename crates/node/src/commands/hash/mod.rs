@@ -200,8 +200,10 @@ fn set_pairs(cx: &mut DataContext<'_>, name: &'static str) -> Result<usize, Comm
     if !cx.argv.len().is_multiple_of(2) {
         return Err(CommandError::Arity(name.into()));
     }
-    let (key, pairs) = (cx.argv[1], &cx.argv[2..]);
-    let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+    let key = cx.argv[1];
+    let pairs = &cx.argv[2..];
+    let limits = limits(cx);
+    let seed = cx.db.keyspace().hash_seed();
     let templates = TemplateRange::for_writes(cx.config);
     let created = write(cx, key, |entry| {
         hash::reserve(entry, pairs.len() / 2, limits, seed);
@@ -233,8 +235,10 @@ fn hmset(cx: &mut DataContext<'_>) -> CommandResult {
 
 /// Sets one field, which keeps its expiry, and emits the keyspace event.
 fn set_one(cx: &mut DataContext<'_>, value: &[u8], event: &'static str) -> Result<(), CommandError> {
-    let (key, name) = (cx.argv[1], cx.argv[2]);
-    let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+    let key = cx.argv[1];
+    let name = cx.argv[2];
+    let limits = limits(cx);
+    let seed = cx.db.keyspace().hash_seed();
     write(cx, key, |entry| hash::set(entry, name, value, FieldTtl::Keep, limits, seed))?;
     cx.db.modified(key);
     cx.db.notify_subkeys(Notify::HASH, event, key, || vec![name.to_vec()]);
@@ -242,7 +246,8 @@ fn set_one(cx: &mut DataContext<'_>, value: &[u8], event: &'static str) -> Resul
 }
 
 fn hsetnx(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, name) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let name = cx.argv[2];
     cx.db.expire_fields(key, [name]);
     let is_there = lookup_before_write(&mut cx.db, key)?.is_some_and(|hash| hash.get(name).is_some());
     if !is_there {
@@ -254,7 +259,8 @@ fn hsetnx(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn hdel(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
-    let (key, names) = (cx.argv[1], &cx.argv[2..]);
+    let key = cx.argv[1];
+    let names = &cx.argv[2..];
     let mut removed = Vec::new();
     let wants_names = cx.db.wants_subkeys(Notify::HASH);
     let mut count = 0;
@@ -283,7 +289,8 @@ fn hdel(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hincrby(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, name) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let name = cx.argv[2];
     let increment = context::integer(cx.argv[3])?;
     cx.db.expire_fields(key, [name]);
     let old = match lookup_before_write(&mut cx.db, key)?.and_then(|hash| hash.get(name)).map(|field| field.value) {
@@ -298,7 +305,8 @@ fn hincrby(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, name) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let name = cx.argv[2];
     let increment = LongDouble::parse(cx.argv[3]).ok_or(CommandError::NotFloat)?;
     if !increment.is_finite() {
         return Err(CommandError::err("value is NaN or Infinity"));

@@ -261,7 +261,8 @@ fn hstrlen(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn hmget(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
-    let (key, names) = (cx.argv[1], &cx.argv[2..]);
+    let key = cx.argv[1];
+    let names = &cx.argv[2..];
     reply_values(cx, key, names, lookup)?;
     Ok(Outcome::Done)
 }
@@ -360,7 +361,9 @@ fn is_large(hash: HashRef<'_>) -> bool {
 #[cold]
 fn reply_sliced(cx: &mut DataContext<'_>, parts: Parts) -> Outcome {
     let clock = cx.db.field_clock();
-    let (mut cursor, mut visited, mut count) = (DictCursor::default(), 0, 0);
+    let mut cursor = DictCursor::default();
+    let mut visited = 0;
+    let mut count = 0;
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         let hash @ HashRef::Dict(dict) = HashRef::of(entry)? else { return None };
         // If some fields have expired, the number of live fields is known only after iterating.
@@ -393,7 +396,9 @@ fn reply_sliced(cx: &mut DataContext<'_>, parts: Parts) -> Outcome {
 
 fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
     let (count, with_values) = random_options(cx.argv, "WITHVALUES")?;
-    let (mut rng, bin, clock) = (fork_rng(cx), cx.db.keyspace().garbage.bin(), cx.db.field_clock());
+    let mut rng = fork_rng(cx);
+    let bin = cx.db.keyspace().garbage.bin();
+    let clock = cx.db.field_clock();
     cx.db.expire_due_fields(cx.argv[1], EXPIRE_FIELDS_MAX);
     let entry = cx.db.lookup_read(cx.argv[1]);
     let hash = entry.map(|entry| HashRef::of(entry).ok_or(CommandError::WrongType)).transpose()?;

@@ -102,7 +102,8 @@ fn json_arrpop(cx: &mut DataContext<'_>) -> CommandResult {
         _ => Format::Text,
     };
     // RedisJSON treats a malformed index as the default.
-    let (path, index) = (path_at(args, 0), args.get(1).and_then(|arg| parse_index(arg).ok()).unwrap_or(-1));
+    let path = path_at(args, 0);
+    let index = args.get(1).and_then(|arg| parse_index(arg).ok()).unwrap_or(-1);
     if format != Format::Text && Path::is_legacy_text(path) {
         return Err(CommandError::coded("Legacy paths are supported only with FORMAT STRINGS"));
     }
@@ -146,7 +147,9 @@ const JSON_ARRTRIM: Command = Command {
     handler: Handler::Data(json_arrtrim),
 };
 fn json_arrtrim(cx: &mut DataContext<'_>) -> CommandResult {
-    let (path, start, stop) = (cx.argv[2], parse_index(cx.argv[3])?, parse_index(cx.argv[4])?);
+    let path = cx.argv[2];
+    let start = parse_index(cx.argv[3])?;
+    let stop = parse_index(cx.argv[4])?;
     let update = Update { path, applies: is_array, growth: Growth::default(), event: "json.arrtrim" };
     let lengths = update.run(cx, |array, _| {
         let len = len_of(array);
@@ -176,9 +179,11 @@ const JSON_ARRINDEX: Command = Command {
     handler: Handler::Data(json_arrindex),
 };
 fn json_arrindex(cx: &mut DataContext<'_>) -> CommandResult {
-    let (path, wanted) = (cx.argv[2], parse_operand(cx.argv[3])?);
+    let path = cx.argv[2];
+    let wanted = parse_operand(cx.argv[3])?;
     let index_at = |at: usize| cx.argv.get(at).map_or(Ok(0), |arg| parse_index(arg));
-    let (start, stop) = (index_at(4)?, index_at(5)?);
+    let start = index_at(4)?;
+    let stop = index_at(5)?;
     if cx.argv.len() > 6 {
         return Err(wrong_arity(cx.argv));
     }

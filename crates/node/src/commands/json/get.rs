@@ -38,7 +38,9 @@ const JSON_GET: Command = Command {
     handler: Handler::Data(json_get),
 };
 fn json_get(cx: &mut DataContext<'_>) -> CommandResult {
-    let (mut style, mut format, mut paths) = (Style::default(), Format::Text, SmallVec::<[&[u8]; 4]>::new());
+    let mut style = Style::default();
+    let mut format = Format::Text;
+    let mut paths = SmallVec::<[&[u8]; 4]>::new();
     let mut args = cx.argv[2..].iter().copied();
     while let Some(arg) = args.next() {
         let is = |keyword: &str| arg.eq_ignore_ascii_case(keyword.as_bytes());
@@ -93,7 +95,8 @@ const JSON_MGET: Command = Command {
     handler: Handler::Data(json_mget),
 };
 fn json_mget(cx: &mut DataContext<'_>) -> CommandResult {
-    let (keys, mut budget) = (&cx.argv[1..cx.argv.len() - 1], budget(cx));
+    let keys = &cx.argv[1..cx.argv.len() - 1];
+    let mut budget = budget(cx);
     let path = match Path::parse(cx.argv[cx.argv.len() - 1]) {
         Err(Error::PathSyntax(_)) => None,
         parsed => Some(parsed?),
@@ -135,7 +138,8 @@ const JSON_RESP: Command = Command {
     handler: Handler::Data(json_resp),
 };
 fn json_resp(cx: &mut DataContext<'_>) -> CommandResult {
-    let (text, mut budget) = (path_at(cx.argv, 2), budget(cx));
+    let text = path_at(cx.argv, 2);
+    let mut budget = budget(cx);
     let Some(document) = lookup(&mut cx.db, cx.argv[1])? else {
         cx.reply.null();
         return Ok(Outcome::Done);
@@ -186,7 +190,8 @@ fn text_by_path(
     budget: &mut Budget,
 ) -> Result<Vec<u8>, CommandError> {
     let is_legacy = paths.iter().all(|path| Path::is_legacy_text(path));
-    let (mut formatter, mut seen) = (Formatter::new(style, budget), BTreeSet::new());
+    let mut formatter = Formatter::new(style, budget);
+    let mut seen = BTreeSet::new();
     formatter.open(Kind::Object);
     for text in paths.iter().filter(|text| seen.insert(**text)) {
         let path = Path::parse(text)?;

@@ -40,7 +40,8 @@ fn calculate(cx: &mut DataContext<'_>, operator: Operator, event: &'static str) 
     let update = Update { path, applies: |value| value.as_number().is_some(), growth: Growth::default(), event };
     let is_repeated = cx.is_repeated();
     let results = update.run_with_container(cx, |number, container, budget| {
-        let (old, operand) = (number.value().as_number().expect("a number"), operand.clone()?);
+        let old = number.value().as_number().expect("a number");
+        let operand = operand.clone()?;
         let legacy = old.apply(operator, operand);
         let result = match (container == Some(Kind::Array)).then(|| old.apply_in_array(operator, operand)) {
             // RedisJSON 2.8 computes a float where an unsigned integer overflows.

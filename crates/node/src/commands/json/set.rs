@@ -51,7 +51,9 @@ const JSON_SET: Command = Command {
     handler: Handler::Data(json_set),
 };
 fn json_set(cx: &mut DataContext<'_>) -> CommandResult {
-    let (mut condition, mut precision, mut args) = (Condition::Always, None, cx.argv[4..].iter());
+    let mut condition = Condition::Always;
+    let mut precision = None;
+    let mut args = cx.argv[4..].iter();
     while let Some(arg) = args.next() {
         match arg.to_ascii_uppercase().as_slice() {
             b"NX" if condition == Condition::Always => condition = Condition::IfAbsent,
@@ -122,9 +124,12 @@ const JSON_MSET: Command = Command {
 fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
     let (triplets, []) = cx.argv[1..].as_chunks::<3>() else { return Err(wrong_arity(cx.argv)) };
     // The changes are made to clones, which replace the documents only if all succeed.
-    let (mut staged, mut written, mut budget) = (BTreeMap::new(), Vec::new(), budget(cx));
+    let mut staged = BTreeMap::new();
+    let mut written = Vec::new();
+    let mut budget = budget(cx);
     for (index, triplet @ &[key, path, _]) in triplets.iter().enumerate() {
-        let (path, value) = (Path::parse(path)?, parse_value(cx, 3 * index + 3)?);
+        let path = Path::parse(path)?;
+        let value = parse_value(cx, 3 * index + 3)?;
         let stored = lookup_before_write(&mut cx.db, key)?;
         if path.is_root() {
             staged.insert(key, value);
@@ -180,7 +185,8 @@ const JSON_FORGET: Command = Command {
     handler: Handler::Data(json_del),
 };
 fn json_del(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, path) = (cx.argv[1], Path::parse(path_at(cx.argv, 2))?);
+    let key = cx.argv[1];
+    let path = Path::parse(path_at(cx.argv, 2))?;
     let mut budget = budget(cx);
     if path.is_root() {
         let is_deleted = lookup_before_write(&mut cx.db, key)?.is_some() && cx.db.delete(key);
@@ -211,7 +217,8 @@ const JSON_CLEAR: Command = Command {
     handler: Handler::Data(json_clear),
 };
 fn json_clear(cx: &mut DataContext<'_>) -> CommandResult {
-    let (path, mut budget) = (path_at(cx.argv, 2), budget(cx));
+    let path = path_at(cx.argv, 2);
+    let mut budget = budget(cx);
     let count = modify(cx, &mut budget, |document, budget| Ok(document.clear(&Path::parse(path)?, budget)?))?;
     reply_changed(cx, count.ok_or_else(no_key)?, "json.clear", &budget)
 }
@@ -225,12 +232,15 @@ fn write(
     write: Write,
     condition: Condition,
 ) -> Result<bool, CommandError> {
-    let (key, mut path, mut budget) = (cx.argv[1], Path::parse(cx.argv[2])?, budget(cx));
+    let key = cx.argv[1];
+    let mut path = Path::parse(cx.argv[2])?;
+    let mut budget = budget(cx);
     if cx.settings().json_auto_create_deep_paths && write == Write::Replace && condition != Condition::IfPresent {
         let root = cx.db.view(key).and_then(crate::types::json::read).map(Document::value);
         if path.create_parents(root, &mut value)? {
             // The resulting document is propagated, because a replica or a later start may lack the directive.
-            (budget.is_ambiguous, budget.is_legacy) = (true, false);
+            budget.is_ambiguous = true;
+            budget.is_legacy = false;
         }
     }
     let is_written = match (exists, path.is_root()) {

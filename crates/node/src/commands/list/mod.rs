@@ -322,7 +322,8 @@ fn resolve_index(index: i64, len: usize) -> Option<usize> {
 /// The start and length of the range between two indexes.
 fn clamp_range(start: i64, end: i64, len: usize) -> (usize, usize) {
     let from_end = |index: i64| if index < 0 { index.saturating_add(len as i64) } else { index };
-    let (start, end) = (from_end(start).max(0), from_end(end).min(len as i64 - 1));
+    let start = from_end(start).max(0);
+    let end = from_end(end).min(len as i64 - 1);
     if start > end { (0, 0) } else { (start as usize, (end - start + 1) as usize) }
 }
 
@@ -345,8 +346,10 @@ fn rpushx(cx: &mut DataContext<'_>) -> CommandResult {
 /// Pushes elements. A missing list is created only if `create` is set.
 #[inline]
 fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
-    let (key, values) = (cx.argv[1], &cx.argv[2..]);
-    let (limits, depth) = (limits(cx), cx.config.list_compress_depth as usize);
+    let key = cx.argv[1];
+    let values = &cx.argv[2..];
+    let limits = limits(cx);
+    let depth = cx.config.list_compress_depth as usize;
     let len = match write(&mut cx.db, key)? {
         Some(mut entry) => push_all(&mut entry, end, values, limits, depth),
         None if create => push_all(&mut cx.db.add_key(key, Type::List, list::EMPTY, None), end, values, limits, depth),
@@ -407,7 +410,8 @@ fn lindex(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn lrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let (start, end) = (parse_integer(cx.argv[2])?, parse_integer(cx.argv[3])?);
+    let start = parse_integer(cx.argv[2])?;
+    let end = parse_integer(cx.argv[3])?;
     let Some(list) = read(&mut cx.db, cx.argv[1])? else {
         cx.reply.array(0);
         return Ok(Outcome::Done);
@@ -435,7 +439,8 @@ fn lrange_sliced(cx: &DataContext<'_>, start: usize, count: usize) -> Outcome {
 }
 
 fn lset(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, value) = (cx.argv[1], cx.argv[3]);
+    let key = cx.argv[1];
+    let value = cx.argv[3];
     let limits = limits(cx);
     let mut entry = write(&mut cx.db, key)?.ok_or(CommandError::NoSuchKey)?;
     let index = parse_integer(cx.argv[2])?;
@@ -455,7 +460,8 @@ fn linsert(cx: &mut DataContext<'_>) -> CommandResult {
         b"BEFORE" => 0,
         _ => return Err(CommandError::Syntax),
     };
-    let (limits, depth) = (limits(cx), cx.config.list_compress_depth as usize);
+    let limits = limits(cx);
+    let depth = cx.config.list_compress_depth as usize;
     let Some(mut entry) = write(&mut cx.db, key)? else {
         cx.reply.int(0);
         return Ok(Outcome::Done);
@@ -484,7 +490,8 @@ fn linsert(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn lrem(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, count) = (cx.argv[1], parse_integer(cx.argv[2])?);
+    let key = cx.argv[1];
+    let count = parse_integer(cx.argv[2])?;
     if count == i64::MIN {
         return Err(negation_overflow());
     }
@@ -508,7 +515,8 @@ fn lrem(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn ltrim(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
-    let (start, end) = (parse_integer(cx.argv[2])?, parse_integer(cx.argv[3])?);
+    let start = parse_integer(cx.argv[2])?;
+    let end = parse_integer(cx.argv[3])?;
     let limits = limits(cx);
     if let Some(mut entry) = write(&mut cx.db, key)? {
         let len = ListRef::of(entry.read()).map_or(0, ListRef::len);
@@ -578,7 +586,8 @@ fn lpos(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     };
     let order = if options.rank > 0 { Order::Forward } else { Order::Backward };
-    let (mut skipped, mut found) = (options.rank.unsigned_abs() - 1, SmallVec::<[usize; 4]>::new());
+    let mut skipped = options.rank.unsigned_abs() - 1;
+    let mut found = SmallVec::<[usize; 4]>::new();
     find(list, &needle, order, options.max_len, |number| {
         match skipped.checked_sub(1) {
             Some(fewer) => skipped = fewer,
@@ -604,7 +613,8 @@ fn find(
     count_max: usize,
     mut visit: impl FnMut(usize) -> ControlFlow<()>,
 ) {
-    let (last, mut passed) = (list.len().saturating_sub(1), 0);
+    let last = list.len().saturating_sub(1);
+    let mut passed = 0;
     list.visit_from(if order == Order::Forward { 0 } else { last }, order, |entry| {
         if entry.is(needle) {
             visit(if order == Order::Forward { passed } else { last - passed })?;

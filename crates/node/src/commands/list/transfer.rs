@@ -210,7 +210,8 @@ fn transfer(
 ) -> Result<Vec<Vec<u8>>, CommandError> {
     // Check everything that can fail before removing the first element.
     len_before_write(&mut cx.db, route.destination)?;
-    let (limits, depth) = (limits(cx), cx.config.list_compress_depth as usize);
+    let limits = limits(cx);
+    let depth = cx.config.list_compress_depth as usize;
     let mut moved: Vec<Vec<u8>> = Vec::with_capacity(count);
     let mut digits = itoa::Buffer::new();
     if let Some(mut entry) = write(&mut cx.db, route.source)? {
@@ -348,7 +349,8 @@ fn blmovem(cx: &mut DataContext<'_>) -> CommandResult {
     if cx.propagates() {
         let count = count.to_string();
         let push_order: &[u8] = if push_order == PushOrder::Bulk { b"BULK" } else { b"OBO" };
-        let (from, to) = (cx.argv[3], cx.argv[4]);
+        let from = cx.argv[3];
+        let to = cx.argv[4];
         cx.propagate_as(&[
             b"LMOVEM",
             route.source,

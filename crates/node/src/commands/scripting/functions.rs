@@ -52,7 +52,9 @@ fn fcall(cx: &mut ServerContext<'_>, by_read_only: bool) -> CommandResult {
     let Some(function) = cx.server.scripting.libraries.function(cx.argv[1]) else {
         return Err(CommandError::err("Function not found"));
     };
-    let (flags, name, slot) = (Some(function.flags), function.name.clone(), function.slot);
+    let flags = Some(function.flags);
+    let name = function.name.clone();
+    let slot = function.slot;
     let words = function.words;
     let Some(count) = crate::base::number::parse_i64(cx.argv[2]) else {
         return Err(CommandError::err("Bad number of keys provided"));
@@ -231,7 +233,8 @@ const FUNCTION_LIST: Command = Command {
 };
 fn list(cx: &mut ServerContext<'_>) -> CommandResult {
     cx.server.keyspace.unsynced.see_libraries();
-    let (mut pattern, mut with_code) = (None, false);
+    let mut pattern = None;
+    let mut with_code = false;
     let mut args = cx.argv[2..].iter();
     while let Some(&arg) = args.next() {
         if !with_code && arg.eq_ignore_ascii_case(b"withcode") {

@@ -107,7 +107,8 @@ fn request(cx: &mut ServerContext<'_>, sha: Sha, keys: Texts, args: Texts, by_re
     let flags = script.shebang.flags;
     let run = Arc::new(Run { slot: script.slot, id: script.id.clone(), keys, args, proto: cx.reply.proto() });
     let touched = (!script.is_for_good()).then_some(sha);
-    let (kind, words) = (Kind::Eval, Words::Redis);
+    let kind = Kind::Eval;
+    let words = Words::Redis;
     Ok(Outcome::RunScript(Box::new(ScriptRequest { kind, run, flags, by_read_only, words, touched })))
 }
 

@@ -43,7 +43,8 @@ const FT_CONFIG: Command = Command {
     handler: Handler::Server(ft_config),
 };
 fn ft_config(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (action, name) = (cx.argv[1].to_ascii_uppercase(), cx.argv[2].to_ascii_uppercase());
+    let action = cx.argv[1].to_ascii_uppercase();
+    let name = cx.argv[2].to_ascii_uppercase();
     match (&action[..], &cx.argv[3..]) {
         (b"GET", []) => {
             let options: Vec<_> =

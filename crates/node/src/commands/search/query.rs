@@ -221,7 +221,8 @@ const FT_CURSOR: Command = Command {
 };
 fn ft_cursor(cx: &mut ServerContext<'_>) -> CommandResult {
     let id = context::integer(cx.argv[3]).map_err(|_| CommandError::coded("Bad cursor ID"))? as u64;
-    let (caller, mut args) = (Caller::of(cx), Args::new(cx.argv, 4));
+    let caller = Caller::of(cx);
+    let mut args = Args::new(cx.argv, 4);
     let count = if args.take_word("COUNT") { Some(args.integer()?) } else { None };
     let count = count.map(|count| usize::try_from(count).map_err(|_| CommandError::NotPositive)).transpose()?;
     match (&cx.argv[1].to_ascii_uppercase()[..], args.left()) {

@@ -45,7 +45,8 @@ const FT_WRITE: Command = Command {
 fn execute(cx: &mut ServerContext<'_>) -> CommandResult {
     // A request names the user that it runs as, so the sender must be allowed to replicate. Such a sender can read all
     // data anyway.
-    let (psync, index) = (cx.server.commands.lookup(b"psync"), cx.server.clients.index_of(cx.client));
+    let psync = cx.server.commands.lookup(b"psync");
+    let index = cx.server.clients.index_of(cx.client);
     let may_replicate = |(id, index)| permission::check(cx.server, index, id, &[b"psync", b"?", b"-1"]).is_ok();
     if !psync.zip(index).is_some_and(may_replicate) {
         return Err(CommandError::coded("NOPERM This command also requires the permission to run PSYNC"));

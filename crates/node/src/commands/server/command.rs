@@ -41,7 +41,8 @@ pub(super) const COMMAND: Command = Command {
 fn command(cx: &mut ServerContext<'_>) -> CommandResult {
     let version = usize::from(cx.reply.is_resp3());
     let (bytes, charge) = cx.server.ext_mut().command_replies[version].take().unwrap_or_else(|| {
-        let (ids, mut out) = (top_level(&cx.server.commands).collect::<Vec<_>>(), Output::default());
+        let ids = top_level(&cx.server.commands).collect::<Vec<_>>();
+        let mut out = Output::default();
         let mut reply = Reply::new(&mut out, cx.reply.proto());
         reply.array(ids.len());
         ids.into_iter().for_each(|id| write_info(&mut reply, &cx.server.commands, id));

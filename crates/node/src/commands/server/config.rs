@@ -208,7 +208,8 @@ fn apply_aof_directives(server: &mut Server, changed: &[&str]) -> Result<Option<
 
 /// Rejects inconsistent array size settings.
 fn check_arrays(directive: &str, config: &Config) -> Result<(), String> {
-    let (least, most) = (config.array_sparse_kmin, config.array_sparse_kmax);
+    let least = config.array_sparse_kmin;
+    let most = config.array_sparse_kmax;
     let refusal = match directive {
         "array-slice-size" if config.array_slice_size.count_ones() != 1 => "array-slice-size must be a power of two",
         "array-sparse-kmin" if most != 0 && least >= most => "array-sparse-kmin must be less than array-sparse-kmax",

@@ -121,7 +121,9 @@ fn crash(cx: &mut ServerContext<'_>, how: &[u8]) -> CommandError {
 
 /// Saves (unless NOSAVE), flushes (unless NOFLUSH) and reloads the dataset.
 fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandError> {
-    let (mut save, mut flush, mut on_existing) = (true, true, OnExisting::Refuse);
+    let mut save = true;
+    let mut flush = true;
+    let mut on_existing = OnExisting::Refuse;
     for option in options {
         match option.to_ascii_uppercase().as_slice() {
             b"NOSAVE" => save = false,
@@ -332,7 +334,8 @@ fn inspect<'a>(cx: &'a mut ServerContext<'_>, key: &[u8]) -> Result<EntryRef<'a>
 
 fn object(cx: &mut ServerContext<'_>, key: &[u8]) -> Result<(), CommandError> {
     let now = cx.now.unix();
-    let (fill, depth) = (cx.server.config.list_max_listpack_size, cx.server.config.list_compress_depth);
+    let fill = cx.server.config.list_max_listpack_size;
+    let depth = cx.server.config.list_compress_depth;
     let entry = inspect(cx, key)?;
     let mut text = format!(
         "Value at:{:#x} refcount:1 encoding:{} serializedlength:{} lru:{} lru_seconds_idle:{}",

@@ -136,7 +136,8 @@ fn parse(server: &Server, argv: &[&[u8]]) -> Result<SessionOptions, CommandError
         return Err(CommandError::err("METRICS parameter is required"));
     }
     let count = parse_bounded(&mut args, 1..=2, "METRICS count must be > 0 and <= 2")?;
-    let (mut cpu, mut net) = (false, false);
+    let mut cpu = false;
+    let mut net = false;
     for _ in 0..count {
         let mismatch = "METRICS count does not match number of metric types provided";
         // Unknown metrics are ignored, because later versions may define them.
@@ -180,7 +181,8 @@ fn slots(server: &Server, args: &mut Args<'_>, is_repeated: bool) -> Result<Vec<
         return Err(CommandError::err("SLOTS parameter already specified"));
     }
     let count = parse_bounded(args, 1..=SLOTS as i64, "SLOTS count must be between 1 and 16384")?;
-    let (owned, mut slots) = (cluster.shard_slots(), Vec::new());
+    let owned = cluster.shard_slots();
+    let mut slots = Vec::new();
     for _ in 0..count {
         let arg = args.next().ok_or(CommandError::err("not enough slot numbers provided"))?;
         let slot = parse_i64(arg).and_then(|number| u64::try_from(number).ok()).and_then(Slot::new);
@@ -197,7 +199,8 @@ fn slots(server: &Server, args: &mut Args<'_>, is_repeated: bool) -> Result<Vec<
 }
 
 fn stop(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, cpu) = (cx.now.mono, hotkeys::cpu_ms(&mut *cx.server.host));
+    let now = cx.now.mono;
+    let cpu = hotkeys::cpu_ms(&mut *cx.server.host);
     match cx.server.metrics.hotkeys.session.as_mut().filter(|session| session.end(now).is_none()) {
         Some(session) => {
             session.stop(now);
@@ -222,7 +225,8 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
 /// The slots that a session counts, as contiguous ranges.
 fn slot_ranges(server: &Server, session: &Session) -> Vec<(usize, usize)> {
     let Some(cluster) = &server.cluster else { return vec![(0, SLOTS - 1)] };
-    let (owned, chosen) = (cluster.shard_slots(), &session.options.slots);
+    let owned = cluster.shard_slots();
+    let chosen = &session.options.slots;
     let counts = |slot: &Slot| match chosen.is_empty() {
         true => owned.has(*slot),
         false => chosen.binary_search(slot).is_ok(),
@@ -244,10 +248,12 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.null();
         return Ok(Outcome::Done);
     };
-    let (options, end) = (&session.options, session.end(now));
+    let options = &session.options;
+    let end = session.end(now);
     let [cpu_before, cpu_after] = session.cpu_ms;
     let cpu_after = if end.is_none() || cpu_after == cpu_before { cpu } else { cpu_after };
-    let (is_sampled, has_slots) = (options.sample_ratio > 1, !options.slots.is_empty());
+    let is_sampled = options.sample_ratio > 1;
+    let has_slots = !options.slots.is_empty();
     let mut numbers = Vec::new();
     let sums = [
         ["sampled-commands-selected-slots-us", "all-commands-selected-slots-us", "all-commands-all-slots-us"],

@@ -56,7 +56,8 @@ fn latency_doctor(cx: &mut ServerContext<'_>) -> CommandResult {
         let mut text = format!("Events of {threshold} ms or more:\n\n");
         for (number, (name, series)) in cx.server.metrics.latency.events.iter().enumerate() {
             let all: u64 = series.spikes.iter().map(|spike| spike.ms).sum();
-            let (count, mean) = (series.spikes.len(), all / series.spikes.len().max(1) as u64);
+            let count = series.spikes.len();
+            let mean = all / series.spikes.len().max(1) as u64;
             let age = series.spikes.last().map_or(0, |spike| now - spike.at);
             text.push_str(&format!(
                 "{}. {name}: {count} latency spikes, {mean} ms on average, {} ms at worst, the last one {age} seconds \

@@ -68,7 +68,8 @@ fn diagnosis(server: &Server, memory: &MemoryUse) -> String {
     }
     let exceeds =
         |whole: usize, part: usize, most: f64| ratio(whole, part) > most && excess(whole, part) > EXCESS_BYTES_MIN;
-    let (rss, allocator) = (memory.process.rss, memory.allocator);
+    let rss = memory.process.rss;
+    let allocator = memory.allocator;
     let clients = server.clients.len().max(1);
     let replicas = server.replication.replicas.iter().count().max(1);
     let findings = [
@@ -274,7 +275,8 @@ fn memory_stats(cx: &mut ServerContext<'_>) -> CommandResult {
         reply.double_text(crate::base::number::format_f64(value).as_bytes());
         ratios += 1;
     };
-    let (allocator, rss) = (memory.allocator, memory.process.rss);
+    let allocator = memory.allocator;
+    let rss = memory.process.rss;
     float(reply, "dataset.percentage", memory.dataset_percent());
     float(reply, "peak.percentage", memory.peak_percent());
     int(reply, "allocator.allocated", allocator.allocated as i64);

@@ -205,7 +205,8 @@ fn lookup_all<'a>(
     for key in keys {
         lookup(db, key)?;
     }
-    let (db, copies) = (&*db, &*copies);
+    let db = &*db;
+    let copies = &*copies;
     let entry = |(index, key): (usize, &&[u8])| {
         copies.get(index).and_then(Option::as_ref).map(OwnedEntry::read).or_else(|| db.view(key))
     };
@@ -306,7 +307,8 @@ fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResu
     let mut copies = Vec::new();
     let sets = lookup_all(&mut cx.db, &cx.argv[1..], &mut copies)?;
     if operation == Operation::Inter {
-        let (mark, mut count) = (cx.reply.mark(), 0);
+        let mark = cx.reply.mark();
+        let mut count = 0;
         intersect(&sets, |member| {
             cx.reply.bulk(member);
             count += 1;
@@ -328,7 +330,8 @@ fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'stati
     let mut copies = Vec::new();
     let sets = lookup_all(&mut cx.db, &cx.argv[2..], &mut copies)?;
     combine(operation, &sets, &mut result);
-    let (count, expiries) = (result.view().len(), expiries_of(operation, &sets, result.view()));
+    let count = result.view().len();
+    let expiries = expiries_of(operation, &sets, result.view());
     if count > 0 {
         result.store(|value| cx.db.set_key(destination, Type::Set, value, KeepTtl::Clear));
         if !expiries.is_empty() {

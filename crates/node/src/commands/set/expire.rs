@@ -159,7 +159,8 @@ fn parse<'a>(
     bad_count: &'static str,
     mut option: impl FnMut(&[u8], &mut Args<'a>) -> Result<bool, CommandError>,
 ) -> Result<&'a [&'a [u8]], CommandError> {
-    let (mut args, mut members) = (Args::new(argv, at), None);
+    let mut args = Args::new(argv, at);
+    let mut members = None;
     while let Some(word) = args.next() {
         if word.eq_ignore_ascii_case(b"MEMBERS") {
             if members.is_some() {
@@ -180,7 +181,8 @@ fn parse<'a>(
 
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     lookup_before_write(&mut cx.db, cx.argv[1])?;
-    let (at, mut condition) = (MEMBERS.parse_time(cx, unit, cx.argv[2], name)?, None);
+    let at = MEMBERS.parse_time(cx, unit, cx.argv[2], name)?;
+    let mut condition = None;
     let members =
         parse(cx.argv, 3, "Parameter `numMembers` should be greater than 0", |word, _| match Condition::parse(word) {
             Some(given) if condition.replace(given).is_some() => {
@@ -192,7 +194,10 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
 }
 
 fn saddex(cx: &mut DataContext<'_>) -> CommandResult {
-    let (argv, key, mut must_exist, mut ttl) = (cx.argv, cx.argv[1], None, None);
+    let argv = cx.argv;
+    let key = cx.argv[1];
+    let mut must_exist = None;
+    let mut ttl = None;
     let members = parse(argv, 2, "invalid number of members", |word, args| {
         let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         let (is_repeated, error) = if is("MNX") || is("MXX") {

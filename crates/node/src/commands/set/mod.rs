@@ -292,7 +292,8 @@ fn delete_if_empty(cx: &mut DataContext<'_>, key: &[u8]) {
 /// Adds members to a key's set, creating the set if it is missing. Returns the number of new members.
 #[inline]
 fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Result<u64, CommandError> {
-    let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+    let limits = limits(cx);
+    let seed = cx.db.keyspace().hash_seed();
     let fill = |entry: &mut EntryMut<'_>| {
         let mut added = 0;
         for member in members {
@@ -348,7 +349,9 @@ fn srem(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn smove(cx: &mut DataContext<'_>) -> CommandResult {
-    let (source, destination, member) = (cx.argv[1], cx.argv[2], cx.argv[3]);
+    let source = cx.argv[1];
+    let destination = cx.argv[2];
+    let member = cx.argv[3];
     [source, destination].into_iter().for_each(|key| expire_members(&mut cx.db, key, &[member]));
     let Some(is_member) = lookup_before_write(&mut cx.db, source)?.map(|set| set.contains(member)) else {
         cx.reply.int(0);
@@ -377,7 +380,8 @@ fn smove(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn sismember(cx: &mut DataContext<'_>) -> CommandResult {
     // A fourth argument is Valkey's XX.
-    let (clock, without_key) = (cx.db.field_clock().0, if cx.argv.len() > 3 { -1 } else { 0 });
+    let clock = cx.db.field_clock().0;
+    let without_key = if cx.argv.len() > 3 { -1 } else { 0 };
     let set = lookup(&mut cx.db, cx.argv[1])?;
     cx.reply.int(set.map_or(without_key, |set| is_live(set, cx.argv[2], clock).into()));
     Ok(Outcome::Done)
@@ -418,7 +422,8 @@ fn smembers(cx: &mut DataContext<'_>) -> CommandResult {
 
 #[cold]
 fn smembers_sliced(cx: &DataContext<'_>) -> Outcome {
-    let (mut cursor, mut done) = (DictCursor::default(), 0);
+    let mut cursor = DictCursor::default();
+    let mut done = 0;
     let clock = cx.db.field_clock().0;
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         let SetRef::Dict(dict) = SetRef::of(entry)? else { return None };
@@ -519,7 +524,8 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
         return Err(CommandError::Syntax);
     }
     let count = cx.argv.get(2).map(|count| random_count(count)).transpose()?;
-    let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
+    let mut rng = fork_rng(cx);
+    let bin = cx.db.keyspace().garbage.bin();
     let copy = cx.db.set_without_expired(cx.argv[1]);
     let entry = cx.db.lookup_read(cx.argv[1]).map(|entry| copy.as_ref().map_or(entry, OwnedEntry::read));
     let Some(entry) = entry.filter(|&entry| !subkey::is_emptied(entry)) else {
@@ -549,7 +555,8 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
-    let (cursor, clock) = (scan_cursor(cx.argv[2])?, cx.db.field_clock().0);
+    let cursor = scan_cursor(cx.argv[2])?;
+    let clock = cx.db.field_clock().0;
     let Some(set) = lookup(&mut cx.db, cx.argv[1])? else {
         reply_scan(&mut cx.reply, 0, &Texts::default());
         return Ok(Outcome::Done);

@@ -94,7 +94,9 @@ const BF_ADD: Command = Command {
     handler: Handler::Data(bf_add),
 };
 fn bf_add(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, item, limit) = (cx.argv[1], cx.argv[2], MemoryLimit::of(cx));
+    let key = cx.argv[1];
+    let item = cx.argv[2];
+    let limit = MemoryLimit::of(cx);
     let add = |bloom: &mut Bloom| bloom.add(item, |bloom| limit.budget(bloom.heap_bytes()));
     let Some(added) = update(&mut cx.db, key, add)? else {
         create_bloom(cx, defaults(cx.config))?;
@@ -147,7 +149,9 @@ const BF_INSERT: Command = Command {
     handler: Handler::Data(bf_insert),
 };
 fn bf_insert(cx: &mut DataContext<'_>) -> CommandResult {
-    let (mut parameters, mut creates, mut is_non_scaling) = (defaults(cx.config), true, false);
+    let mut parameters = defaults(cx.config);
+    let mut creates = true;
+    let mut is_non_scaling = false;
     let mut args = Args::new(cx.argv, 2);
     loop {
         let mut next = || args.next().ok_or_else(|| wrong_arity(cx.argv));
@@ -351,7 +355,8 @@ const BF_LOADCHUNK: Command = Command {
     handler: Handler::Data(bf_loadchunk),
 };
 fn bf_loadchunk(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, chunk) = (cx.argv[1], cx.argv[3]);
+    let key = cx.argv[1];
+    let chunk = cx.argv[3];
     let cursor = parse_i64(cx.argv[2]).ok_or(error("ERR Second argument must be numeric"))?;
     let load = |bloom: &mut Bloom| {
         if cursor < chunk.len().max(1) as i64 {
@@ -396,17 +401,22 @@ fn create_bloom(cx: &mut DataContext<'_>, parameters: BloomParameters) -> Result
 /// Adds the arguments from index `first` on to the filter. The reply ends with the first item that fails. A missing
 /// filter is created with `parameters`, or is an error if they are None.
 fn add_items(cx: &mut DataContext<'_>, first: usize, parameters: Option<BloomParameters>) -> CommandResult {
-    let (key, items, limit) = (cx.argv[1], &cx.argv[first..], MemoryLimit::of(cx));
+    let key = cx.argv[1];
+    let items = &cx.argv[first..];
+    let limit = MemoryLimit::of(cx);
     let is_created = lookup_before_write::<Bloom>(&mut cx.db, key)?.is_none();
     if is_created {
         create_bloom(cx, parameters.ok_or(error(NOT_FOUND))?)?;
     }
-    let (mark, mut done, mut is_changed) = (cx.reply.mark(), 0, false);
+    let mark = cx.reply.mark();
+    let mut done = 0;
+    let mut is_changed = false;
     let add_all = |bloom: &mut Bloom| {
         items.iter().try_for_each(|item| {
             let is_new = bloom.add(item, |bloom| limit.budget(bloom.heap_bytes()))?;
             cx.reply.bool(is_new);
-            (done, is_changed) = (done + 1, is_changed || is_new);
+            done = done + 1;
+            is_changed = is_changed || is_new;
             Ok(())
         })
     };

@@ -153,10 +153,12 @@ const CMS_MERGE: Command = Command {
 fn cms_merge(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let destination = lookup_before_write::<CountMin>(&mut cx.db, key)?.ok_or(error(NO_KEY))?;
-    let (dimensions, cell_size) = (destination.dimensions(), destination.cell_size());
+    let dimensions = destination.dimensions();
+    let cell_size = destination.cell_size();
     let count = parse_i64(cx.argv[2]).ok_or(error("CMS: invalid numkeys"))?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0);
-    let (count, args) = (count.ok_or(error("CMS: Number of keys must be positive"))?, &cx.argv[3..]);
+    let count = count.ok_or(error("CMS: Number of keys must be positive"))?;
+    let args = &cx.argv[3..];
     let weights = match args.split_at_checked(count) {
         Some((_, [])) if after_keyword(args, "WEIGHTS").is_none() => &[][..],
         Some((_, [word, weights @ ..])) if word.eq_ignore_ascii_case(b"WEIGHTS") && weights.len() == count => weights,
@@ -231,7 +233,8 @@ fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandRes
             CreateError::Invalid => error("CMS: invalid init arguments"),
             CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
         })?;
-    let (width, depth) = (width.to_string(), depth.to_string());
+    let width = width.to_string();
+    let depth = depth.to_string();
     let mut argv = vec![&b"CMS.INITBYDIM"[..], cx.argv[1], width.as_bytes(), depth.as_bytes()];
     if cell_size != CELL_SIZE {
         cx.check_replicas(Feature::CountMinCellSize, CELL_SIZES)?;

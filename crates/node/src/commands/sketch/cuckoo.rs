@@ -319,7 +319,9 @@ const CF_DEBUG: Command = Command {
 fn cf_debug(cx: &mut DataContext<'_>) -> CommandResult {
     let cuckoo = lookup::<Cuckoo>(&mut cx.db, cx.argv[1])?.ok_or(error(NOT_FOUND))?;
     let CuckooParameters { buckets, bucket_size, max_iterations, expansion } = cuckoo.parameters();
-    let (items, deletes, layers) = (cuckoo.items(), cuckoo.deletes(), cuckoo.layer_count());
+    let items = cuckoo.items();
+    let deletes = cuckoo.deletes();
+    let layers = cuckoo.layer_count();
     let line = format!(
         "bktsize:{bucket_size} buckets:{buckets} items:{items} deletes:{deletes} filters:{layers} \
          max_iterations:{max_iterations} expansion:{expansion}"
@@ -365,7 +367,8 @@ const CF_LOADCHUNK: Command = Command {
     handler: Handler::Data(cf_loadchunk),
 };
 fn cf_loadchunk(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, chunk) = (cx.argv[1], cx.argv[3]);
+    let key = cx.argv[1];
+    let chunk = cx.argv[3];
     let cursor = parse_i64(cx.argv[2]).filter(|&cursor| cursor != 0).ok_or(error(BAD_POSITION))?;
     let load = |cuckoo: &mut Cuckoo| {
         if cursor == 1 {
@@ -413,7 +416,8 @@ fn add(cx: &mut DataContext<'_>, duplicates: Duplicates) -> CommandResult {
 }
 
 fn insert(cx: &mut DataContext<'_>, duplicates: Duplicates) -> CommandResult {
-    let (mut capacity, mut creates) = (i64::from(cx.config.cf_initial_size), true);
+    let mut capacity = i64::from(cx.config.cf_initial_size);
+    let mut creates = true;
     let mut args = Args::new(cx.argv, 2);
     loop {
         let mut next = || args.next().ok_or_else(|| wrong_arity(cx.argv));
@@ -461,7 +465,8 @@ fn insert_items(
     duplicates: Duplicates,
     capacity: Option<u64>,
 ) -> Result<Insertions, CommandError> {
-    let (key, limit) = (cx.argv[1], MemoryLimit::of(cx));
+    let key = cx.argv[1];
+    let limit = MemoryLimit::of(cx);
     let setting = if cx.is_repeated() { LAYERS_MAX + 1 } else { cx.config.cf_max_expansions as usize };
     let insert_all = |cuckoo: &mut Cuckoo| {
         if cuckoo.layer_count() >= setting {

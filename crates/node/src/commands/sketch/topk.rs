@@ -112,7 +112,8 @@ fn topk_incrby(cx: &mut DataContext<'_>) -> CommandResult {
     // The items before an invalid increment are counted, and the reply ends with an error.
     let increments: SmallVec<[i64; 16]> =
         pairs.iter().map_while(|[_, increment]| parse_within(increment, 0..=INCREMENT_MAX.into())).collect();
-    let (valid, has_invalid) = (increments.len(), increments.len() < pairs.len());
+    let valid = increments.len();
+    let has_invalid = increments.len() < pairs.len();
     let add_all = |topk: &mut TopK| {
         cx.reply.array(valid + usize::from(has_invalid));
         for ([item, _], increment) in pairs.iter().zip(increments) {

@@ -172,7 +172,9 @@ struct AddOptions<'a> {
 
 impl<'a> AddOptions<'a> {
     fn parse(argv: &[&'a [u8]], is_repeated: bool) -> Result<AddOptions<'a>, CommandError> {
-        let (mut create, mut trim, mut idempotency_key) = (true, TrimOptions::default(), None);
+        let mut create = true;
+        let mut trim = TrimOptions::default();
+        let mut idempotency_key = None;
         let mut at = 2;
         let id = loop {
             let Some(&arg) = argv.get(at) else { return Err(CommandError::Arity("xadd".into())) };
@@ -191,7 +193,8 @@ impl<'a> AddOptions<'a> {
                     return Err(CommandError::err("syntax error, IDMP/IDMPAUTO specified multiple times"));
                 }
                 let name = if words == 2 { "IDMP" } else { "IDMPAUTO" };
-                let (producer, id) = (argv[at + 1], (words == 2).then(|| argv[at + 2]));
+                let producer = argv[at + 1];
+                let id = (words == 2).then(|| argv[at + 2]);
                 let empty = |what| CommandError::err(format!("syntax error, {name} requires a non-empty {what}"));
                 if producer.is_empty() {
                     return Err(empty("producer ID"));
@@ -247,7 +250,10 @@ pub(super) fn new_stream(cx: &mut DataContext<'_>) -> Stream {
 }
 
 fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, is_repeated, now, limits) = (cx.argv[1], cx.is_repeated(), cx.now.0, node_limits(cx));
+    let key = cx.argv[1];
+    let is_repeated = cx.is_repeated();
+    let now = cx.now.0;
+    let limits = node_limits(cx);
     let options = AddOptions::parse(cx.argv, is_repeated)?;
     let pairs = &cx.argv[options.id_at + 1..];
     let idempotency_key = options.idempotency_key.map(|idempotency_key| {
@@ -314,7 +320,8 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
 
 /// The last ID of a key's stream, and the expiry cutoff of its idempotency records.
 fn lookup_stream_for_add(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<(StreamId, u64)>, CommandError> {
-    let (now, is_repeated) = (cx.now.0, cx.is_repeated());
+    let now = cx.now.0;
+    let is_repeated = cx.is_repeated();
     let Some(mut entry) = write_entry(&mut cx.db, key)? else { return Ok(None) };
     let stream = stream::write(&mut entry);
     Ok(stream.map(|stream| (stream.last_id, idmp_cutoff_for_write(stream, now, is_repeated))))
@@ -350,7 +357,8 @@ fn record_idempotency_id(stream: &mut Stream, producer: &[u8], name: &[u8], id: 
 
 fn xidmprecord(cx: &mut DataContext<'_>) -> CommandResult {
     let [_, key, producer, name, entry] = *cx.argv else { return Err(CommandError::Arity("xidmprecord".into())) };
-    let (now, is_repeated) = (cx.now.0, cx.is_repeated());
+    let now = cx.now.0;
+    let is_repeated = cx.is_repeated();
     if producer.is_empty() {
         return Err(CommandError::err("producer ID must be non-empty"));
     }
@@ -383,7 +391,8 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
     if lookup_stream_before_write(&mut cx.db, key)?.is_none() {
         return Err(CommandError::NoSuchKey);
     }
-    let (mut duration, mut maxsize) = (None, None);
+    let mut duration = None;
+    let mut maxsize = None;
     let mut args = Args::new(cx.argv, 2);
     while args.left() > 0 {
         let (place, name, bounds, unit) = if args.left() > 1 && args.take_word("IDMP-DURATION") {
@@ -426,7 +435,8 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
 fn xsetid(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let last = id(cx.argv[2], 0)?;
-    let (mut added, mut max_deleted) = (None, None);
+    let mut added = None;
+    let mut max_deleted = None;
     let mut args = Args::new(cx.argv, 3);
     while args.left() > 0 {
         if args.left() > 1 && args.take_word("ENTRIESADDED") {

@@ -99,8 +99,10 @@ pub(super) fn propagate_claim(
     last: StreamId,
 ) {
     let consumer = claimed.dropped_from.as_ref().map_or(consumer, Name::bytes);
-    let (id, time) = (claimed.id.to_string(), claimed.time.to_string());
-    let (deliveries, last) = (claimed.deliveries.to_string(), last.to_string());
+    let id = claimed.id.to_string();
+    let time = claimed.time.to_string();
+    let deliveries = claimed.deliveries.to_string();
+    let last = last.to_string();
     cx.propagate_as(&[
         b"XCLAIM",
         key,
@@ -241,7 +243,8 @@ fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptio
         group.last_id = last;
         results.advanced_last_id = true;
     }
-    (results.last_id, results.entries_read) = (group.last_id, group.entries_read);
+    results.last_id = group.last_id;
+    results.entries_read = group.entries_read;
     for &id in &options.ids {
         let old = stream.group(name)?.pending().get(&id).cloned();
         if stream.get(id).is_none() {
@@ -263,7 +266,8 @@ fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptio
             Some(old) => old.deliveries,
         };
         let deliveries = options.deliveries.unwrap_or(deliveries.saturating_add(u64::from(!options.just_id)));
-        let (time, deliveries) = (options.time.unwrap_or(now), deliveries.min(i64::MAX as u64));
+        let time = options.time.unwrap_or(now);
+        let deliveries = deliveries.min(i64::MAX as u64);
         let group = stream.group_mut(name)?;
         group.assign(id, owner.clone(), time, deliveries);
         group.consumer_mut(consumer)?.active_time = Some(now);
@@ -310,7 +314,8 @@ fn xautoclaim(cx: &mut DataContext<'_>) -> CommandResult {
     let [_, key, group, consumer, idle, from, ..] = *cx.argv else { return Err(CommandError::Syntax) };
     let min_idle = min_idle(idle, "XAUTOCLAIM")?;
     let from = start(from)?;
-    let (mut count, mut just_id) = (100, false);
+    let mut count = 100;
+    let mut just_id = false;
     let mut args = Args::new(cx.argv, 6);
     while args.left() > 0 {
         if args.left() > 1 && args.take_word("COUNT") {
@@ -361,7 +366,8 @@ fn claim_from(
 ) -> Option<(ClaimResults, StreamId)> {
     let (owner, created_consumer) = touch_consumer(stream, name, consumer, now)?;
     let group = stream.group(name)?;
-    let (last_id, entries_read) = (group.last_id, group.entries_read);
+    let last_id = group.last_id;
+    let entries_read = group.entries_read;
     let mut results = ClaimResults { created_consumer, last_id, entries_read, ..ClaimResults::default() };
     let mut attempts = count.saturating_mul(ATTEMPTS_FACTOR);
     let mut pending = group.pending().iter_from(Bound::Included(&from));
@@ -374,7 +380,8 @@ fn claim_from(
         attempts -= 1;
         if stream.get(id).is_none() {
             let dropped_from = Some(old.consumer.clone().unwrap_or_else(|| owner.clone()));
-            let (time, deliveries) = (old.delivered_at(), old.deliveries);
+            let time = old.delivered_at();
+            let deliveries = old.deliveries;
             results.claimed.push(Claimed { id, time, deliveries, dropped_from });
         } else if old.consumer.is_none() || now - old.time >= min_idle {
             let deliveries = old.deliveries.saturating_add(u64::from(!just_id)).min(i64::MAX as u64);

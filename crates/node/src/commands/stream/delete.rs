@@ -114,7 +114,8 @@ pub(super) struct IdsOptions<'a> {
 impl<'a> IdsOptions<'a> {
     /// Parses the arguments, starting at index `at`.
     pub fn parse(argv: &'a [&'a [u8]], mut at: usize) -> Result<IdsOptions<'a>, CommandError> {
-        let (mut references, mut ids) = (None, None);
+        let mut references = None;
+        let mut ids = None;
         while at < argv.len() {
             if let Some(given) = trim::references(argv[at]).filter(|_| references.is_none()) {
                 references = Some(given);
@@ -138,7 +139,8 @@ impl<'a> IdsOptions<'a> {
 /// If a valid request has several IDS options from argument `at` on, propagates it with only the last, which counts.
 /// Older releases refuse the others.
 pub(super) fn propagate_last_ids(cx: &mut DataContext<'_>, mut at: usize) {
-    let (argv, mut superseded) = (cx.argv, Vec::new());
+    let argv = cx.argv;
+    let mut superseded = Vec::new();
     let mut last = None;
     while let Some(offset) = argv[at..].iter().position(|word| word.eq_ignore_ascii_case(b"IDS")) {
         let start = at + offset;

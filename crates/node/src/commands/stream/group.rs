@@ -228,9 +228,11 @@ fn xgroup_setid(cx: &mut DataContext<'_>) -> CommandResult {
     existing_group(cx, key, group)?;
     let given = if given == b"$" { None } else { Some(id_or_end(given)?) };
     change(&mut cx.db, key, |stream| {
-        let (last, entries_read) = (given.unwrap_or(stream.last_id), options.entries_read(stream));
+        let last = given.unwrap_or(stream.last_id);
+        let entries_read = options.entries_read(stream);
         if let Some(group) = stream.group_mut(group) {
-            (group.last_id, group.entries_read) = (last, entries_read);
+            group.last_id = last;
+            group.entries_read = entries_read;
         }
     })?;
     cx.db.count_changes(1);
@@ -240,7 +242,8 @@ fn xgroup_setid(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn xgroup_destroy(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, group) = (cx.argv[2], cx.argv[3]);
+    let key = cx.argv[2];
+    let group = cx.argv[3];
     if lookup_stream_before_write(&mut cx.db, key)?.is_none() {
         return Err(CommandError::err(KEY_NEEDED));
     }

@@ -185,7 +185,8 @@ fn parse_full(argv: &[&[u8]]) -> Result<Option<usize>, CommandError> {
 /// Writes the idempotency settings and counters.
 fn write_idempotency(reply: &mut Reply<'_>, stream: &Stream, now: i64) {
     let since = idmp_cutoff(stream, now);
-    let (mut producers, mut tracked) = (0, 0);
+    let mut producers = 0;
+    let mut tracked = 0;
     for (_, additions) in stream.additions.iter().flat_map(|additions| additions.producers(since)) {
         let count = additions.count();
         tracked += count;
@@ -259,11 +260,14 @@ fn xinfo_groups(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn xinfo_consumers(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, group, now) = (cx.argv[2], cx.argv[3], cx.now.0);
+    let key = cx.argv[2];
+    let group = cx.argv[3];
+    let now = cx.now.0;
     let DataContext { db, reply, .. } = cx;
     let stream = lookup_stream(db, key)?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.group(group).ok_or_else(|| {
-        let (group, key) = (shown(group), shown(key));
+        let group = shown(group);
+        let key = shown(key);
         CommandError::coded(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
     })?;
     reply.array(group.consumer_count());

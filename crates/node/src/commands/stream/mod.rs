@@ -139,8 +139,10 @@ fn end(arg: &[u8]) -> Result<StreamId, CommandError> {
 
 /// Writes an ID.
 fn reply_id(reply: &mut Reply<'_>, id: StreamId) {
-    let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
-    let (ms, seq) = (ms.format(id.ms).as_bytes(), seq.format(id.seq).as_bytes());
+    let mut ms = itoa::Buffer::new();
+    let mut seq = itoa::Buffer::new();
+    let ms = ms.format(id.ms).as_bytes();
+    let seq = seq.format(id.seq).as_bytes();
     let mut text = [0; 41];
     text[..ms.len()].copy_from_slice(ms);
     text[ms.len()] = b'-';

@@ -115,7 +115,8 @@ pub(super) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 }
 
 fn xack(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, group) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let group = cx.argv[2];
     let is_there = lookup_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
     let mut acknowledged = 0;
     if is_there {
@@ -134,7 +135,8 @@ fn xack(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, group) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let group = cx.argv[2];
     let is_there = lookup_stream(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
     let options = IdsOptions::parse(cx.argv, 3)?;
     if !is_there {
@@ -240,7 +242,8 @@ impl<'a> NackOptions<'a> {
 }
 
 fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, group) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let group = cx.argv[2];
     let is_there = lookup_stream_before_write(&mut cx.db, key)?.is_some_and(|stream| stream.group(group).is_some());
     if !is_there {
         return Err(no_group(key, group));
@@ -294,13 +297,16 @@ impl<'a> PendingFilter<'a> {
         }
         let at = args.position();
         let count = usize::try_from(parse_integer(argv[at + 2])?.max(0)).unwrap_or(usize::MAX);
-        let (from, to) = (start(argv[at])?, end(argv[at + 1])?);
+        let from = start(argv[at])?;
+        let to = end(argv[at + 1])?;
         Ok(Some(PendingFilter { min_idle, from, to, count, consumer: argv.get(at + 3).copied() }))
     }
 }
 
 fn xpending(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, name, now) = (cx.argv[1], cx.argv[2], cx.now.0);
+    let key = cx.argv[1];
+    let name = cx.argv[2];
+    let now = cx.now.0;
     let filter = PendingFilter::parse(cx.argv)?;
     let DataContext { db, reply, .. } = cx;
     let group = lookup_stream(db, key)?.and_then(|stream| stream.group(name));

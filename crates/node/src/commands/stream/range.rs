@@ -68,7 +68,8 @@ fn xlen(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn xrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let (from, to) = (start(cx.argv[2])?, end(cx.argv[3])?);
+    let from = start(cx.argv[2])?;
+    let to = end(cx.argv[3])?;
     let count = parse_count(cx.argv)?;
     let Some(stream) = lookup_stream(&mut cx.db, cx.argv[1])? else { return empty(cx) };
     if count == Some(0) {
@@ -82,7 +83,8 @@ fn xrange(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn xrevrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let (from, to) = (start(cx.argv[3])?, end(cx.argv[2])?);
+    let from = start(cx.argv[3])?;
+    let to = end(cx.argv[2])?;
     let count = parse_count(cx.argv)?;
     let Some(stream) = lookup_stream(&mut cx.db, cx.argv[1])? else { return empty(cx) };
     if count == Some(0) {
@@ -103,7 +105,9 @@ fn reply_first<'a>(
     entries: impl Iterator<Item = Entry<'a>>,
     limit: Option<usize>,
 ) -> Option<RangeProgress> {
-    let (mark, len_before, limit) = (reply.mark(), reply.len(), limit.unwrap_or(usize::MAX));
+    let mark = reply.mark();
+    let len_before = reply.len();
+    let limit = limit.unwrap_or(usize::MAX);
     let mut count = 0;
     for entry in entries {
         if count == SLICED_ELEMENTS_MIN {

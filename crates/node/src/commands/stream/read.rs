@@ -285,7 +285,8 @@ fn check_streams(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Result<
         if let Some((group, _)) = options.group
             && stream.is_none_or(|stream| stream.group(group).is_none())
         {
-            let (key, group) = (shown(key), shown(group));
+            let key = shown(key);
+            let group = shown(group);
             return Err(CommandError::coded(format!(
                 "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option"
             )));
@@ -312,7 +313,9 @@ fn resolved_request(argv: &[&[u8]], options: &ReadOptions<'_>, froms: &[Start]) 
 
 /// Milliseconds until the first pending entry has been idle long enough to be claimed.
 fn retry_ms(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Option<u64> {
-    let ((name, _), min_idle, now) = (options.group?, options.claim?, cx.now.0);
+    let (name, _) = options.group?;
+    let min_idle = options.claim?;
+    let now = cx.now.0;
     let mut soonest: Option<i64> = None;
     for key in options.keys {
         let Some(stream) = cx.db.view(key).and_then(stream::read) else { continue };
@@ -571,7 +574,8 @@ fn record_deliveries(stream: &mut Stream, name: &[u8], owner: &Name, delivered: 
         group.assign(claimed.id, owner.clone(), claimed.time, claimed.deliveries);
     }
     if delivered.is_new {
-        (group.last_id, group.entries_read) = (delivered.last, delivered.entries_read);
+        group.last_id = delivered.last;
+        group.entries_read = delivered.entries_read;
     }
     let is_active = from == Start::New && !delivered.assigned.is_empty();
     if is_active && let Some(consumer) = group.consumer_mut(owner.bytes()) {

@@ -72,8 +72,10 @@ fn lcs(cx: &mut DataContext<'_>) -> CommandResult {
         }
         Some(entry) => Ok(types::string::bytes(entry).into_owned()),
     };
-    let (a, b) = (read(cx.argv[1]), read(cx.argv[2]));
-    let (a, b) = (a?, b?);
+    let a = read(cx.argv[1]);
+    let b = read(cx.argv[2]);
+    let a = a?;
+    let b = b?;
     let options = Options::parse(cx.argv)?;
     if options.idx && options.len {
         return Err(CommandError::err("If you want both the length and indexes, please just use IDX."));
@@ -134,7 +136,8 @@ impl Lengths {
         let mut cells = vec![0u32; (a.len() + 1) * width];
         for (i, byte) in a.iter().enumerate() {
             let (done, rest) = cells.split_at_mut((i + 1) * width);
-            let (above, row) = (&done[i * width..], &mut rest[..width]);
+            let above = &done[i * width..];
+            let row = &mut rest[..width];
             for (j, other) in b.iter().enumerate() {
                 row[j + 1] = if byte == other { above[j] + 1 } else { above[j + 1].max(row[j]) };
             }
@@ -149,10 +152,12 @@ impl Lengths {
     /// The ranges of the common subsequence in both strings, last match first.
     fn matches(&self, a: &[u8], b: &[u8]) -> Vec<(RangeInclusive<usize>, RangeInclusive<usize>)> {
         let mut matches: Vec<(RangeInclusive<usize>, RangeInclusive<usize>)> = Vec::new();
-        let (mut i, mut j) = (a.len(), b.len());
+        let mut i = a.len();
+        let mut j = b.len();
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {
-                (i, j) = (i - 1, j - 1);
+                i = i - 1;
+                j = j - 1;
                 match matches.last_mut() {
                     Some((in_a, in_b)) if *in_a.start() == i + 1 && *in_b.start() == j + 1 => {
                         *in_a = i..=*in_a.end();

@@ -43,7 +43,8 @@ pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
 #[cold]
 fn slice_from(cx: &mut DataContext<'_>, first: usize) -> Outcome {
     // Each part is a compressed value together with the uncompressed reply elements that precede it.
-    let (mut parts, mut others) = (VecDeque::new(), Output::default());
+    let mut parts = VecDeque::new();
+    let mut others = Output::default();
     for key in &cx.argv[first..] {
         let mut reply = Reply::new(&mut others, cx.reply.proto());
         match cx.db.lookup_read(key).filter(|entry| entry.value_type() == Type::String) {
@@ -61,7 +62,8 @@ fn slice_from(cx: &mut DataContext<'_>, first: usize) -> Outcome {
     let mut memory_bytes = parts.iter().map(bytes_of).sum::<usize>() + parts.capacity() * size_of_val(&parts[0]);
     // Progress counts bytes, so that the estimate of the reply's length does not depend on the order of the values.
     let plain_len = |value: &Option<Compressed>| value.as_ref().map_or(0, |value| value.read().plain_len());
-    let (mut done, total) = (0, parts.iter().map(|(others, value)| others.len() + plain_len(value)).sum());
+    let mut done = 0;
+    let total = parts.iter().map(|(others, value)| others.len() + plain_len(value)).sum();
     SlicedReply::outcome(None, move |_, reply| {
         while !reply.is_slice_full()
             && let Some(mut part) = parts.pop_front()

@@ -244,12 +244,14 @@ fn clamp_range(len: usize, start: i64, end: i64) -> Option<Range<usize>> {
     }
     let len = len as i64;
     let from_end = |offset: i64| if offset < 0 { offset.saturating_add(len).max(0) } else { offset };
-    let (start, end) = (from_end(start), from_end(end).min(len - 1));
+    let start = from_end(start);
+    let end = from_end(end).min(len - 1);
     (start <= end).then(|| start as usize..end as usize + 1)
 }
 
 fn getrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let (start, end) = (parse_integer(cx.argv[2])?, parse_integer(cx.argv[3])?);
+    let start = parse_integer(cx.argv[2])?;
+    let end = parse_integer(cx.argv[3])?;
     match string_of(cx.db.lookup_read(cx.argv[1]))? {
         None => cx.reply.bulk(b""),
         Some(entry) => {
@@ -283,7 +285,8 @@ fn grown_len(cx: &mut DataContext<'_>, offset: usize, more: usize) -> Result<usi
 }
 
 fn append(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, more) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let more = cx.argv[2];
     let old_len = string_of(cx.db.lookup_write(key).map(EntryMut::into_ref))?.map(types::string::len);
     let len = match old_len {
         None => {
@@ -306,7 +309,8 @@ fn append(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn setrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, part) = (cx.argv[1], cx.argv[3]);
+    let key = cx.argv[1];
+    let part = cx.argv[3];
     let offset = parse_integer(cx.argv[2])?;
     let Ok(offset) = usize::try_from(offset) else {
         return Err(CommandError::err("offset is out of range"));

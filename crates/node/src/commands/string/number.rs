@@ -256,7 +256,8 @@ impl<'a> Increx<'a> {
             if has_operand && options.by.is_none() && args.take_word("BYINT") {
                 options.by = args.next();
             } else if has_operand && options.by.is_none() && args.take_word("BYFLOAT") {
-                (options.by, options.is_float) = (args.next(), true);
+                options.by = args.next();
+                options.is_float = true;
             } else if has_operand && options.lower.is_none() && args.take_word("LBOUND") {
                 options.lower = args.next();
             } else if has_operand && options.upper.is_none() && args.take_word("UBOUND") {
@@ -360,7 +361,8 @@ fn increx_float(cx: &mut DataContext<'_>, options: &Increx<'_>) -> CommandResult
     if !by.is_finite() {
         return Err(CommandError::err("BYFLOAT increment cannot be Infinity"));
     }
-    let (lower, upper) = (parse(options.lower, "LBOUND")?, parse(options.upper, "UBOUND")?);
+    let lower = parse(options.lower, "LBOUND")?;
+    let upper = parse(options.upper, "UBOUND")?;
     if let (Some(lower), Some(upper)) = (lower, upper)
         && upper.is_less(lower)
     {

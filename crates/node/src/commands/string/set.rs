@@ -456,7 +456,8 @@ fn set(cx: &mut DataContext<'_>) -> CommandResult {
 /// The SET command to propagate. It omits GET, which only affects the reply, and any comparison, which not every
 /// replica supports.
 fn propagated_set<'a>(argv: &[&'a [u8]], options: &Options<'_>) -> Vec<&'a [u8]> {
-    let (mut propagated, words) = (argv[..3].to_vec(), argv[3..].iter().copied());
+    let mut propagated = argv[..3].to_vec();
+    let words = argv[3..].iter().copied();
     match options.when {
         When::If(_) => propagated.extend(matches!(options.ttl, Ttl::Keep).then_some(b"KEEPTTL".as_slice())),
         _ => propagated.extend(words.filter(|word| !word.eq_ignore_ascii_case(b"GET"))),

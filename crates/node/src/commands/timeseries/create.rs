@@ -56,7 +56,8 @@ const TS_ALTER: Command = Command {
     handler: Handler::Data(|cx| run(cx, ts_alter)),
 };
 fn ts_alter(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
-    let (key, args) = (cx.argv[1], &cx.argv[2..]);
+    let key = cx.argv[1];
+    let args = &cx.argv[2..];
     let (_, labels) = arguments::options(args, &mut default_options(cx))?;
     update(&mut cx.db, key, |series| arguments::options(args, &mut series.options))??;
     if let Some(labels) = labels {
@@ -69,8 +70,10 @@ fn ts_alter(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
 /// Creates the command's key for its first sample, with the rules of `ts-compaction-policy`. `args` are its options.
 #[cold]
 pub(super) fn create_for_sample(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Result<(), CommandError> {
-    let (key, series) = (cx.argv[1], new_series(cx, args)?);
-    let (labels, defaults) = (series.labels.clone(), default_options(cx));
+    let key = cx.argv[1];
+    let series = new_series(cx, args)?;
+    let labels = series.labels.clone();
+    let defaults = default_options(cx);
     insert(cx, series);
     let rules = arguments::default_rules(&cx.settings().ts_compaction_policy).unwrap_or_default();
     for DefaultRule { aggregator, buckets, retention_ms } in rules {
@@ -81,7 +84,8 @@ pub(super) fn create_for_sample(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Res
         } else {
             format!("_{name}_{duration}_{alignment}")
         };
-        let (destination, index) = ([key, suffix.as_bytes()].concat(), cx.db.index());
+        let destination = [key, suffix.as_bytes()].concat();
+        let index = cx.db.index();
         let keyspace = cx.db.keyspace();
         let is_foreign = keyspace.key_hasher().order() == KeyOrder::BySlot
             && keyspace.slot_in(index, key) != keyspace.slot_in(index, &destination);
@@ -89,7 +93,8 @@ pub(super) fn create_for_sample(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Res
             continue;
         }
         let added = [(&b"aggregation"[..], name.as_bytes()), (b"time_bucket", duration.as_bytes())];
-        let (options, labels) = (Options { retention_ms, ..defaults }, labels.iter().chain(added).collect());
+        let options = Options { retention_ms, ..defaults };
+        let labels = labels.iter().chain(added).collect();
         let mut series = Series::new(destination[..].into(), default_encoding(cx), options, labels);
         let rule = Rule::new(series.key.clone(), aggregator, buckets);
         update(&mut cx.db, key, |source| source.rules.push(rule)).map_err(|error| failure(cx, error))?;
@@ -118,10 +123,11 @@ fn new_series(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Result<Series, Comman
 
 /// Adds the key of an empty series. It is propagated with every option, so the settings of a replica do not matter.
 fn insert(cx: &mut DataContext<'_>, series: Series) {
-    let (key, Options { retention_ms, chunk_bytes, duplicate_policy, ignore_ms, ignore_value }) =
-        (series.key.clone(), series.options);
+    let key = series.key.clone();
+    let Options { retention_ms, chunk_bytes, duplicate_policy, ignore_ms, ignore_value } = series.options;
     if cx.propagates() {
-        let (encoding, policy) = (series.encoding().name(), duplicate_policy.unwrap_or(default_policy(cx)).name());
+        let encoding = series.encoding().name();
+        let policy = duplicate_policy.unwrap_or(default_policy(cx)).name();
         let options = format!(
             "RETENTION {retention_ms} ENCODING {encoding} CHUNK_SIZE {chunk_bytes} DUPLICATE_POLICY {policy} IGNORE {ignore_ms} {ignore_value:e} LABELS"
         );

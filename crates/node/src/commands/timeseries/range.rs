@@ -61,7 +61,8 @@ pub(super) fn reply_range(cx: &mut DataContext<'_>, query: Query) -> Result<Outc
     let series = view(&cx.db, key)?;
     check_empty_buckets(&mut 0, &query, series, latest)?;
     let mut range = Range::new(query, series, latest);
-    let (mut rows, mut count) = (range.rows(), 0);
+    let mut rows = range.rows();
+    let mut count = 0;
     if range.run(series, &mut rows, &mut { STEP_BUDGET }) {
         cx.reply.array(rows.len());
         rows.iter().for_each(|(time, values)| write_row(&mut cx.reply, time, values));
@@ -100,7 +101,10 @@ fn joined_range<const IS_REVERSE: bool>(cx: &mut DataContext<'_>) -> Result<Outc
         .ok_or(Error::Text("numkeys must be a positive integer"))?;
     let (keys, args) = cx.argv[2..].split_at_checked(count as usize).ok_or(Error::Arity)?;
     let queries = arguments::queries(args, keys.len(), IS_REVERSE)?;
-    let (rows_max, mut clones, mut inputs, mut empty_buckets) = (queries[0].count, BTreeMap::new(), Vec::new(), 0);
+    let rows_max = queries[0].count;
+    let mut clones = BTreeMap::new();
+    let mut inputs = Vec::new();
+    let mut empty_buckets = 0;
     for (key, query) in keys.iter().zip(queries) {
         let series = lookup(&mut cx.db, key)?;
         let series = clones.entry(key).or_insert_with(|| Rc::new(series.clone()));
@@ -117,9 +121,14 @@ fn joined_range<const IS_REVERSE: bool>(cx: &mut DataContext<'_>) -> Result<Outc
         let range = Range::new(query, &series, latest);
         (range.rows(), range, series)
     });
-    let (mut current, mut tables, mut merge, mut count, mut memory_bytes) = (None, Vec::new(), None, 0, 0);
+    let mut current = None;
+    let mut tables = Vec::new();
+    let mut merge = None;
+    let mut count = 0;
+    let mut memory_bytes = 0;
     Ok(SlicedReply::outcome(None, move |_, reply| {
-        let (mut budget, mut values) = (STEP_BUDGET, Vec::new());
+        let mut budget = STEP_BUDGET;
+        let mut values = Vec::new();
         while budget > 0 {
             if let Some((mut rows, mut range, series)) = current.take().or_else(|| ranges.next()) {
                 let before = rows.len();
@@ -140,7 +149,8 @@ fn joined_range<const IS_REVERSE: bool>(cx: &mut DataContext<'_>) -> Result<Outc
             reply.int(time as i64);
             reply.array(values.len());
             values.iter().for_each(|value| write_value(reply, *value));
-            (count, budget) = (count + 1, budget.saturating_sub(values.len() * Rows::VALUE_COST));
+            count = count + 1;
+            budget = budget.saturating_sub(values.len() * Rows::VALUE_COST);
         }
         Step::Counting { memory_bytes }
     }))

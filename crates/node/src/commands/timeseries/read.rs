@@ -26,7 +26,8 @@ const TS_GET: Command = Command {
     handler: Handler::Data(|cx| run(cx, ts_get)),
 };
 fn ts_get(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
-    let (key, option) = (cx.argv[1], option(cx.argv)?);
+    let key = cx.argv[1];
+    let option = option(cx.argv)?;
     let last = lookup(&mut cx.db, key)?.last();
     let sample = match option {
         None => last,
@@ -48,12 +49,14 @@ const TS_INFO: Command = Command {
     handler: Handler::Data(|cx| run(cx, ts_info)),
 };
 fn ts_info(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
-    let (key, is_debug) = (cx.argv[1], option(cx.argv)?.is_some_and(|word| arguments::is(word, "DEBUG")));
+    let key = cx.argv[1];
+    let is_debug = option(cx.argv)?.is_some_and(|word| arguments::is(word, "DEBUG"));
     cx.db.lookup_before_write(key);
     let options = view(&cx.db, key)?.options;
-    let (policy, (source, rules)) =
-        (options.duplicate_policy.unwrap_or(default_policy(cx)), rules::links(&mut cx.db, key)?);
-    let (series, reply) = (view(&cx.db, key)?, &mut cx.reply);
+    let policy = options.duplicate_policy.unwrap_or(default_policy(cx));
+    let (source, rules) = rules::links(&mut cx.db, key)?;
+    let series = view(&cx.db, key)?;
+    let reply = &mut cx.reply;
     let (first, count) = series.tail(0);
     reply.map(if is_debug { 16 } else { 14 });
     write_numbers(
@@ -104,7 +107,8 @@ fn ts_info(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
         reply.simple("Chunks");
         reply.array(series.chunks().len());
         for chunk in series.chunks() {
-            let ((start, end), count) = (chunk.span().unwrap_or((u64::MAX, u64::MAX)), chunk.count() as u64);
+            let (start, end) = chunk.span().unwrap_or((u64::MAX, u64::MAX));
+            let count = chunk.count() as u64;
             let size = chunk.used_bytes().max(options.chunk_bytes) as u64;
             reply.map(5);
             write_numbers(
@@ -140,7 +144,10 @@ fn ts_read(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
     let positive = |arg, error| {
         arguments::natural(arg).filter(|count| *count > 0).map(|count| count as usize).ok_or(Error::Text(error))
     };
-    let (key, mut rest, mut wait, mut count) = (cx.argv[1], &cx.argv[3..], None, None);
+    let key = cx.argv[1];
+    let mut rest = &cx.argv[3..];
+    let mut wait = None;
+    let mut count = None;
     while !rest.is_empty() {
         rest = match rest {
             [word, ms, count_min, rest @ ..] if arguments::is(word, "BLOCK") => {

@@ -34,7 +34,9 @@ const TS_CREATERULE: Command = Command {
     handler: Handler::Data(|cx| run(cx, ts_createrule)),
 };
 fn ts_createrule(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
-    let (source, destination, (aggregator, buckets)) = (cx.argv[1], cx.argv[2], arguments::rule(&cx.argv[3..])?);
+    let source = cx.argv[1];
+    let destination = cx.argv[2];
+    let (aggregator, buckets) = arguments::rule(&cx.argv[3..])?;
     if source == destination {
         return Err(Error::Text("the source key and destination key should be different"));
     }
@@ -64,7 +66,8 @@ const TS_DELETERULE: Command = Command {
     handler: Handler::Data(|cx| run(cx, ts_deleterule)),
 };
 fn ts_deleterule(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
-    let (source, destination) = (cx.argv[1], cx.argv[2]);
+    let source = cx.argv[1];
+    let destination = cx.argv[2];
     let (own_source, mut rules) = links(&mut cx.db, source)?;
     let index = rules.iter().position(|rule| *rule.destination == *destination);
     rules.remove(index.ok_or(Error::Text("compaction rule does not exist"))?);
@@ -91,10 +94,12 @@ pub(super) fn links(db: &mut Db<'_>, key: &[u8]) -> Result<(Option<Key>, Vec<Rul
 pub(crate) fn follow_rename(db: &mut Db<'_>, entry: &mut OwnedEntry, to: &[u8]) {
     let mut entry = entry.edit();
     let Some(series) = module::write::<Series>(&mut entry) else { return };
-    let (old, new) = (series.key.clone(), Key::from(to));
+    let old = series.key.clone();
+    let new = Key::from(to);
     for partner in series.rules.iter().map(|rule| &rule.destination).chain(&series.source) {
         let relink = |other: &mut Series| {
-            let (is_fed, is_feeding) = (series.feeds(other), other.feeds(series));
+            let is_fed = series.feeds(other);
+            let is_feeding = other.feeds(series);
             let destinations = other.rules.iter_mut().map(|rule| &mut rule.destination).filter(|_| is_feeding);
             destinations
                 .chain(other.source.as_mut().filter(|_| is_fed))
@@ -115,7 +120,10 @@ fn set_links(
     rules: Vec<Rule>,
     event: &'static str,
 ) -> Result<(), Error> {
-    update(db, key, |series| (series.source, series.rules) = (source, rules))?;
+    update(db, key, |series| {
+        series.source = source;
+        series.rules = rules;
+    })?;
     changed(db, key, event);
     Ok(())
 }

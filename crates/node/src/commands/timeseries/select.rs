@@ -106,7 +106,8 @@ const TS_SELECT: Command = Command {
 };
 fn select_for_node(cx: &mut ServerContext<'_>) -> CommandResult {
     // The request names the user that it runs as, so its sender must be one that can read all data anyway.
-    let (psync, index) = (cx.server.commands.lookup(b"psync"), cx.server.clients.index_of(cx.client));
+    let psync = cx.server.commands.lookup(b"psync");
+    let index = cx.server.clients.index_of(cx.client);
     if psync
         .zip(index)
         .is_none_or(|(id, index)| permission::check(cx.server, index, id, &[b"psync", b"?", b"-1"]).is_err())

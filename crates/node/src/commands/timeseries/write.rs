@@ -46,7 +46,8 @@ const TS_ADD: Command = Command {
     handler: Handler::Data(ts_add),
 };
 fn ts_add(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, options) = (cx.argv[1], &cx.argv[4..]);
+    let key = cx.argv[1];
+    let options = &cx.argv[4..];
     let sample = parse_sample(cx, cx.argv[2], cx.argv[3]).map_err(|error| failure(cx, error))?;
     let policy = arguments::policy(options, "ON_DUPLICATE").map_err(|error| failure(cx, error))?;
     let (result, is_new) = match add(cx, key, sample, policy, "ts.add") {
@@ -79,7 +80,8 @@ const TS_MADD: Command = Command {
 };
 fn ts_madd(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
     let (triples, []) = cx.argv[1..].as_chunks() else { return Err(Error::Arity) };
-    let (mut now, mut stored) = (Decimal::new(), vec![&b"TS.MADD"[..]]);
+    let mut now = Decimal::new();
+    let mut stored = vec![&b"TS.MADD"[..]];
     let now = now.i64(cx.now.0);
     cx.reply.array(triples.len());
     for &[key, time, value] in triples {
@@ -150,7 +152,9 @@ const TS_DECRBY: Command = Command {
 };
 
 fn increment(cx: &mut DataContext<'_>, sign: f64, name: &'static str) -> CommandResult {
-    let (key, options, exists) = (cx.argv[1], &cx.argv[3..], cx.db.lookup_before_write(cx.argv[1]).is_some());
+    let key = cx.argv[1];
+    let options = &cx.argv[3..];
+    let exists = cx.db.lookup_before_write(cx.argv[1]).is_some();
     let sample = incremented(cx, sign, exists).map_err(|error| failure(cx, error))?;
     if !exists {
         create_for_sample(cx, options)?;
@@ -192,7 +196,9 @@ const TS_DEL: Command = Command {
     handler: Handler::Data(|cx| run(cx, ts_del)),
 };
 fn ts_del(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
-    let (key, (from, to), mut changes) = (cx.argv[1], arguments::span(cx.argv[2], cx.argv[3])?, Vec::new());
+    let key = cx.argv[1];
+    let (from, to) = arguments::span(cx.argv[2], cx.argv[3])?;
+    let mut changes = Vec::new();
     let rules = rules::links(&mut cx.db, key)?.1;
     let count = update(&mut cx.db, key, |series| {
         let all = std::mem::replace(&mut series.rules, rules);
@@ -225,9 +231,11 @@ fn add(
     policy: Option<DuplicatePolicy>,
     event: &'static str,
 ) -> Result<Added, Error> {
-    let (default, mut changes) = (default_policy(cx), Vec::new());
+    let default = default_policy(cx);
+    let mut changes = Vec::new();
     let added = update(&mut cx.db, key, |series| {
-        let (own, last) = (policy.or(series.options.duplicate_policy), series.last());
+        let own = policy.or(series.options.duplicate_policy);
+        let last = series.last();
         let policy = own.unwrap_or(default);
         let is_default_relevant = own.is_none()
             && last.is_some_and(|last| sample.time <= last.time || series.ignores(sample, DuplicatePolicy::Last));

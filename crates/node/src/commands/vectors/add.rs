@@ -58,7 +58,9 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(args: &[&'a [u8]]) -> Result<Options<'a>, CommandError> {
-        let (quantization, ef, m) = (Quantization::Int8, EF_DEFAULT, M_DEFAULT);
+        let quantization = Quantization::Int8;
+        let ef = EF_DEFAULT;
+        let m = M_DEFAULT;
         let mut options = Options { quantization, ef, m, attributes: None, cas: Vec::new() };
         let number = |arg: &[u8], least, most, wrong: &'static str| {
             let number = parse_i64(arg).and_then(|number| usize::try_from(number).ok());
@@ -87,7 +89,8 @@ impl<'a> Options<'a> {
 
     /// Checks that an existing set matches the command's options, or their defaults.
     fn check(&self, set: &VectorSet, given: &VectorArgument, reduce: Option<usize>) -> Result<(), CommandError> {
-        let (shape, given) = (set.shape(), given.components.len());
+        let shape = set.shape();
+        let given = given.components.len();
         if shape.quantization != self.quantization {
             return Err(CommandError::err("asked quantization mismatch with existing vector set"));
         }
@@ -109,7 +112,9 @@ impl<'a> Options<'a> {
 
 fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
     let prepared = cx.prepared.take();
-    let (key, mut at, mut reduce) = (cx.argv[1], 2, None);
+    let key = cx.argv[1];
+    let mut at = 2;
+    let mut reduce = None;
     if cx.argv[at].eq_ignore_ascii_case(b"REDUCE") {
         let dim = parse_i64(cx.argv[at + 1]).and_then(|dim| usize::try_from(dim).ok());
         reduce = Some(dim.filter(|dim| *dim > 0).ok_or_else(invalid_vector)?);
@@ -125,7 +130,8 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
     let mut rng = fork_rng(cx);
     let attributes = options.attributes.filter(|attributes| !attributes.is_empty());
     let Some(entry) = cx.db.lookup_before_write(key) else {
-        let (quantization, m) = (options.quantization, options.m);
+        let quantization = options.quantization;
+        let m = options.m;
         let projection = reduce.map(|_| Projection::new(given));
         let mut set = VectorSet::new(Shape { dim: reduce.unwrap_or(given), quantization, m, projection });
         let stored = set.store(&vector.components);
@@ -138,14 +144,17 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let set = vectors::read(entry).ok_or(CommandError::WrongType)?;
     options.check(set, &vector, reduce)?;
-    let (stored, found) = (set.store(&vector.components), set.find(element));
+    let stored = set.store(&vector.components);
+    let found = set.find(element);
     if found.is_none() && set.is_full() {
         return Err(CommandError::err("the vector set has as many elements as it can"));
     }
     let may_wait = !options.cas.is_empty() && !cx.deny_blocking && !cx.config.vset_force_single_threaded_execution;
     let is_long = set.compared(options.ef) * set.compare_ns() > INLINE_US_MAX * 1000;
     if may_wait && is_long && found.is_none() && prepared.is_none() {
-        let (set, ef, site) = (set.clone(), options.ef, cx.prepared.get_or_insert_default().clone());
+        let set = set.clone();
+        let ef = options.ef;
+        let site = cx.prepared.get_or_insert_default().clone();
         return Ok(Outcome::Prepare(LongWork(Box::new(move |_| {
             site.get_or_init(|| set.find_site(stored, ef, &mut rng));
         }))));
@@ -177,7 +186,9 @@ fn propagate(cx: &mut DataContext<'_>, options: &Options<'_>) {
     if options.cas.is_empty() || !cx.propagates() {
         return;
     }
-    let (mut argv, mut left, mut cas) = (cx.argv.to_vec(), cx.argv.len(), options.cas.iter().peekable());
+    let mut argv = cx.argv.to_vec();
+    let mut left = cx.argv.len();
+    let mut cas = options.cas.iter().peekable();
     argv.retain(|_| {
         left -= 1;
         cas.next_if_eq(&&left).is_none()

@@ -217,7 +217,8 @@ struct VectorArgument {
 
 impl VectorArgument {
     fn parse(argv: &[&[u8]], at: usize) -> Result<VectorArgument, CommandError> {
-        let (format, first) = (argv.get(at), argv.get(at + 1).ok_or_else(invalid_vector)?);
+        let format = argv.get(at);
+        let first = argv.get(at + 1).ok_or_else(invalid_vector)?;
         let is = |word: &str| format.is_some_and(|format| format.eq_ignore_ascii_case(word.as_bytes()));
         if is("FP32") {
             let (numbers, rest) = first.as_chunks();
@@ -229,7 +230,8 @@ impl VectorArgument {
         }
         let dim = parse_i64(first).and_then(|dim| usize::try_from(dim).ok());
         let dim = dim.filter(|dim| is("VALUES") && (1..=DIM_MAX).contains(dim)).ok_or_else(invalid_vector)?;
-        let (from, end) = (at + 2, at + 2 + dim);
+        let from = at + 2;
+        let end = at + 2 + dim;
         let numbers = argv.get(from..end).ok_or_else(invalid_vector)?;
         let number = |arg: &&[u8]| crate::base::number::parse_f64(arg).map(|number| number as f32);
         let components = numbers.iter().map(number).collect::<Option<Vec<f32>>>().ok_or_else(invalid_vector)?;
@@ -238,7 +240,8 @@ impl VectorArgument {
 
     /// Checks that this vector is compatible with the set.
     fn check(&self, set: &VectorSet) -> Result<(), CommandError> {
-        let (given, dim) = (self.components.len(), set.shape().dim);
+        let given = self.components.len();
+        let dim = set.shape().dim;
         match &set.shape().projection {
             Some(projection) if given == projection.input_dim() || given == dim => Ok(()),
             Some(projection) => Err(projection_mismatch(given, projection.input_dim())),
@@ -285,7 +288,8 @@ fn vemb(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.null();
         return Ok(Outcome::Done);
     };
-    let (shape, stored) = (set.shape(), set.stored(id));
+    let shape = set.shape();
+    let stored = set.stored(id);
     if !is_raw {
         let components = shape.components(&stored);
         cx.reply.array(components.len());
@@ -395,7 +399,8 @@ fn vrandmember(cx: &mut DataContext<'_>) -> CommandResult {
         let size = count.unsigned_abs() as usize;
         if count < 0 { RandomCount::Repeating(size) } else { RandomCount::Distinct(size) }
     });
-    let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
+    let mut rng = fork_rng(cx);
+    let bin = cx.db.keyspace().garbage.bin();
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else {
         reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
@@ -447,7 +452,8 @@ fn vrange(cx: &mut DataContext<'_>) -> CommandResult {
         Bound::Excluded(to) => *name < to,
         Bound::Unbounded => true,
     };
-    let (mark, mut found) = (cx.reply.mark(), 0);
+    let mark = cx.reply.mark();
+    let mut found = 0;
     for name in set.names_from(from).take_while(is_within).take(count) {
         cx.reply.bulk(name);
         found += 1;
@@ -457,7 +463,8 @@ fn vrange(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn vrem(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, element) = (cx.argv[1], cx.argv[2]);
+    let key = cx.argv[1];
+    let element = cx.argv[2];
     let is_there = find(&mut cx.db, key, element)?.is_some();
     if is_there {
         let is_empty = change(&mut cx.db, key, |set| {
@@ -473,7 +480,8 @@ fn vrem(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn vsetattr(cx: &mut DataContext<'_>) -> CommandResult {
-    let (key, attributes) = (cx.argv[1], Some(cx.argv[3]).filter(|attributes| !attributes.is_empty()));
+    let key = cx.argv[1];
+    let attributes = Some(cx.argv[3]).filter(|attributes| !attributes.is_empty());
     let found = find(&mut cx.db, key, cx.argv[2])?;
     if let Some(id) = found {
         change(&mut cx.db, key, |set| set.set_attributes(id, attributes));

@@ -463,7 +463,8 @@ fn count_intersection(sources: &[(Option<Source<'_>>, f64)], limit: usize, seed:
 /// Retains the members that `source` has, and merges its scores into theirs. Reading a source sequentially causes far
 /// fewer cache misses than looking each member up in it.
 fn hash_join(members: &mut Vec<Scored>, source: Source<'_>, seed: HashSeed, merge: impl Fn(&mut f64, f64)) {
-    let (index, mut is_found) = (MemberIndex::new(members, members.len(), seed), vec![false; members.len()]);
+    let index = MemberIndex::new(members, members.len(), seed);
+    let mut is_found = vec![false; members.len()];
     source.each(|member, score| {
         if let Ok(at) = index.find(members, member) {
             merge(&mut members[at].0, score);

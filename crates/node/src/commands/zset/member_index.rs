@@ -38,8 +38,10 @@ impl MemberIndex {
     /// The index of `member` in `members`.
     #[inline]
     pub(super) fn find(&self, members: &[Scored], member: &[u8]) -> Result<usize, Vacancy> {
-        let (hash, mask) = (self.seed.hash(member) as usize, self.slots.len() - 1);
-        let (mut slot, tag) = (hash & mask, hash & !mask);
+        let hash = self.seed.hash(member) as usize;
+        let mask = self.slots.len() - 1;
+        let mut slot = hash & mask;
+        let tag = hash & !mask;
         while self.slots[slot] != EMPTY {
             // If the slot has a different tag, XOR leaves high bits set and the index is out of range.
             let at = self.slots[slot] ^ tag;

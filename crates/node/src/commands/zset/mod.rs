@@ -382,7 +382,8 @@ fn add_scores(
     for index in 0..count {
         scores(index)?;
     }
-    let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+    let limits = limits(cx);
+    let seed = cx.db.keyspace().hash_seed();
     let mut outcome = Added::default();
     let mut fill = |entry: &mut EntryMut<'_>| {
         for (index, pair) in pairs.chunks_exact(2).enumerate() {
@@ -447,7 +448,8 @@ fn zincrby(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn zrem(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
-    let (key, members) = (cx.argv[1], &cx.argv[2..]);
+    let key = cx.argv[1];
+    let members = &cx.argv[2..];
     let removed = match cx.db.lookup_write(key) {
         None => 0,
         Some(entry) if entry.value_type() != Type::Zset => return Err(CommandError::WrongType),
@@ -534,7 +536,8 @@ fn zcard(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn zrandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let (count, with_scores) = random_options(cx.argv, "WITHSCORES")?;
-    let (mut rng, bin) = (fork_rng(cx), cx.db.keyspace().garbage.bin());
+    let mut rng = fork_rng(cx);
+    let bin = cx.db.keyspace().garbage.bin();
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else {
         reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);

@@ -164,7 +164,8 @@ enum Pairs {
 /// popped.
 fn pop(cx: &mut DataContext<'_>, key: &[u8], end: End, count: usize, pairs: Pairs) -> Result<usize, CommandError> {
     let Some(zset) = lookup_before_write(&mut cx.db, key)? else { return Ok(0) };
-    let (len, count) = (zset.len(), count.min(zset.len()));
+    let len = zset.len();
+    let count = count.min(zset.len());
     let (ranks, direction) = match end {
         End::Min => (0..count, Direction::Forward),
         End::Max => (len - count..len, Direction::Backward),

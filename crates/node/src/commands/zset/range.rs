@@ -298,7 +298,8 @@ impl<'a> Bounds<'a> {
             Bounds::Rank(start, end) => {
                 let len = zset.len() as i64;
                 let from_start = |rank: i64| if rank < 0 { rank.saturating_add(len) } else { rank };
-                let (start, end) = (from_start(start).max(0), from_start(end).min(len - 1));
+                let start = from_start(start).max(0);
+                let end = from_start(end).min(len - 1);
                 if start > end {
                     return 0..0;
                 }
@@ -359,8 +360,11 @@ struct Defaults {
 impl<'a> RangeRequest<'a> {
     /// Parses a request whose first bound is argument `at`.
     fn parse(argv: &'a [&'a [u8]], at: usize, defaults: Defaults) -> Result<RangeRequest<'a>, CommandError> {
-        let (mut by, mut direction) = (defaults.by, defaults.direction);
-        let (mut limit, mut with_scores, mut needs_key) = (None, false, false);
+        let mut by = defaults.by;
+        let mut direction = defaults.direction;
+        let mut limit = None;
+        let mut with_scores = false;
+        let mut needs_key = false;
         let mut args = Args::new(argv, at + 2);
         while args.left() > 0 {
             if !defaults.is_store && args.take_word("WITHSCORES") {
@@ -379,7 +383,8 @@ impl<'a> RangeRequest<'a> {
                 return Err(CommandError::Syntax);
             }
         }
-        let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Direction::Forward));
+        let by = by.unwrap_or(By::Rank);
+        let direction = direction.unwrap_or(Direction::Forward);
         // A LIMIT with count -1 counts as no limit, whatever its offset.
         if limit.is_some_and(|(_, count)| count != -1) && by == By::Rank {
             let text = "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX";
@@ -439,7 +444,9 @@ fn reply_range(cx: &mut DataContext<'_>, defaults: Defaults) -> CommandResult {
 
 #[cold]
 fn reply_range_sliced(cx: &DataContext<'_>, request: &RangeRequest<'_>, ranks: Range<usize>) -> Outcome {
-    let (direction, with_scores, mut done) = (request.direction, request.with_scores, 0);
+    let direction = request.direction;
+    let with_scores = request.with_scores;
+    let mut done = 0;
     SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
         let rest = match direction {
             Direction::Forward => ranks.start + done..ranks.end,
@@ -509,7 +516,8 @@ pub(in crate::commands) fn store_sorted<M: AsRef<[u8]>>(
     event: &'static str,
 ) {
     if !members.is_empty() {
-        let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
+        let limits = limits(cx);
+        let seed = cx.db.keyspace().hash_seed();
         zset::store_sorted(members, limits, seed, |value| {
             cx.db.set_key(destination, Type::Zset, value, KeepTtl::Clear);
         });

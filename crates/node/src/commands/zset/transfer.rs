@@ -57,7 +57,9 @@ pub(super) const ZMOVE: Command = Command {
 fn zmove(cx: &mut DataContext<'_>) -> CommandResult {
     match &cx.argv[3..] {
         [word, min, max, options @ ..] if word.eq_ignore_ascii_case(b"BYSCORE") => {
-            let (min, max, count) = (parse_score_bound(min)?, parse_score_bound(max)?, parse_count(options)?);
+            let min = parse_score_bound(min)?;
+            let max = parse_score_bound(max)?;
+            let count = parse_count(options)?;
             transfer(cx, "zrem", |source, _| {
                 owned(source, source.score_range(min, max), Direction::Forward, count.unwrap_or(usize::MAX))
             })
@@ -85,7 +87,8 @@ pub(super) const BZMOVE: Command = Command {
     handler: Handler::Data(bzmove),
 };
 fn bzmove(cx: &mut DataContext<'_>) -> CommandResult {
-    let (end, timeout_ms) = (End::parse(cx.argv[3])?, context::timeout_ms(cx.argv[4], cx.now)?);
+    let end = End::parse(cx.argv[3])?;
+    let timeout_ms = context::timeout_ms(cx.argv[4], cx.now)?;
     let count = parse_count(&cx.argv[5..])?;
     if cx.argv[1] != cx.argv[2] && lookup_before_write(&mut cx.db, cx.argv[1])?.is_none() {
         return Ok(wait_for(&cx.argv[1..2], timeout_ms));
@@ -150,7 +153,8 @@ fn transfer(
     event: &'static str,
     choose: impl FnOnce(ZsetRef<'_>, Option<ZsetRef<'_>>) -> Scored,
 ) -> CommandResult {
-    let (source, destination) = (cx.argv[1], cx.argv[2]);
+    let source = cx.argv[1];
+    let destination = cx.argv[2];
     if lookup_before_write(&mut cx.db, source)?.is_some() {
         lookup_before_write(&mut cx.db, destination)?;
     }
@@ -178,7 +182,8 @@ fn transfer(
     if cx.propagates() {
         for chunk in moved.chunks(PROPAGATED_MEMBERS_MAX) {
             let scores: Vec<_> = chunk.iter().map(|(_, score)| format_f64(*score)).collect();
-            let (mut zrem, mut zadd) = (vec![&b"ZREM"[..], source], vec![&b"ZADD"[..], destination]);
+            let mut zrem = vec![&b"ZREM"[..], source];
+            let mut zadd = vec![&b"ZADD"[..], destination];
             for ((member, _), score) in chunk.iter().zip(&scores) {
                 zrem.push(member);
                 zadd.extend([score.as_bytes(), member]);

@@ -215,7 +215,8 @@ impl Packet {
             }
             Kind::Fail => Body::Fail(reader.id()?),
             Kind::Publish | Kind::PublishShard => {
-                let (channel, message) = (reader.u32()? as usize, reader.u32()? as usize);
+                let channel = reader.u32()? as usize;
+                let message = reader.u32()? as usize;
                 let is_sharded = kind == Kind::PublishShard;
                 let channel = reader.take(channel)?.to_vec();
                 Body::Publish { is_sharded, channel, message: reader.take(message)?.to_vec() }

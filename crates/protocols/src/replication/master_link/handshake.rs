@@ -138,7 +138,8 @@ impl Master {
                 Some(if is_master { Step::TakenOver } else { Step::Rejected })
             }
             Phase::SnapshotHeader { replid, offset } => {
-                let (replid, offset) = (std::mem::take(replid), *offset);
+                let replid = std::mem::take(replid);
+                let offset = *offset;
                 let header = line.strip_prefix('$');
                 let mark = header.and_then(|header| header.strip_prefix("EOF:"));
                 let (phase, size) = match (mark, header.and_then(|header| header.parse::<u64>().ok())) {
@@ -151,7 +152,8 @@ impl Master {
                         return Some(Step::GiveUp);
                     }
                 };
-                (self.phase, self.snapshot_bytes) = (phase, (size, 0));
+                self.phase = phase;
+                self.snapshot_bytes = (size, 0);
                 Some(Step::FullSync { replid, offset, size })
             }
             _ => Some(Step::GiveUp),
@@ -236,7 +238,8 @@ impl Master {
             self.foreign_syncs *= u32::from(self.is_unconfirmed && line.starts_with('-'));
             return false;
         }
-        let (host, port) = (&self.host, self.port);
+        let host = &self.host;
+        let port = self.port;
         log::warning(&format!(
             "Refusing a full sync: this replica is in an in-sync set, and {host}:{port} does not confirm that it belongs to \
              the same shard. REPLICAOF {host} {port} discards this replica's data and syncs anyway"
@@ -329,7 +332,8 @@ impl Master {
         let Some(way) = way else { return Step::GiveUp };
         log::notice("PSYNC is not possible, initialize RDB channel.");
         self.early.clear();
-        (self.early.way, self.early.peak) = (Some(way), 0);
+        self.early.way = Some(way);
+        self.early.peak = 0;
         Step::ConnectAgain
     }
 
@@ -345,7 +349,8 @@ impl Master {
             return Step::GiveUp;
         }
         self.phase = Phase::SnapshotHeader { replid: (*replid).to_owned(), offset };
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         write_request(&mut first, &[b"REPLCONF", b"set-rdb-client-id", client.as_bytes()]);
         write_request(&mut second, &[b"PSYNC", replid.as_bytes(), (offset + 1).to_string().as_bytes()]);
         self.early.expect_replies(second);
@@ -367,7 +372,8 @@ fn second_handshake_requests(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) 
     let mut out = Vec::new();
     let login = login(greeting);
     login.iter().for_each(|argv| write_request(&mut out, argv));
-    let (port, stream) = (greeting.port.to_string(), if let Way::Redis(client) = way { client } else { 0 }.to_string());
+    let port = greeting.port.to_string();
+    let stream = if let Way::Redis(client) = way { client } else { 0 }.to_string();
     let mut words: Vec<&[u8]> =
         vec![b"REPLCONF", b"capa", b"eof", b"capa", b"russet", b"rdb-only", b"1", b"rdb-channel", b"1"];
     match way {

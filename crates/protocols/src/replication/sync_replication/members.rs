@@ -67,7 +67,10 @@ impl Members {
         debug_assert!(self.batches.back().is_none_or(|last| last.end <= end), "the offset never decreases");
         let is_full = self.batches.len() >= BATCHES_MAX;
         match self.batches.back_mut() {
-            Some(last) if is_full => (last.epoch, last.end) = (epoch, end),
+            Some(last) if is_full => {
+                last.epoch = epoch;
+                last.end = end;
+            }
             _ => self.batches.push_back(Batch { epoch, end, at }),
         }
     }
@@ -104,7 +107,8 @@ impl Members {
         let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
         // Updated once per heartbeat, because a member can reconnect from another address.
         if lease_until > peer.lease_until {
-            (peer.lease_until, peer.address) = (lease_until, address());
+            peer.lease_until = lease_until;
+            peer.address = address();
         }
         peer.acknowledged = peer.acknowledged.max(Some(ack.offset));
         let is_timely = now.plus_us(HEARTBEAT_US) < peer.lease_until;
@@ -120,7 +124,8 @@ impl Members {
         }
         peer.target = None;
         if is_timely && now.since(since) <= CATCH_UP_US && now >= peer.may_join_at {
-            (peer.joins_from, peer.waited_since) = (Some(end), now);
+            peer.joins_from = Some(end);
+            peer.waited_since = now;
         }
         peer.joins_from.is_some()
     }
@@ -132,7 +137,8 @@ impl Members {
             if peer.is_listed && listed.iter().all(|member| member.copy != *copy) {
                 // Delay the replica's rejoining. If it cannot keep up, it would otherwise stall writes again
                 // immediately.
-                (peer.is_listed, peer.may_join_at) = (false, now.plus_us(LEASE_US));
+                peer.is_listed = false;
+                peer.may_join_at = now.plus_us(LEASE_US);
             }
         }
         for member in listed {
@@ -141,7 +147,8 @@ impl Members {
             if !peer.is_waited_for() {
                 peer.waited_since = now;
             }
-            (peer.is_listed, peer.joins_from) = (true, None);
+            peer.is_listed = true;
+            peer.joins_from = None;
         }
     }
 
@@ -182,7 +189,10 @@ impl Members {
     /// Restarts the replicas' timeouts after this master itself was blocked, because the replicas did not cause that
     /// delay.
     pub fn excuse(&mut self, now: MonoTime) {
-        self.peers.values_mut().for_each(|peer| (peer.heard_at, peer.waited_since) = (now, now));
+        self.peers.values_mut().for_each(|peer| {
+            peer.heard_at = now;
+            peer.waited_since = now;
+        });
     }
 
     /// Resets the replicas' state at the start of a term. The uncommitted writes are kept.

@@ -99,7 +99,9 @@ pub struct Proposer {
 impl Proposer {
     /// Abandons the current term and restarts by surveying the voters, for example after a role change.
     pub fn resign(&mut self, now: MonoTime) {
-        (self.phase, self.asking_since, self.forced_at) = (Phase::Surveying, None, None);
+        self.phase = Phase::Surveying;
+        self.asking_since = None;
+        self.forced_at = None;
         self.ask_now(now);
     }
 
@@ -113,8 +115,8 @@ impl Proposer {
     /// register.
     pub fn handle_answer(&mut self, name: &str, mut answer: Answer) {
         if let Some(earlier) = self.answers.get(name).filter(|earlier| earlier.store == answer.store) {
-            (answer.promised, answer.version) =
-                (answer.promised.max(earlier.promised), answer.version.max(earlier.version));
+            answer.promised = answer.promised.max(earlier.promised);
+            answer.version = answer.version.max(earlier.version);
         }
         self.answers.insert(name.to_owned(), answer);
     }
@@ -144,7 +146,8 @@ impl Proposer {
 
     fn survey(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
         if register.active().is_none() && !facts.is_enabled {
-            (self.asking_since, self.forced_at) = (None, None);
+            self.asking_since = None;
+            self.forced_at = None;
             return None;
         }
         let since = self.begin_asking(facts.now);
@@ -180,7 +183,8 @@ impl Proposer {
             _ => return None,
         };
         if record.voters.is_empty() {
-            (record.members, record.voters) = (alone(), self.answering(facts.electors, has_promised));
+            record.members = alone();
+            record.voters = self.answering(facts.electors, has_promised);
         }
         if self.forced_at.take().is_some() {
             record.members = if record.voters.is_empty() { Vec::new() } else { alone() };
@@ -286,7 +290,8 @@ impl Proposer {
     }
 
     pub fn ask_now(&mut self, now: MonoTime) {
-        (self.ask_at, self.retry_us) = (now, RETRY_US.0);
+        self.ask_at = now;
+        self.retry_us = RETRY_US.0;
     }
 
     /// Whether a request to the voters is due. With `is_urgent`, requests repeat quickly even if no answer is needed.

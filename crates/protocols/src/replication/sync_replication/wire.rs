@@ -144,7 +144,8 @@ impl Introduction {
     pub fn parse(text: &[u8]) -> Option<Introduction> {
         let text = std::str::from_utf8(text).ok().filter(|text| is_word(text))?;
         let mut fields = text.strip_prefix("sync/")?.split('/');
-        let (stream_token, shard) = (fields.next()?.to_owned(), fields.next()?.to_owned());
+        let stream_token = fields.next()?.to_owned();
+        let shard = fields.next()?.to_owned();
         let (copy, promised) = parse_identity(&mut fields)?;
         let is_eligible = fields.next()?.parse().ok()?;
         let sponsored_slots = fields.next().and_then(|checksum| checksum.parse().ok());
@@ -163,7 +164,8 @@ impl Introduction {
 
 fn parse_identity<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<(CopyId, Term)> {
     let mut number = || fields.next()?.parse::<u64>().ok();
-    let (copy, term) = (CopyId(number()?), Term { number: number()?, proposer: StoreId(number()?) });
+    let copy = CopyId(number()?);
+    let term = Term { number: number()?, proposer: StoreId(number()?) };
     (term.number <= COUNTER_MAX).then_some((copy, term))
 }
 

@@ -29,7 +29,8 @@ impl Checker<'_> {
 
     /// Reports a host or zone with so many masters that its loss would leave no majority for an election.
     fn quorum(&mut self) {
-        let (survey, total) = (self.survey, self.survey.owners().count());
+        let survey = self.survey;
+        let total = self.survey.owners().count();
         let crowded = |domain_of: fn(&Node) -> &str| {
             let mut counts = BTreeMap::<&str, usize>::new();
             survey.owners().for_each(|master| *counts.entry(domain_of(master)).or_default() += 1);

@@ -39,7 +39,8 @@ impl Checker<'_> {
     }
 
     fn clients(&mut self, node: &Node, maxclients: u64) {
-        let (address, info) = (&node.address, &node.info);
+        let address = &node.address;
+        let info = &node.info;
         if info.text("paused_reason") == "client_pause" {
             let seconds = info.number("paused_timeout_milliseconds").div_ceil(1000);
             let message = format!("CLIENT PAUSE blocks writes on {address} for another {seconds} s");
@@ -55,7 +56,8 @@ impl Checker<'_> {
     }
 
     fn min_replicas(&mut self, settings: &Settings<'_>) {
-        let (survey, Settings { node, config, .. }) = (self.survey, settings);
+        let survey = self.survey;
+        let Settings { node, config, .. } = settings;
         let master = survey.master_of(node).unwrap_or(node);
         if master.member.slots.is_empty() || node.member.has_flag("nofailover") && !node.member.is_master() {
             return;

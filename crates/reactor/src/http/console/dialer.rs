@@ -92,7 +92,8 @@ impl Dialer {
     }
 
     async fn open_local(&self) -> io::Result<Box<dyn Stream>> {
-        let ((near, far), (admission, admitted)) = (UnixStream::pair()?, oneshot::channel());
+        let (near, far) = UnixStream::pair()?;
+        let (admission, admitted) = oneshot::channel();
         let client =
             PendingClient { stream: far.into_std()?, addr: self.caller.addr, laddr: self.caller.laddr, admission };
         self.shared.pending_clients.try_send(client).map_err(|_| io::Error::other("the event loop is busy"))?;
@@ -117,7 +118,8 @@ impl Connector for Dialer {
             let opened = tokio::time::timeout(TIMEOUT, self.open(target)).await.map_err(|_| failure("no response"))?;
             let mut connection =
                 Connection::new(address.clone(), opened.map_err(|error| failure(&reason(&error)))?, TIMEOUT);
-            (connection.reservation, connection.reply_bytes_max) = (Some(reservation), REPLY_BYTES_MAX);
+            connection.reservation = Some(reservation);
+            connection.reply_bytes_max = REPLY_BYTES_MAX;
             // Authenticate even without a password, because this node's certificate may have logged the connection in
             // as another user.
             connection.call(&["HELLO", "2", "AUTH", &self.user, &self.password, "SETNAME", "russet-console"]).await?;

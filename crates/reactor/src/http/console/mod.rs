@@ -55,7 +55,8 @@ pub(super) async fn expire_sessions(shared: Arc<Shared>) {
 }
 
 pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result<Response> {
-    let (state, route) = (shared.state(), format!("{} {}", request.method(), request.uri().path()));
+    let state = shared.state();
+    let route = format!("{} {}", request.method(), request.uri().path());
     match route.as_str() {
         "GET /api/session" => {
             let needs_login = state.policy.requires_password || state.authenticate(DEFAULT_USER, b"").is_none();

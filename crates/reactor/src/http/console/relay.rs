@@ -120,7 +120,8 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     if batch.db == 0 && find(STATEFUL).is_none() {
         session.client.keep(connection);
     }
-    let (user, response_charge) = (user.clone(), Charge::new(&session.budget));
+    let user = user.clone();
+    let response_charge = Charge::new(&session.budget);
     // Encode on a blocking thread, because on the HTTP thread a large reply would delay the health probes.
     let encoded = tokio::task::spawn_blocking(move || {
         commands.iter().zip(&mut replies).for_each(|(words, reply)| redact(&user, batch.db, words, reply));
@@ -134,7 +135,8 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
 
 /// Sends the commands and reads their replies. The size limit applies to all replies together.
 async fn exchange(connection: &mut Connection, commands: &[Words], charge: Arc<Charge>) -> Result<Vec<Frame>> {
-    let (mut requests, mut replies) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut replies = Vec::new();
     for Words(words) in commands {
         write_request(&mut requests, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
@@ -153,7 +155,9 @@ async fn exchange(connection: &mut Connection, commands: &[Words], charge: Arc<C
         connection.reply_bytes_max = connection.reply_bytes_max.saturating_sub(memory_bytes(&reply));
         replies.push(reply);
     }
-    (connection.timeout, connection.reply_bytes_max, connection.on_allocate) = (TIMEOUT, REPLY_BYTES_MAX, None);
+    connection.timeout = TIMEOUT;
+    connection.reply_bytes_max = REPLY_BYTES_MAX;
+    connection.on_allocate = None;
     Ok(replies)
 }
 

@@ -54,7 +54,9 @@ impl Sessions {
         }
         let sibling = self.0.values().find(|(session, _)| session.dialer.user == dialer.user);
         let budget = sibling.map(|(session, _)| session.budget.clone()).unwrap_or_default();
-        let (token, now, client) = (hex(&random), Instant::now(), Client::new(Box::new(dialer.clone())));
+        let token = hex(&random);
+        let now = Instant::now();
+        let client = Client::new(Box::new(dialer.clone()));
         let session = Session { dialer, client, budget, opened: now };
         self.0.insert(key_of(&token), (Arc::new(session), now));
         Ok(token)

@@ -241,7 +241,8 @@ struct Exposition {
 
 impl Exposition {
     fn family(&mut self, name: &'static str, kind: Kind, help: &'static str) {
-        (self.name, self.header) = (name, Some((kind, help)));
+        self.name = name;
+        self.header = Some((kind, help));
         self.series.clear();
     }
 

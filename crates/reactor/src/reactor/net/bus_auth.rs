@@ -50,13 +50,15 @@ impl MainLoop {
     /// cluster then reconnects under the new policy. If the directives have not changed, only counts such links for
     /// INFO.
     pub(super) fn apply_bus_policy(&mut self, now_us: u64) {
-        let (auth, config) = (&mut self.bus_auth, &self.node.server.config);
+        let auth = &mut self.bus_auth;
+        let config = &self.node.server.config;
         let has_changed = !auth.policy.matches(config);
         let is_count_due = auth.policy.is_active() && now_us >= auth.next_count_us;
         if !has_changed && !is_count_due {
             return;
         }
-        (auth.policy, auth.next_count_us) = (Policy::of(config), now_us + COUNT_US);
+        auth.policy = Policy::of(config);
+        auth.next_count_us = now_us + COUNT_US;
         let mut unauthenticated = Vec::new();
         for (index, line, is_connected) in self.links.bus_lines() {
             let is_authenticated =

@@ -291,7 +291,8 @@ impl MainLoop {
                 self.node.server.clients.at(index).is_some_and(|client| client.is_subscriber())
             });
         }
-        let (sent_before, mut deferred) = (self.node.server.stats.total_net_output_bytes, 0);
+        let sent_before = self.node.server.stats.total_net_output_bytes;
+        let mut deferred = 0;
         for &index in &pending {
             if russet_server::internal::defers_send(&self.node.server, index, sent_before) {
                 // Move the deferred client to the front of the list, so that it is written first in the next turn.
@@ -338,7 +339,8 @@ impl MainLoop {
         let Some(client) = self.node.server.clients.at(index) else { return false };
         let id = connection.client;
         let is_replica = client.flags.has(ClientFlags::REPLICA);
-        let (mut failed, mut is_blocked) = (false, false);
+        let mut failed = false;
+        let mut is_blocked = false;
         let mut written = 0;
         if let Err(error) = connection.socket.flush() {
             is_blocked = true;
@@ -347,7 +349,10 @@ impl MainLoop {
         if is_replica && !is_blocked {
             let write = |slices: &mut [io::IoSlice<'_>]| write_stream(&mut connection.socket, slices);
             match master::send_stream(&mut self.node.server.replication, client, write) {
-                Some((offered, Ok(sent))) => (written, is_blocked) = (sent, sent < offered),
+                Some((offered, Ok(sent))) => {
+                    written = sent;
+                    is_blocked = sent < offered;
+                }
                 Some((_, Err(_))) => failed = true,
                 None => master::feed(&mut ReplicationContext::of(&mut self.node.server), index),
             }
@@ -391,7 +396,8 @@ impl MainLoop {
             client.last_interaction = self.node.server.now.mono;
         }
         // Held output is waiting for the disk, not for the socket, so it needs no writability event.
-        let (mut waits, is_empty) = (client.sendable() > 0, client.out.is_empty());
+        let mut waits = client.sendable() > 0;
+        let is_empty = client.out.is_empty();
         connection.has_backlog = waits;
         if is_replica {
             self.node.server.stats.total_net_repl_output_bytes += written as u64;
@@ -412,7 +418,8 @@ impl MainLoop {
         }
         self.node.server.stats.total_net_output_bytes += written as u64;
         self.node.server.stats.total_writes_processed += u64::from(written > 0);
-        let (closing, owes) = (connection.closing, connection.socket.wants_write());
+        let closing = connection.closing;
+        let owes = connection.socket.wants_write();
         let asks = owes || (waits && !continues);
         if failed && !client.flags.has(NOT_DRAINED) {
             connection.note_broken();

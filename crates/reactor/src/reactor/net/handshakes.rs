@@ -111,7 +111,8 @@ impl MainLoop {
 
     pub(super) fn abort_handshake(&mut self, index: ClientIndex, id: ClientId, why: &str) {
         if let Some(client) = self.node.server.clients.at(index) {
-            let (addr, laddr) = (&client.addr, &client.laddr);
+            let addr = &client.addr;
+            let laddr = &client.laddr;
             log::verbose(&format!("Error accepting a client connection: {why} (addr={addr} laddr={laddr})"));
         }
         self.close(index, id);
@@ -127,7 +128,8 @@ impl MainLoop {
                 return;
             }
             self.handshakes.deadlines.pop_front();
-            let (server, links) = (&self.node.server, self.links.count());
+            let server = &self.node.server;
+            let links = self.links.count();
             let is_nearly_full = (server.clients.len() + links) * 10 >= server.config.maxclients as usize * 9;
             if is_unfinished && (is_nearly_full || !descriptors::admits_client(server, links, false)) {
                 self.abort_handshake(index, id, "the handshake timed out");

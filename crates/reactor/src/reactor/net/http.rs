@@ -21,7 +21,8 @@ pub(in crate::reactor) fn listen(endpoint: &mut Option<Endpoint>, config: &Confi
         Some(endpoint) => endpoint,
         None if config.http_port == 0 => return Ok(()),
         None => {
-            let ((started, serve), cpulist) = (Endpoint::new(wake)?, config.bio_cpulist.clone());
+            let (started, serve) = Endpoint::new(wake)?;
+            let cpulist = config.bio_cpulist.clone();
             threads::spawn("http", move || {
                 affinity::bind_thread("bio-cpulist", &cpulist.display());
                 serve();

@@ -114,7 +114,8 @@ impl Line {
     /// Discards the queued output, because the peer no longer accepts any.
     pub(super) fn forget_output(&mut self) {
         self.out.clear();
-        (self.queued, self.sent) = (0, 0);
+        self.queued = 0;
+        self.sent = 0;
     }
 
     fn advance(&mut self, mut written: usize) {
@@ -149,7 +150,8 @@ impl Line {
             return;
         }
         messages.has_mfstart &= !self.ahead.is_empty();
-        let (mut pings, mut step) = (0, [0; AHEAD_STEP]);
+        let mut pings = 0;
+        let mut step = [0; AHEAD_STEP];
         while self.ahead.len() < AHEAD_MAX
             && let Ok(count @ 1..) = self.auth.read(&mut self.socket, &mut step)
         {

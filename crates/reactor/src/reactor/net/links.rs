@@ -121,7 +121,9 @@ impl MainLoop {
             return self.connect_to(id, SocketAddr::new(address, port), host, is_tls);
         }
         // Resolve on a separate thread, because a DNS lookup may take seconds.
-        let (sender, wake, host) = (self.links.resolver.clone(), self.node.server.host.wake(), host.to_owned());
+        let sender = self.links.resolver.clone();
+        let wake = self.node.server.host.wake();
+        let host = host.to_owned();
         let look_up = move || {
             let found = (host.as_str(), port).to_socket_addrs();
             let address = found.and_then(|mut all| {
@@ -429,7 +431,8 @@ impl MainLoop {
 
     fn write_link(&mut self, place: usize) {
         let Some(link) = self.links.at(place) else { return };
-        let (id, mut line) = (link.id, link.line.lock());
+        let id = link.id;
+        let mut line = link.line.lock();
         let (written, result) = line.write();
         let closing = link.closing;
         if result.is_err() && !closing {

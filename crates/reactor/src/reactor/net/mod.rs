@@ -184,7 +184,8 @@ impl MainLoop {
     /// clients can be served.
     pub(super) fn run(&mut self, supervisor: &Supervisor, mut huge_pages: super::huge_pages::HugePages) -> u8 {
         let mut events = Events::with_capacity(1024);
-        let (mut is_ready, mut decay_at) = (false, MonoTime(0));
+        let mut is_ready = false;
+        let mut decay_at = MonoTime(0);
         loop {
             if let Some(code) = self.exit_code {
                 self.finish_io_threads();

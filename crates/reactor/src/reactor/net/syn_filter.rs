@@ -112,7 +112,8 @@ mod tests {
             let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             let listener = Listener::Tcp(mio::net::TcpListener::from_std(socket.try_clone().unwrap()));
             let networks = vec![("2001:db8::1".parse().unwrap(), 128), (network.parse().unwrap(), prefix)];
-            let (subnets, mut filter) = (Subnets { networks, has_unix_socket: false }, SynFilter::default());
+            let subnets = Subnets { networks, has_unix_socket: false };
+            let mut filter = SynFilter::default();
             let connect = |ms| TcpStream::connect_timeout(&socket.local_addr().unwrap(), Duration::from_millis(ms));
             [0, FLOOD_US].into_iter().for_each(|now_us| filter.update(now_us, &listener, true, &subnets));
             if !is_member {

@@ -51,7 +51,8 @@ pub(super) fn write<'a>(
     string_at: &dyn Fn(usize) -> Option<&'a Shared<Vec<u8>>>,
 ) -> io::Result<usize> {
     let socket = SockRef::from(stream);
-    let (mut copied, mut total) = (SmallVec::<[IoSlice<'_>; 8]>::new(), 0);
+    let mut copied = SmallVec::<[IoSlice<'_>; 8]>::new();
+    let mut total = 0;
     for (index, slice) in slices.iter().enumerate() {
         let is_candidate = slice.len() >= SPLICED_BYTES_MIN && IS_ENABLED.load(Ordering::Relaxed);
         let Some(pages) = is_candidate.then(|| frozen_part(slice, string_at(index)?)).flatten() else {

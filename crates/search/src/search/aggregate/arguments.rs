@@ -76,7 +76,8 @@ type Args<'a> = &'a [&'a [u8]];
 impl<'a> Arguments<'a> {
     /// Parses all arguments but the first, which is the query text.
     pub fn parse(self, argv: &'a [&'a [u8]]) -> Result<Arguments<'a>, CommandError> {
-        let (mut parsed, mut args) = (self, argv.get(1..).unwrap_or_default());
+        let mut parsed = self;
+        let mut args = argv.get(1..).unwrap_or_default();
         while let Some(&word) = args.first() {
             if parsed.is_hybrid && take_keyword(&mut args, "EXPLAINSCORE") {
                 parsed.explains_scores = true;
@@ -197,7 +198,8 @@ impl<'a> Arrangement<'a> {
         if count == 0 && offset > 0 {
             return Err(error("The `offset` of the LIMIT must be 0 when `num` is 0"));
         }
-        (self.offset, self.count) = (offset, Some(count));
+        self.offset = offset;
+        self.count = Some(count);
         Ok(())
     }
 }
@@ -233,7 +235,8 @@ fn parse_reduction<'a>(args: &mut Args<'a>) -> Result<Reduction<'a>, CommandErro
     if keyword(function) == b"COLLECT" {
         return parse_collect(list, plain);
     }
-    let (property, mut by) = (next(&mut list).map(without_at), None);
+    let property = next(&mut list).map(without_at);
+    let mut by = None;
     let operation = match &keyword(function)[..] {
         b"COUNT" if property.is_some() => return Err(error("Count accepts 0 values only")),
         b"COUNT" => return Ok(plain),

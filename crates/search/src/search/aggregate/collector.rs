@@ -85,7 +85,8 @@ impl Collector {
         scope: Scope<'_>,
         budget: &mut Budget,
     ) -> Result<Option<Partial>, CommandError> {
-        let (request, sink) = (Rc::clone(&self.sink.request), &mut self.sink);
+        let request = Rc::clone(&self.sink.request);
+        let sink = &mut self.sink;
         if let Some(matcher) = &mut self.matcher {
             let mut needs_more = Ok(true);
             let progress = matcher.step(index, scope, budget, &mut |found, budget| {
@@ -126,7 +127,8 @@ impl Sink {
         mut document: Document<'_, '_>,
         budget: &mut Budget,
     ) -> Result<bool, CommandError> {
-        let (plan, mut work) = (&request.plan, Work::default());
+        let plan = &request.plan;
+        let mut work = Work::default();
         self.load(plan.loads.iter().filter(|load| load.is_read), &mut document, budget)?;
         for step in &plan.steps[..self.split] {
             if !step.evaluate(&mut self.row, &mut work)? {
@@ -215,7 +217,8 @@ impl<'b> Document<'_, 'b> {
         distance_names: &[Vec<u8>],
         budget: &mut Budget,
     ) -> Result<Value, CommandError> {
-        let (doc, now_ms) = (self.found.doc, self.scope.now_ms);
+        let doc = self.found.doc;
+        let now_ms = self.scope.now_ms;
         let value = match source {
             Source::Key => Some(Value::text(self.index.key(doc))),
             Source::Id => Some(Value::Number(doc.into())),

@@ -56,7 +56,8 @@ struct Stage {
 
 impl Merger {
     pub fn new(request: Rc<Request>, partials: Vec<Partial>) -> Result<Merger, CommandError> {
-        let (plan, split) = (&request.plan, request.plan.split());
+        let plan = &request.plan;
+        let split = request.plan.split();
         let seen_by_shards = partials.iter().map(|partial| partial.seen as usize).fold(0, usize::saturating_add);
         let mut stages: Vec<Stage> = plan.steps.iter().map(|_| Stage::default()).collect();
         if let Some(stage) = stages.get_mut(split) {
@@ -83,8 +84,11 @@ impl Merger {
 
     /// Continues the pipeline for about `budget`. Once this returns `Done`, writing the reply cannot fail.
     pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
-        let (request, pipeline) = (&*self.request, &mut self.pipeline);
-        let (plan, split, mut row) = (&request.plan, request.plan.split(), Vec::new());
+        let request = &*self.request;
+        let pipeline = &mut self.pipeline;
+        let plan = &request.plan;
+        let split = request.plan.split();
+        let mut row = Vec::new();
         loop {
             if let Some(record) = self.input.pop()? {
                 budget.spend(ROW_NS + record.len());

@@ -152,7 +152,9 @@ impl Step {
 
 impl<'a> Planner<'a> {
     fn new(schema: &'a Schema, arguments: &'a Arguments<'a>, hidden: &'a [(&'a [u8], usize)]) -> Planner<'a> {
-        let (loads, steps, columns) = (Vec::new(), Vec::new(), Vec::new());
+        let loads = Vec::new();
+        let steps = Vec::new();
+        let columns = Vec::new();
         let plan = Plan { loads, width: 0, steps, columns, all_fields: None, counted_step: None };
         Planner { schema, arguments, plan, width: 0, is_grouped: false, hidden }
     }
@@ -247,7 +249,8 @@ impl<'a> Planner<'a> {
     fn add_group(&mut self, properties: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<(), CommandError> {
         let key = |name: &&[u8]| self.read(name)?.ok_or_else(|| error(format!("No such property `{}`", excerpt(name))));
         let keys = properties.iter().map(key).collect::<Result<_, _>>()?;
-        let (mut reducers, mut collected) = (Vec::new(), 0);
+        let mut reducers = Vec::new();
+        let mut collected = 0;
         for reduction in reductions {
             let reducer = self.reducer(reduction)?;
             collected += reducer.fields.len() + reducer.order.len();
@@ -256,7 +259,10 @@ impl<'a> Planner<'a> {
         }
         self.plan.steps.push(Step::Group(Group { keys, reducers, width: ID_SLOT + 1 }));
         self.plan.columns.clear();
-        (self.plan.all_fields, self.plan.counted_step, self.width, self.is_grouped) = (None, None, ID_SLOT + 1, true);
+        self.plan.all_fields = None;
+        self.plan.counted_step = None;
+        self.width = ID_SLOT + 1;
+        self.is_grouped = true;
         for name in properties.iter().copied().chain(reductions.iter().map(|reduction| &reduction.name[..])) {
             if self.column(name).is_some() {
                 return Err(property_error(name, "specified more than once"));
@@ -315,7 +321,8 @@ impl<'a> Planner<'a> {
 
     /// Resolves the argument of a LOAD to the source of its value.
     fn source(&self, path: &[u8]) -> Result<Source, CommandError> {
-        let (dialect, is_json) = (self.arguments.options.dialect, self.schema.key_type == KeyType::Json);
+        let dialect = self.arguments.options.dialect;
+        let is_json = self.schema.key_type == KeyType::Json;
         Ok(match self.schema.field(path) {
             None if path == b"__key" => Source::Key,
             Some((id, field)) if field.kind == FieldKind::Numeric && !is_json && !field.no_index => Source::Stored(id),

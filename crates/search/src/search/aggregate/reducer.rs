@@ -150,7 +150,8 @@ impl Reducer {
         match state {
             State::Numbers(numbers) => {
                 let count = u64::from_le_bytes(part.array()?);
-                let (value, rest) = (f64::from_le_bytes(part.array()?), f64::from_le_bytes(part.array()?));
+                let value = f64::from_le_bytes(part.array()?);
+                let rest = f64::from_le_bytes(part.array()?);
                 numbers.merge(self.operation, Numbers { count, value, rest });
             }
             State::Items(items) => {
@@ -271,7 +272,9 @@ impl Numbers {
             Operation::Max => self.value = self.value.max(other.value),
             // Merge the means and squared deviations with the pairwise formula of Chan, Golub and LeVeque.
             Operation::Stddev => {
-                let (delta, own, others) = (other.value - self.value, self.count as f64, other.count as f64);
+                let delta = other.value - self.value;
+                let own = self.count as f64;
+                let others = other.count as f64;
                 self.value += delta * others / (own + others);
                 self.rest += other.rest + delta * delta * own * others / (own + others);
             }

@@ -50,7 +50,8 @@ impl<T: Cell> Default for Column<T> {
 impl<T: Cell> Column<T> {
     #[inline]
     pub fn get(&self, id: u32) -> &T {
-        let (page, offset) = (self.pages.get(id as usize / PAGE_CELLS), id as usize % PAGE_CELLS);
+        let page = self.pages.get(id as usize / PAGE_CELLS);
+        let offset = id as usize % PAGE_CELLS;
         page.and_then(|page| page.dense.get(offset).or_else(|| page.sparse_cell(offset))).unwrap_or(&self.vacant)
     }
 
@@ -76,7 +77,8 @@ impl<T: Cell> Column<T> {
 
     /// Changes a cell in place.
     pub fn update<R>(&mut self, id: u32, change: impl FnOnce(&mut T) -> R) -> R {
-        let (page_index, offset) = (id as usize / PAGE_CELLS, id as usize % PAGE_CELLS);
+        let page_index = id as usize / PAGE_CELLS;
+        let offset = id as usize % PAGE_CELLS;
         if page_index >= self.pages.len() {
             self.pages.resize_with(page_index + 1, || Page { dense: Vec::new(), sparse: Vec::new(), occupied: 0 });
         }
@@ -107,7 +109,8 @@ impl<T: Cell> Column<T> {
     /// The cells that are not vacant. Panics unless the counters agree with them.
     #[cfg(test)]
     pub fn checked_cells(&self) -> Vec<(u32, &T)> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (first, page) in (0..).step_by(PAGE_CELLS).zip(&self.pages) {
             let before = found.len();
             let sparse = page.sparse.iter().map(|(offset, cell)| (first + u32::from(*offset), cell));

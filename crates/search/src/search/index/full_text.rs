@@ -192,7 +192,8 @@ impl TextIndex {
     pub fn values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, &[u8])> {
         let mut rest = self.records.get(doc).as_deref().map_or(&[][..], |record| &record[FINGERPRINT_BYTES..]);
         std::iter::from_fn(move || {
-            let (field, len) = (varint::take(&mut rest)?, varint::take(&mut rest)?);
+            let field = varint::take(&mut rest)?;
+            let len = varint::take(&mut rest)?;
             Some((field as FieldId, rest.split_off(..len)?))
         })
     }
@@ -204,7 +205,8 @@ impl TextIndex {
 
     /// Like `values`, but also yields the position of each value's first word in the whole document.
     pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
-        let (mut previous, mut end) = (None, 0);
+        let mut previous = None;
+        let mut end = 0;
         self.values(doc).map(move |(field, words)| {
             let first = if previous.replace(field) == Some(field) { end + VALUE_DISTANCE - 1 } else { end };
             end = first + varint::count(words);
@@ -275,7 +277,8 @@ impl TextIndex {
         fingerprint: [u8; 8],
         values: &[(FieldId, &[u8])],
     ) -> SmallBytes {
-        let (mut record, mut ids) = (fingerprint.to_vec(), Vec::new());
+        let mut record = fingerprint.to_vec();
+        let mut ids = Vec::new();
         for &(field, value) in values {
             if value.is_empty() && schema.fields[usize::from(field)].index_empty {
                 varint::push(&mut ids, self.intern_word(b"", None) as usize);
@@ -326,7 +329,9 @@ impl TextIndex {
     /// Returns the counts of a document's distinct words, and those of its distinct stems. Both lists are sorted by
     /// term ID.
     fn counts(&self, doc: DocId) -> (Vec<Count>, Vec<Count>) {
-        let (mut words, mut stems, stem_of) = (Vec::new(), Vec::new(), self.stemmer(doc));
+        let mut words = Vec::new();
+        let mut stems = Vec::new();
+        let stem_of = self.stemmer(doc);
         for (field, ids) in self.values(doc) {
             let TextField { bit, word_frequency, stem_frequency } = self.fields[usize::from(field)];
             for word in varint::ids(ids) {
@@ -341,7 +346,8 @@ impl TextIndex {
 
     #[cfg(test)]
     pub fn check_invariants(&self) {
-        let (mut words, mut stems) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut stems = Vec::new();
         for (doc, _) in self.records.checked_cells() {
             let counts = self.counts(doc);
             words.extend(counts.0.iter().map(|count| (count.term, count.posting(doc))));

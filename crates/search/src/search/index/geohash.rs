@@ -38,7 +38,8 @@ impl Circle {
         let point = Point::from_score(hash);
         let north = (point.latitude - self.centre.latitude).to_radians();
         let east = (point.longitude - self.centre.longitude).to_radians();
-        let (y, x) = (north * north / 4.0, east * east / 4.0);
+        let y = north * north / 4.0;
+        let x = east * east / 4.0;
         // Approximate the cosine of the point's latitude by its tangent line at the centre. The error of that
         // approximation is at most `2 * y`.
         let cosine = self.cosine - self.sine * north;
@@ -69,8 +70,10 @@ pub fn cover(centre: Point, radius_m: f64) -> Vec<RangeInclusive<u64>> {
     // Coordinates as fractions of the map.
     let x = |longitude: f64| (longitude + LONGITUDE_MAX) / (2.0 * LONGITUDE_MAX);
     let y = |latitude: f64| ((latitude + LATITUDE_MAX) / (2.0 * LATITUDE_MAX)).clamp(0.0, 1.0);
-    let (west, east) = (x(centre.longitude - half_width), x(centre.longitude + half_width));
-    let (south, north) = (y(centre.latitude - half_height), y(centre.latitude + half_height));
+    let west = x(centre.longitude - half_width);
+    let east = x(centre.longitude + half_width);
+    let south = y(centre.latitude - half_height);
+    let north = y(centre.latitude + half_height);
     let step = ((COVER_CELLS / (east - west).max(north - south)).log2() as u32).min(STEP_MAX);
     let side = f64::from(1u32 << step);
     let cell = |fraction: f64| (fraction * side).floor() as i64;

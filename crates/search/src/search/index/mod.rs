@@ -211,7 +211,8 @@ impl Index {
         };
         let Some(doc) = doc else { return };
 
-        let (absent, mut texts) = (Values::default(), Vec::new());
+        let absent = Values::default();
+        let mut texts = Vec::new();
         for ((id, field), field_index) in (0..).zip(&schema.fields).zip(fields) {
             let values = content.as_ref().map_or(&absent, |content| &content.fields[usize::from(id)]);
             field_index.set(schema, field, doc, values, budget);
@@ -260,7 +261,8 @@ impl Index {
 
     /// The statistics for FT.INFO. Takes time proportional to the number of fields.
     pub fn stats(&self) -> IndexStats {
-        let (words, stems) = (self.text.words(), self.text.stems());
+        let words = self.text.words();
+        let stems = self.text.stems();
         let mut stats = IndexStats {
             documents: self.documents.live.len(),
             terms: words.terms().len() + stems.terms().len(),

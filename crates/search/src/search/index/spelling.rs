@@ -78,7 +78,8 @@ pub struct Merger {
 impl Request {
     /// Parses the arguments after the index name.
     pub fn parse(catalog: &Catalog, schema: &Schema, mut args: &[&[u8]]) -> Result<Request, CommandError> {
-        let (text, mut options) = (take_value(&mut args, "the query")?, QueryOptions::default());
+        let text = take_value(&mut args, "the query")?;
+        let mut options = QueryOptions::default();
         let mut distance = 1;
         let mut request = Request { terms: Vec::new(), included: Vec::new(), excluded: Vec::new(), timeout_ms: None };
         while let Some(option) = args.first() {
@@ -99,7 +100,9 @@ impl Request {
                 return Err(CommandError::coded(format!("Unknown argument `{}`", excerpt(option))));
             }
         }
-        let (query, mut words, mut seen) = (Query::parse(text, schema, &options)?, Vec::new(), BTreeSet::new());
+        let query = Query::parse(text, schema, &options)?;
+        let mut words = Vec::new();
+        let mut seen = BTreeSet::new();
         query.filter.visit(&mut |node| match node {
             Node::Word { fields, pattern: Pattern::Exact(word), .. } => words.push((word, fields)),
             Node::Phrase { fields, words: phrase } => words.extend(phrase.iter().map(|word| (word, fields))),
@@ -120,7 +123,8 @@ impl Collector {
     }
 
     pub fn step(&mut self, index: &Index, budget: &mut Budget) -> Result<Option<Partial>, CommandError> {
-        let (dictionary, text_fields) = (index.text.words(), index.text.fields());
+        let dictionary = index.text.words();
+        let text_fields = index.text.fields();
         while let Some(term) = self.request.terms.get(self.next.0) {
             let is_live = |doc| index.documents.live.contains(doc);
             let is_known = dictionary
@@ -150,9 +154,11 @@ impl Collector {
                     suggestions.extend((self.counting.1 > 0).then(|| (self.next.0, word.to_vec(), self.counting.1)));
                     check_limit(suggestions.len(), SUGGESTIONS_MAX, "suggestions")?;
                 }
-                (self.next.1, self.counting) = (self.next.1 + 1, (0, 0));
+                self.next.1 = self.next.1 + 1;
+                self.counting = (0, 0);
             }
-            (self.next, self.counting) = ((self.next.0 + 1, 0), (0, 0));
+            self.next = (self.next.0 + 1, 0);
+            self.counting = (0, 0);
         }
         Ok(Some(Partial { documents: index.documents.live.len() as u64, ..std::mem::take(&mut self.partial) }))
     }
@@ -178,7 +184,8 @@ impl Merger {
     }
 
     pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
-        let (terms, included) = (&self.request.terms, &self.request.included);
+        let terms = &self.request.terms;
+        let included = &self.request.included;
         while !budget.is_spent() {
             budget.spend(SUGGESTION_NS);
             if let Some((position, word, count)) = self.incoming.pop() {

@@ -24,7 +24,8 @@ impl TagIndex {
             FieldKind::Tag { separator, is_case_sensitive } => (separator, is_case_sensitive),
             _ => (None, false),
         };
-        let (dictionary, records) = (Dictionary::new(seed), Column::default());
+        let dictionary = Dictionary::new(seed);
+        let records = Column::default();
         TagIndex { dictionary, records, separator, is_case_sensitive, index_empty: field.index_empty }
     }
 

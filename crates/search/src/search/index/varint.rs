@@ -15,7 +15,8 @@ pub fn push(out: &mut Vec<u8>, mut value: usize) {
 /// Consumes an integer. None at the end of the bytes.
 #[inline]
 pub fn take(bytes: &mut &[u8]) -> Option<usize> {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     loop {
         let byte = *bytes.split_off_first()?;
         value |= usize::from(byte & 0x7f) << shift;

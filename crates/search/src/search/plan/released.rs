@@ -85,7 +85,9 @@ impl Plan {
     /// # Errors
     /// If a partial result does not fit the request.
     pub fn merger(&self, definition: &Definition, partials: Vec<Partial>) -> Result<Merger, CommandError> {
-        let (mut searches, mut aggregates, mut tags) = (Vec::new(), Vec::new(), Vec::new());
+        let mut searches = Vec::new();
+        let mut aggregates = Vec::new();
+        let mut tags = Vec::new();
         let mut summary = None::<Summary>;
         for partial in partials {
             match (self, partial) {

@@ -21,7 +21,8 @@ struct Attribute<'a> {
 impl<'a> Parser<'a> {
     /// Consumes the attributes of a node, if it has any.
     pub fn with_attributes(&mut self, mut node: Option<Node>) -> Parsed {
-        let (mut weight, mut proximity) = (None, Proximity::default());
+        let mut weight = None;
+        let mut proximity = Proximity::default();
         for attribute in self.attributes()? {
             match (&attribute.name.to_ascii_lowercase()[..], &mut node) {
                 (b"weight", _) => weight = Some(attribute.number()?),
@@ -69,12 +70,14 @@ impl<'a> Parser<'a> {
         self.expect(b']')?;
         attributes.extend(self.attributes()?);
 
-        let (mut alias, mut ef_runtime) = (None::<Vec<u8>>, None);
+        let mut alias = None::<Vec<u8>>;
+        let mut ef_runtime = None;
         for attribute in attributes {
             match (&attribute.name.to_ascii_lowercase()[..], &alias) {
                 (b"as" | b"yield_distance_as", None) => alias = Some(attribute.value),
                 (b"as" | b"yield_distance_as", Some(first)) => {
-                    let (first, second) = (excerpt(first), excerpt(&attribute.value));
+                    let first = excerpt(first);
+                    let second = excerpt(&attribute.value);
                     let text = format!("Distance field was specified twice for vector query: {first} and {second}");
                     return Err(CommandError::coded(text));
                 }

@@ -52,7 +52,8 @@ impl Parser<'_> {
         let field = self.resolve(name, "NUMERIC")?.map(|(id, _)| id);
         self.advance();
         let number = self.number()?;
-        let (below, above) = (Bound::Included(f64::NEG_INFINITY), Bound::Included(f64::INFINITY));
+        let below = Bound::Included(f64::NEG_INFINITY);
+        let above = Bound::Included(f64::INFINITY);
         let equal = Bound::Included(number);
         Ok(match operator {
             b"<" => numeric(field, below, Bound::Excluded(number)),
@@ -82,7 +83,8 @@ impl Parser<'_> {
         let max = if is_single { min } else { self.bound("upper")? };
         match (min, max) {
             (Bound::Included(longitude), Bound::Included(latitude)) if self.peek() != Token::Symbol(b']') => {
-                let (radius, unit) = (self.number()?, self.value()?);
+                let radius = self.number()?;
+                let unit = self.value()?;
                 geo(self.resolve(name, "GEO")?.map(|(id, _)| id), [longitude, latitude, radius], &unit)
             }
             _ => Ok(numeric(self.resolve(name, "NUMERIC")?.map(|(id, _)| id), min, max)),

@@ -108,8 +108,8 @@ impl Parser<'_> {
     /// Splits a Chinese term, which may hold several words because Chinese has no spaces. The term's asterisks apply
     /// only to words in other scripts.
     fn chinese_term(&mut self, term: Term<'_>, text: &[u8], fields: &[FieldId]) -> Parsed {
-        let (mut children, mut tokens) =
-            (Vec::new(), tokens(Language::Chinese, text).filter(|(_, word)| **word != *CLAUSE_END).peekable());
+        let mut children = Vec::new();
+        let mut tokens = tokens(Language::Chinese, text).filter(|(_, word)| **word != *CLAUSE_END).peekable();
         while let Some((Range { start, mut end }, word)) = tokens.next() {
             self.count_terms(1)?;
             if !starts_with_ideograph(&word) {

@@ -86,7 +86,8 @@ impl Collector {
 
     /// Runs one step of the matcher, and keeps the best matches.
     fn select(&mut self, index: &Index, scope: Scope<'_>, budget: &mut Budget) -> Result<Progress, CommandError> {
-        let (matcher, request) = (&mut self.matcher, &*self.request);
+        let matcher = &mut self.matcher;
+        let request = &*self.request;
         let is_listed = |key: &[u8]| {
             request.in_keys.as_ref().is_some_and(|keys| keys.contains(key))
                 && scope.allows.is_none_or(|allows| allows(key))

@@ -88,7 +88,8 @@ impl Markup {
         text: &[u8],
         words: &[Word<'_>],
     ) -> Result<Vec<u8>, CommandError> {
-        let (tokens, mut out) = (tokens(language, field, text, words), Vec::new());
+        let tokens = tokens(language, field, text, words);
+        let mut out = Vec::new();
         let highlight = self.highlight_of(field);
         let Some(summary) = self.summary_of(field) else {
             write_marked(&mut out, text, 0..text.len(), &tokens, highlight, Vec::extend_from_slice)?;
@@ -141,8 +142,10 @@ impl Summary {
     /// Chooses the fragments of a summary, as non-empty, non-overlapping token ranges in order. Fragments with more
     /// distinct matching words are preferred, and then those with more matches.
     fn fragments(&self, tokens: &[Token<'_>]) -> Vec<Range<usize>> {
-        let (len, is_match) = (self.fragment_words.min(tokens.len()), |token: &Token<'_>| token.matched.is_some());
-        let (mut groups, mut end) = (Vec::new(), 0);
+        let len = self.fragment_words.min(tokens.len());
+        let is_match = |token: &Token<'_>| token.matched.is_some();
+        let mut groups = Vec::new();
+        let mut end = 0;
         while let Some(skipped) = tokens[end..].iter().position(is_match) {
             let start = end + skipped;
             let window = &tokens[start..tokens.len().min(start + len)];

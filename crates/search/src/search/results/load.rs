@@ -141,7 +141,8 @@ pub fn visit_fields<E>(
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
     if let Some(hash) = HashRef::of(entry) {
-        let (mut name, mut value) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let mut name = itoa::Buffer::new();
+        let mut value = itoa::Buffer::new();
         for field in hash.iter().filter(|field| is_unexpired(field, now_ms)) {
             visit(field.name.as_bytes(&mut name), field.value.as_bytes(&mut value))?;
         }

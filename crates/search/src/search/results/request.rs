@@ -183,7 +183,9 @@ impl<'a, 'b> Clauses<'a, 'b> {
         aliases: &[&[u8]],
         mut args: Arguments<'_, '_>,
     ) -> Result<Layout, CommandError> {
-        let (mut columns, mut names, mut marked) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let mut columns = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut marked = BTreeMap::new();
         while let Some(&source) = args.split_off_first() {
             let name = if take_keyword(&mut args, "AS") { args.split_off_first().copied() } else { Some(source) };
             let name = name.ok_or(CommandError::coded("RETURN path AS name - must be accompanied with NAME"))?;

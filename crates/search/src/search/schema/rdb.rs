@@ -168,7 +168,8 @@ fn save_index(definition: &Definition, extension: &Extension, out: &mut dyn Fiel
     let synonyms = &extension.synonyms;
     out.number(index_flags(schema) | bits(&[(index_flag::SYNONYMS, synonyms.len() > 0)]));
     out.number(schema.fields.len() as u64);
-    let (mut sort_positions, mut text_numbers) = (0.., 0..);
+    let mut sort_positions = 0..;
+    let mut text_numbers = 0..;
     for field in &schema.fields {
         save_text(&field.name, out);
         save_optional((field.name != field.identifier).then_some(&field.identifier), out);
@@ -311,7 +312,8 @@ impl Loader<'_> {
         if flags & index_flag::SYNONYMS != 0 {
             self.synonyms()?;
         }
-        (self.extension.language_field, self.extension.payload_field) = (language_field, payload_field);
+        self.extension.language_field = language_field;
+        self.extension.payload_field = payload_field;
         self.skip_numbers(1)?;
 
         if filter.is_some() {

@@ -18,9 +18,16 @@ pub(super) const DEGREES: RangeInclusive<usize> = 1..=2 * M_MAX;
 pub(crate) fn parse_vector(args: &mut Arguments<'_, '_>) -> Result<(VectorSpec, VectorOptions), CommandError> {
     let name = take_choice(args, "algorithm", &["FLAT", "HNSW", VAMANA].map(|name| (name, name)))?;
     let options = &mut take_list(args, "vector similarity number of parameters")?;
-    let (mut element, mut dim, mut metric) = (None, None, None);
-    let (mut m, mut degree, mut ef_construction, mut ef_runtime) = (16, 32, 200, 10);
-    let (mut compression, mut threshold, mut reduce) = (None, None, None);
+    let mut element = None;
+    let mut dim = None;
+    let mut metric = None;
+    let mut m = 16;
+    let mut degree = 32;
+    let mut ef_construction = 200;
+    let mut ef_runtime = 10;
+    let mut compression = None;
+    let mut threshold = None;
+    let mut reduce = None;
     while let Some(option) = options.split_off_first() {
         let keyword = &*excerpt(option).to_ascii_uppercase();
         match (keyword, name) {

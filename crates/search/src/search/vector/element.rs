@@ -36,7 +36,8 @@ pub(super) fn rounded(element: Element, vector: &[f32]) -> Cow<'_, [f32]> {
 }
 
 fn from_float16(bits: u16) -> f32 {
-    let (exponent, fraction) = (u32::from(bits >> 10 & 0x1f), bits & 0x3ff);
+    let exponent = u32::from(bits >> 10 & 0x1f);
+    let fraction = bits & 0x3ff;
     let magnitude = match exponent {
         0 => f32::from(fraction) * FLOAT16_STEP,
         0x1f => f32::from_bits(0xff << 23 | u32::from(fraction) << 13),

@@ -184,14 +184,16 @@ impl VectorIndex {
     /// Asserts that the graph is consistent and that each element belongs to exactly one document.
     pub fn check_invariants(&self) {
         self.set.check_invariants();
-        let (mut documents, mut elements) = (0, 0);
+        let mut documents = 0;
+        let mut elements = 0;
         for doc in (0..self.first.end() as u32).filter(|&doc| self.contains(doc)) {
             documents += 1;
             let mut previous = NONE;
             for id in self.elements(doc) {
                 assert!((id as usize) < self.set.len());
                 assert_eq!((self.owner.get(id), self.previous.get(id)), (doc, previous));
-                (previous, elements) = (id, elements + 1);
+                previous = id;
+                elements = elements + 1;
             }
         }
         assert_eq!((documents, elements), (self.documents, self.set.len()));

@@ -82,7 +82,8 @@ impl Nearest {
                 Phase::Graph { ef: ef.unwrap_or(ef_runtime).max(k.saturating_mul(index.vectors_per_document())) }
             }
         };
-        let (candidates, results) = (BinaryHeap::new(), Vec::new());
+        let candidates = BinaryHeap::new();
+        let results = Vec::new();
         Nearest {
             probe,
             k,
@@ -131,7 +132,8 @@ impl Nearest {
     ) -> Option<Vec<(u32, f64)>> {
         self.phase = Phase::Scan { start: 0, remaining: None };
         let vector = self.probe.0.as_ref().filter(|_| ef <= GRAPH_EF_MAX && index.set.len() > ef * SCANNED_PER_EF)?;
-        let (effort, mut offered) = (OFFERED_MAX.min(index.set.len() / OFFERED_SHARE_MAX), 0);
+        let effort = OFFERED_MAX.min(index.set.len() / OFFERED_SHARE_MAX);
+        let mut offered = 0;
         let mut filter_budget = Budget(GRAPH_FILTER_NS_MAX);
         let accepts_element = &mut |id| {
             offered += 1;
@@ -155,7 +157,8 @@ impl Nearest {
             let are_accepted = docs.iter().all(|&doc| !filter_budget.is_spent() && accepts(doc, &mut filter_budget));
             budget.spend(GRAPH_FILTER_NS_MAX - filter_budget.0);
             if !are_accepted {
-                (self.filters_graph, self.phase) = (true, Phase::Graph { ef });
+                self.filters_graph = true;
+                self.phase = Phase::Graph { ef };
                 return None;
             }
         }

@@ -211,7 +211,8 @@ impl Blocking {
     pub fn add(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes += blocked.memory_bytes();
         self.last_serial += 1;
-        let (class, waiter) = (blocked.block.class(), (self.last_serial, client));
+        let class = blocked.block.class();
+        let waiter = (self.last_serial, client);
         self.serials.insert(client, self.last_serial);
         for key in &blocked.block.keys {
             let queues = self.by_key.entry((blocked.db, key.clone())).or_insert_with(|| Vec::with_capacity(1));
@@ -234,7 +235,8 @@ impl Blocking {
     /// Unregisters a client that is no longer blocked.
     pub fn remove(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes = self.bytes.saturating_sub(blocked.memory_bytes());
-        let (class, serial) = (blocked.block.class(), self.serials.remove(&client).unwrap_or_default());
+        let class = blocked.block.class();
+        let serial = self.serials.remove(&client).unwrap_or_default();
         for key in &blocked.block.keys {
             let key = (blocked.db, key.clone());
             let Some(queues) = self.by_key.get_mut(&key) else { continue };

@@ -35,7 +35,8 @@ pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
     }
     if let Some(client) = server.clients.at(index) {
         if client.flags.has(ClientFlags::REPLICA) {
-            let (id, line) = (client.id, line.replace(char::is_control, " "));
+            let id = client.id;
+            let line = line.replace(char::is_control, " ");
             crate::base::log::warning(&format!("Disconnecting replica id={}, whose request has failed: {line}", id.0));
             return server.close_client(id, false);
         }

@@ -51,7 +51,9 @@ pub fn enable(server: &mut Server, id: ClientId, mut options: TrackingOptions, p
         client.flags = client.flags.or(ClientFlags::TRACKING_BCAST);
     }
     if let Some(old) = client.tracking.take() {
-        (options.prefixes, options.prefix_bytes, options.caching) = (old.prefixes, old.prefix_bytes, old.caching);
+        options.prefixes = old.prefixes;
+        options.prefix_bytes = old.prefix_bytes;
+        options.caching = old.caching;
     }
     for prefix in prefixes {
         server.tracking.add_prefix(&prefix, id.0);
@@ -101,7 +103,8 @@ pub fn follow(server: &mut Server) {
 pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
     let Some(client) = server.clients.at(index) else { return };
-    let (reader, in_multi) = (client.id, client.flags.has(ClientFlags::MULTI.or(ClientFlags::DENY_BLOCKING)));
+    let reader = client.id;
+    let in_multi = client.flags.has(ClientFlags::MULTI.or(ClientFlags::DENY_BLOCKING));
     let Some(options) = &mut client.tracking else { return };
     let is_meant = if options.opt_in { options.caching == Some(true) } else { options.caching != Some(false) };
     let is_client_command = server.commands.entry(id).full_name.starts_with("client|");
@@ -153,7 +156,8 @@ pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
 
 /// Empties the table of keys and their readers. It may have a million entries, so another thread frees it.
 fn forget_keys(keyspace: &mut Keyspace, tracking: &mut Tracking) {
-    let (bytes, keys) = (tracking.memory_bytes(), tracking.take_keys());
+    let bytes = tracking.memory_bytes();
+    let keys = tracking.take_keys();
     if !keys.is_empty() {
         keyspace.garbage.push_sized(keys, 0, bytes);
     }

@@ -75,7 +75,8 @@ impl ReplicaWait {
 
     /// Do enough servers have the client's writes?
     pub fn is_over(self, server: &Server) -> bool {
-        let (offset, replicas) = (server.replication.offset_of(self.offset), &server.replication.replicas);
+        let offset = server.replication.offset_of(self.offset);
+        let replicas = &server.replication.replicas;
         match self.place {
             WaitPlace::Memory => replicas.count_acknowledged(offset) >= self.replicas,
             WaitPlace::File { local } => {
@@ -128,7 +129,8 @@ pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
     let Some(mut blocked) = server.clients.at(index).and_then(|client| client.blocked.take()) else { return };
     server.blocking.remove(id, &blocked);
     count_unserved(&mut server.clients, &mut server.stats, &mut server.commands, index, false);
-    (blocked.deadline, blocked.block.timeout_reply) = (None, reply);
+    blocked.deadline = None;
+    blocked.block.timeout_reply = reply;
     if let Some(client) = server.clients.at(index) {
         client.blocked = Some(blocked);
     }
@@ -234,7 +236,8 @@ pub fn offload(
     deny_blocking: bool,
 ) {
     let Some(client) = clients.at(index) else { return };
-    let (id, proto) = (client.id, client.proto);
+    let id = client.id;
+    let proto = client.proto;
     let refused = match deny_blocking {
         true => Err(work),
         false => long_works.begin(host, id, proto, work),

@@ -88,7 +88,8 @@ fn emit_count(reply: &mut Reply<'_>, name: &str, count: u64) {
 }
 
 fn parse_row<P: ReplyPart>(row: P) -> (Vec<u8>, Figures) {
-    let (mut prefix, mut figures) = (Vec::new(), Figures::default());
+    let mut prefix = Vec::new();
+    let mut figures = Figures::default();
     for (name, value) in fields(row) {
         if name == b"prefix" {
             prefix = value.content();

@@ -98,7 +98,8 @@ impl Log {
 
     /// Removes all entries.
     pub fn reset(&mut self) {
-        (self.entries, self.bytes) = (VecDeque::new(), 0);
+        self.entries = VecDeque::new();
+        self.bytes = 0;
     }
 }
 

@@ -143,7 +143,8 @@ impl Totals {
             let counted = server.commands.iter().filter(|(_, entry)| is_counted(entry.info()));
             counted.map(|(_, entry)| entry.stats.calls).sum()
         };
-        let (mut latency, keys) = (Histogram::default(), &server.keyspace.stats);
+        let mut latency = Histogram::default();
+        let keys = &server.keyspace.stats;
         // Only commands with keys are included. On a quiet server, the console's own requests would otherwise dominate
         // the percentiles.
         let with_keys = server.commands.iter().filter(|(_, entry)| entry.key_place != KeyPlace::Nowhere);

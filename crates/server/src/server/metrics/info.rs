@@ -87,7 +87,8 @@ const OF_SENTINELS: [&str; 5] = ["server", "clients", "stats", "cpu", "sentinel"
 /// The text of the wanted sections; without any, the default sections.
 pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
     let asks = |word: &str| wanted.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
-    let (default, all) = (wanted.is_empty() || asks("default"), asks("all") || asks("everything"));
+    let default = wanted.is_empty() || asks("default");
+    let all = asks("all") || asks("everything");
     let mut text = String::with_capacity(4096);
     let is_sentinel = server.sentinel.is_some();
     let is_there = |name: &str| if is_sentinel { OF_SENTINELS.contains(&name) } else { name != "sentinel" };
@@ -177,7 +178,8 @@ pub fn human(bytes: u64) -> String {
 fn write_server(server: &Server, out: &mut String) {
     let now_us = server.now.unix_us;
     let uptime = server.now.mono.since(server.identity.started) / 1_000_000;
-    let (config, identity) = (&server.config, &server.identity);
+    let config = &server.config;
+    let identity = &server.identity;
     let api = if cfg!(target_os = "linux") { "epoll" } else { "kqueue" };
     fields! { out;
         "redis_version": server.redis_version();
@@ -244,7 +246,10 @@ fn write_tls(server: &Server, out: &mut String) {
 fn write_clients(server: &Server, out: &mut String) {
     /// A client counts as active for this long after its last request.
     const ACTIVE_US: u64 = 512_000;
-    let (mut connected, mut active, mut blocked, mut subscribed) = (0, 0, 0, 0);
+    let mut connected = 0;
+    let mut active = 0;
+    let mut blocked = 0;
+    let mut subscribed = 0;
     for client in server.clients.iter() {
         let flags = client.flags;
         connected += usize::from(!flags.has(ClientFlags::CLOSING.or(ClientFlags::REPLICA)));
@@ -382,7 +387,8 @@ pub fn excess(one: usize, other: usize) -> i64 {
 
 fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
     let scripts = server.scripting.memory();
-    let (allocator, rss) = (memory.allocator, memory.process.rss);
+    let allocator = memory.allocator;
+    let rss = memory.process.rss;
     let (maxmemory, policy) = (server.config.maxmemory, crate::config::Directive::find(b"maxmemory-policy"));
     let policy = policy.map(|directive| directive.show(&server.config)).unwrap_or_default();
     let human = |bytes: usize| human(bytes as u64);
@@ -456,7 +462,8 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "lazyfreed_objects": server.keyspace.garbage.freed();
         "process_memory_limit": server.memory.process_limit;
     }
-    let (compression, totals) = (&server.keyspace.compression, &server.keyspace.compression.totals);
+    let compression = &server.keyspace.compression;
+    let totals = &server.keyspace.compression.totals;
     fields! { out;
         "value_compression": if compression.is_enabled() { "yes" } else { "no" };
         "compressed_values": totals.values.load(Relaxed);
@@ -531,7 +538,8 @@ fn write_persistence(server: &Server, out: &mut String) {
         }
     }
     if let Some(state) = &persistence.loading {
-        let (loaded, total) = (state.loading.bytes(), state.total_bytes);
+        let loaded = state.loading.bytes();
+        let total = state.total_bytes;
         let elapsed = server.now.mono.since(state.started.mono) as f64 / 1e6;
         let rest = total.saturating_sub(loaded) as f64;
         // The remaining time is estimated from the time so far, in proportion to the bytes.
@@ -569,7 +577,9 @@ fn write_threads(server: &Server, out: &mut String) {
 
 fn write_stats(server: &Server, out: &mut String) {
     let leases = &server.keyspace.leases;
-    let (stats, ext, keyspace) = (&server.stats, &server.ext().stats, &server.keyspace.stats);
+    let stats = &server.stats;
+    let ext = &server.ext().stats;
+    let keyspace = &server.keyspace.stats;
     let kbps = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
     let slow = server.metrics.commandlog.slow.totals;
     let cycles = stats.cycle_rate.per_second();

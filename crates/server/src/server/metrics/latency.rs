@@ -72,7 +72,8 @@ impl Histogram {
     /// to it. Limits that add no durations are left out.
     pub fn cumulative_us(&self) -> Vec<(u64, u64)> {
         let mut rows = Vec::new();
-        let (mut seen, mut index) = (0, 0);
+        let mut seen = 0;
+        let mut index = 0;
         let mut power = 0u32;
         while seen < self.count && power < 40 {
             let limit_ns = (1u64 << power) * 1024;

@@ -20,7 +20,8 @@ pub(crate) struct ProcessSample {
 
 impl ProcessSample {
     pub(crate) fn of(server: &mut Server) -> ProcessSample {
-        let (at, used_memory) = (MonoTime(server.host.mono_us()), alloc::used_memory());
+        let at = MonoTime(server.host.mono_us());
+        let used_memory = alloc::used_memory();
         let is_current = |last: &ProcessSample| {
             at.since(last.at) < AGE_MAX_US && used_memory.abs_diff(last.used_memory) < CHANGE_BYTES_MAX
         };

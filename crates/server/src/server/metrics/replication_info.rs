@@ -26,7 +26,9 @@ pub(crate) fn write(server: &Server, out: &mut String) {
         }
     }
     write_replicas(server, now, out);
-    let (mut waiting, mut lost, mut lost_bytes) = (0, 0, 0);
+    let mut waiting = 0;
+    let mut lost = 0;
+    let mut lost_bytes = 0;
     for place in server.replication.places.iter() {
         match place.absent {
             Absent::Snapshot(_) => waiting += 1,
@@ -42,7 +44,8 @@ pub(crate) fn write(server: &Server, out: &mut String) {
     fields! { out; "lost_replicas": lost; }
     fields! { out; "lost_replicas_bytes": lost_bytes; }
     write_lockouts(server, out);
-    let (replication, config) = (&server.replication, &server.config);
+    let replication = &server.replication;
+    let config = &server.config;
     fields! { out; "master_failover_state": replication.failover.name(); }
     fields! { out; "master_replid": replication.replid; }
     fields! { out; "master_replid2": replication.replid2; }
@@ -118,7 +121,9 @@ fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
     for (index, (client, replica)) in listed.into_iter().enumerate() {
         let ip = server.replica_ip(ClientId(client));
         let lag = if replica.is_online() { replica.lag(now) } else { 0 };
-        let (port, state, offset) = (replica.port, replica.state_name(), replica.ack_offset);
+        let port = replica.port;
+        let state = replica.state_name();
+        let offset = replica.ack_offset;
         let kind = replica.type_name();
         let _ = write!(out, "slave{index}:ip={ip},port={port},state={state},offset={offset},lag={lag},type={kind}\r\n");
     }

@@ -70,7 +70,8 @@ impl Stalls {
         stall.count += 1;
         stall.total_us += us;
         if us > stall.worst_us {
-            (stall.worst_us, stall.worst_cpu_us) = (us, cpu_us.map(|cpu_us| cpu_us.min(us)));
+            stall.worst_us = us;
+            stall.worst_cpu_us = cpu_us.map(|cpu_us| cpu_us.min(us));
         }
     }
 }

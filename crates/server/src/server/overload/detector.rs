@@ -44,7 +44,8 @@ impl Detector {
     /// Records one sample: the age of the oldest request that is still waiting after a turn.
     pub fn handle_sample(&mut self, stats: &mut Stats, now: MonoTime, delay_us: u64, target_us: u64) {
         if delay_us >= self.peak_us || now.since(self.peak_at) >= PEAK_US {
-            (self.peak_us, self.peak_at) = (delay_us, now);
+            self.peak_us = delay_us;
+            self.peak_at = now;
         }
         if let Some(episode) = &mut self.episode {
             episode.delay_us_max = episode.delay_us_max.max(delay_us);

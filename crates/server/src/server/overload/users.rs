@@ -97,9 +97,13 @@ impl Users {
     pub(crate) fn set_limits(&mut self, limits: &UserLimits, now: MonoTime) {
         let names: Vec<Vec<u8>> = self.by_name.keys().chain(limits.0.keys()).cloned().collect();
         for name in names {
-            let (index, limit) = (self.index_of(&name), limits.0.get(&name).copied().unwrap_or_default());
+            let index = self.index_of(&name);
+            let limit = limits.0.get(&name).copied().unwrap_or_default();
             if self.user(index).limit != limit {
-                self.update(index, now, |user| (user.limit, user.due_ns) = (limit, [0; 2]));
+                self.update(index, now, |user| {
+                    user.limit = limit;
+                    user.due_ns = [0; 2];
+                });
             }
         }
     }
@@ -259,7 +263,8 @@ impl Users {
     }
 
     pub(crate) fn check_invariants<'a>(&self, clients: impl Iterator<Item = &'a Client>) {
-        let (mut connections, mut tickets) = (0, 0);
+        let mut connections = 0;
+        let mut tickets = 0;
         for client in clients {
             connections += u64::from(client.user_index != UserIndex::default());
             tickets += usize::from(client.ticket().is_some());

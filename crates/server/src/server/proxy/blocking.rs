@@ -95,7 +95,8 @@ fn unresolved<'a>(argv: &[&'a [u8]]) -> Vec<(&'a [u8], usize)> {
 /// Returns two indexes into the `argv` of an XREAD or XREADGROUP: that of the BLOCK timeout, if there is one, and that
 /// of the first key.
 fn stream_options(argv: &[&[u8]]) -> (Option<usize>, usize) {
-    let (mut timeout, mut at) = (None, 1);
+    let mut timeout = None;
+    let mut at = 1;
     while let Some(word) = argv.get(at).filter(|word| !word.eq_ignore_ascii_case(b"STREAMS")) {
         if word.eq_ignore_ascii_case(b"BLOCK") {
             timeout = Some(at + 1);

@@ -56,7 +56,8 @@ impl Census {
 
     /// The cluster-wide lines of the keyspace section. `own` holds this node's lines.
     pub fn total(&self, view: View<'_>, own: &str) -> String {
-        let (own, mut totals) = (parse(own), BTreeMap::<u16, [u128; 4]>::new());
+        let own = parse(own);
+        let mut totals = BTreeMap::<u16, [u128; 4]>::new();
         let shards = view
             .masters()
             .filter_map(|(key, node)| if key == MYSELF { Some(&own) } else { self.figures_of(view, key, node) });

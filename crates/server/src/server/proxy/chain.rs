@@ -61,7 +61,8 @@ impl Chain {
             bytes.extend_from_slice(&chunk[self.offset..end]);
             self.offset = end;
             if end == chunk.len() {
-                (self.offset, self.memory_bytes) = (0, self.memory_bytes - allocated(chunk.capacity()));
+                self.offset = 0;
+                self.memory_bytes = self.memory_bytes - allocated(chunk.capacity());
                 self.chunks.pop_front();
             }
         }

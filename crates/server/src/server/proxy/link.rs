@@ -181,7 +181,9 @@ impl Identity {
 
 impl Link {
     pub fn new(view: View<'_>, node: NodeKey, id: NodeId, identity: Rc<Identity>, charge: Charge) -> Link {
-        let (config, mut handshake, mut awaited) = (view.config, Vec::new(), VecDeque::new());
+        let config = view.config;
+        let mut handshake = Vec::new();
+        let mut awaited = VecDeque::new();
         if peer::write_auth(config, &mut handshake) {
             awaited.push_back(Awaited::Auth);
         }
@@ -366,7 +368,9 @@ impl Link {
         bytes: &[u8],
         mut report: impl FnMut(Event<'_>),
     ) -> Result<(), Failure> {
-        (self.active_at, self.silent_us, self.doubted_since) = (now, 0, None);
+        self.active_at = now;
+        self.silent_us = 0;
+        self.doubted_since = None;
         let mut rest = bytes;
         if !self.input.is_empty() || self.chunked.is_some() {
             let buffered = self.input.len();

@@ -150,7 +150,8 @@ impl Aggregate {
             Aggregate::Sum => out.int(all().map(integer).fold(0, i64::saturating_add)),
             Aggregate::Minimum if first.starts_with(b":") => out.int(all().map(integer).min().unwrap_or(0)),
             Aggregate::Minimum => {
-                let (count, mut arrays) = (elements(first).count(), all().map(elements).collect::<Vec<_>>());
+                let count = elements(first).count();
+                let mut arrays = all().map(elements).collect::<Vec<_>>();
                 out.array(count);
                 for _ in 0..count {
                     out.int(arrays.iter_mut().map(|array| array.next().map_or(0, integer)).min().unwrap_or(0));

@@ -185,7 +185,8 @@ impl Proxy {
     pub fn new(ledger: &Ledger) -> Proxy {
         let mut pool = Pool::default();
         pool.ledger = ledger.clone();
-        let (scripts, stats) = (Scripts::new(ledger), ProxyStats::default());
+        let scripts = Scripts::new(ledger);
+        let stats = ProxyStats::default();
         Proxy {
             guards: BTreeMap::new(),
             is_short_of_memory: false,
@@ -218,7 +219,8 @@ impl Proxy {
     }
 
     pub fn add_client(&mut self, index: ClientIndex, id: ClientId, local_ip: String) {
-        let (by_index, backend) = (&mut self.sessions.by_index, &mut self.backend);
+        let by_index = &mut self.sessions.by_index;
+        let backend = &mut self.backend;
         by_index.resize_with(by_index.len().max(index.as_usize() + 1), || None);
         let charge = backend.pool.ledger.charge_to(Account::Proxy, 0);
         by_index[index.as_usize()] = Some(Box::new(Session::new(index, id, charge)));
@@ -367,7 +369,8 @@ impl Proxy {
             return Submission::Accepted;
         }
         if rejection.is_none() && view.now.since(since) < view.timeout_us() {
-            (relay.pending_since, session.postponed) = (Some(since), Some(Until::Idle));
+            relay.pending_since = Some(since);
+            session.postponed = Some(Until::Idle);
             session.recount();
             return Submission::Postponed;
         }
@@ -406,7 +409,8 @@ impl Proxy {
     pub fn handle_received(&mut self, view: View<'_>, number: u64, bytes: &[u8]) {
         let Backend { pool, failures, outbox, ledger, .. } = &mut self.backend;
         let Some(link) = pool.writable(number) else { return };
-        let (node, mut freed) = (link.node, None);
+        let node = link.node;
+        let mut freed = None;
         let origin = Origin { node, since: view.now, is_short_of_memory: self.is_short_of_memory };
         let result = link.handle_received(view.now, bytes, |event| {
             let (ticket, answer) = match event {
@@ -456,7 +460,8 @@ impl Proxy {
             return;
         }
         for link in self.backend.pool.iter_mut().filter(|link| self.sessions.pauses(link)) {
-            (link.active_at, link.silent_us) = (view.now, 0);
+            link.active_at = view.now;
+            link.silent_us = 0;
         }
         for number in self.backend.pool.check(view) {
             self.fail_link(view, number, Failure::Lost);
@@ -608,7 +613,8 @@ impl Proxy {
             _ => None,
         };
         if let Some(relay) = link.subscriber.and_then(|index| self.sessions.relay(index)) {
-            (relay.is_incomplete, relay.rejection) = (true, error.clone());
+            relay.is_incomplete = true;
+            relay.rejection = error.clone();
         } else if link.is_ready && is_closed {
             self.backend.failures.note_closed(view.nodes, link.node, &link.identity.user, view.now);
         } else if link.is_ready {
@@ -711,7 +717,8 @@ fn update_application(application: &mut Rc<Application>, client: &Client) {
 /// it is constant while parts are in flight.
 fn update_identity(identity: &mut Rc<Identity>, call: &Call<'_>) {
     let Client { db, proto, flags, ref user, .. } = *call.client;
-    let (no_touch, is_async) = (flags.has(ClientFlags::NO_TOUCH), flags.has(ClientFlags::ASYNC_REPLICATION));
+    let no_touch = flags.has(ClientFlags::NO_TOUCH);
+    let is_async = flags.has(ClientFlags::ASYNC_REPLICATION);
     let current = (identity.db, identity.proto, identity.no_touch, identity.is_async, &identity.user);
     let returns_messages = publishing_slot(call.pinned, call.client).is_none();
     if current != (db, proto, no_touch, is_async, user) || identity.returns_messages != returns_messages {

@@ -128,10 +128,12 @@ impl Planner<'_> {
         queue: Vec<QueuedCommand>,
         exec: &[&[u8]],
     ) -> Result<Plan, CommandError> {
-        let (watched, count) = (self.session.watch.as_ref().map(|watch| watch.slot), queue.len());
+        let watched = self.session.watch.as_ref().map(|watch| watch.slot);
+        let count = queue.len();
         let first = queue.iter().find_map(|queued| {
             let argv: SmallVec<[&[u8]; 8]> = queued.argv.iter().map(Vec::as_slice).collect();
-            let (entry, pinned) = (commands.entry(queued.id), self.session.identity.pinned);
+            let entry = commands.entry(queued.id);
+            let pinned = self.session.identity.pinned;
             match entry.route {
                 Route::Split { .. } => pinned.or_else(|| Some(Slot::of_key(argv[1]))),
                 _ => slot_of(pinned, entry, &argv).ok()?,
@@ -148,7 +150,8 @@ impl Planner<'_> {
         let begin = |slot| Part::new(slot, &[b"MULTI"], false).with_condition(condition.clone());
         let mut slot = first.unwrap_or_else(|| self.default_slot());
         let mut parts: SmallVec<[Part; 1]> = smallvec![begin(slot)];
-        let (mut indexes, mut merges) = (BTreeMap::from([(slot, 0)]), Vec::new());
+        let mut indexes = BTreeMap::from([(slot, 0)]);
+        let mut merges = Vec::new();
         let mut may_split = self.view.config.proxy_split_transactions && watched.is_none() && tested.is_empty();
         let mut messages = Vec::new();
         for mut queued in queue {
@@ -185,7 +188,8 @@ impl Planner<'_> {
                 parts[index].writes |= writes(entry);
                 if has_unbounded_reply(entry, &argv) {
                     // The first part becomes exclusive too, because its lane determines whether later requests wait.
-                    (parts[0].lane, parts[index].lane) = (Lane::Exclusive, Lane::Exclusive);
+                    parts[0].lane = Lane::Exclusive;
+                    parts[index].lane = Lane::Exclusive;
                 }
                 self.note_script(&mut parts[index], entry, &argv);
                 sources.push(index);
@@ -384,7 +388,9 @@ fn split<'a>(argv: &[&'a [u8]], step: u8, aggregate: Aggregate) -> (Vec<Share<'a
         // slot.
         return (vec![(Slot::of_key(argv[1]), vec![argv[0], argv[1], argv[1], argv[1]])], Merge::FIRST);
     }
-    let (mut shares, mut indexes, mut order) = (Vec::<Share<'a>>::new(), BTreeMap::new(), Vec::new());
+    let mut shares = Vec::<Share<'a>>::new();
+    let mut indexes = BTreeMap::new();
+    let mut order = Vec::new();
     for group in groups {
         let slot = Slot::of_key(group[0]);
         let index = *indexes.entry(slot).or_insert(shares.len());

@@ -163,7 +163,8 @@ impl Pool {
 
     /// Closes unused links, and returns the links on which no reply can be expected any more.
     pub fn check(&mut self, view: View<'_>) -> Vec<u64> {
-        let (mut unused, mut dead) = (Vec::new(), Vec::new());
+        let mut unused = Vec::new();
+        let mut dead = Vec::new();
         self.groups.retain(|_, group| group.shared.is_some() || !group.idle.is_empty());
         for &number in self.groups.values().flat_map(|group| group.shared.iter().chain(&group.idle)) {
             let Some(link) = self.links.get_mut(&number) else { continue };

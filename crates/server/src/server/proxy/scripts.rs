@@ -25,7 +25,8 @@ impl Scripts {
     }
 
     pub fn insert(&mut self, source: &[u8]) {
-        let (sha, cost) = (Sha::of(source), |source: &[u8]| source.len() * 5 / 4 + 128);
+        let sha = Sha::of(source);
+        let cost = |source: &[u8]| source.len() * 5 / 4 + 128;
         if self.sources.contains_key(&sha) || cost(source) > BYTES_MAX {
             return;
         }

@@ -89,7 +89,8 @@ pub(crate) fn begin_pending(server: &mut Server) {
     let turns_on = aof.state == AofState::Off;
     let removes_aof = turns_on && aof.manifest.is_empty() && aof.manifest.history.is_empty();
     let backup = &mut server.persistence.backup;
-    (backup.turned_on_aof, backup.removes_aof) = (turns_on, removes_aof);
+    backup.turned_on_aof = turns_on;
+    backup.removes_aof = removes_aof;
     let has_begun = if turns_on { rewrite::turn_on(server).is_ok() } else { rewrite::request(server).is_ok() };
     if !has_begun {
         return fail(
@@ -160,7 +161,8 @@ pub(super) fn pinned(
         (BackupState::Sealing, Ok(())) => {
             backup.files.append(&mut backup.pinning);
             backup.state = BackupState::Sealed;
-            (backup.end_time, backup.sealed) = (now.unix().seconds(), now.mono);
+            backup.end_time = now.unix().seconds();
+            backup.sealed = now.mono;
             log::notice(&format!("BACKUP: sealed backup in {}", cx.config.backupdirname.display()));
         }
         (BackupState::Sealing, Err(failure)) => {
@@ -330,7 +332,8 @@ pub fn clean_up(cx: &mut PersistenceContext<'_>) -> Result<Option<u64>, CommandE
 
 /// Removes a sealed backup that is older than `backup-sealed-ttl`.
 pub fn cron(cx: &mut PersistenceContext<'_>) {
-    let (ttl, backup) = (cx.config.backup_sealed_ttl, &cx.persistence.backup);
+    let ttl = cx.config.backup_sealed_ttl;
+    let backup = &cx.persistence.backup;
     let age = cx.now.mono.since(backup.sealed) / 1_000_000;
     if backup.state != BackupState::Sealed || ttl <= 0 || age < ttl.unsigned_abs() {
         return;

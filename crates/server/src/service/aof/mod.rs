@@ -124,7 +124,8 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
         Some(last) => {
             log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));
             let path = names.path(&last.name);
-            let (file, len) = (disk.open_append(&path)?, disk.size(&path)?);
+            let file = disk.open_append(&path)?;
+            let len = disk.size(&path)?;
             server.propagation.resume(PropagationOffset(manifest.reopen_last_incremental(len)));
             Writer::with_checksum(file, len, loaded.lock().clone())
         }
@@ -312,9 +313,12 @@ pub fn settle(server: &mut Server) {
     if background.is_gone() {
         return replace_background(server);
     }
-    let (waiting, done, (epoch, offset)) = (background.waiting(), background.done(), background.synced());
+    let waiting = background.waiting();
+    let done = background.done();
+    let (epoch, offset) = background.synced();
     let failure = background.take_failure();
-    let (commit, pin) = (background.take_commit(), background.take_pin());
+    let commit = background.take_commit();
+    let pin = background.take_pin();
     if let Some(why) = failure {
         if server.persistence.aof.turning_off.is_some() {
             unsynced::drop_unacknowledged(server);
@@ -504,14 +508,16 @@ pub(super) fn follow_directive(server: &mut Server) {
     if set_enabled(server, server.config.appendonly).is_err() {
         // There is no client to report the failure to, so the first rewrite is retried.
         let aof = &mut server.persistence.aof;
-        (aof.state, aof.rewrite_scheduled) = (AofState::WaitRewrite, true);
+        aof.state = AofState::WaitRewrite;
+        aof.rewrite_scheduled = true;
     }
 }
 
 /// Requests that the AOF's end offset be written to the manifest. Skipped while a rewrite is being committed: the
 /// current manifest names files that are about to be replaced.
 pub(super) fn request_end_offset(cx: &mut PersistenceContext<'_>) {
-    let (disk, offset) = (cx.host.disk(), cx.propagation.offset());
+    let disk = cx.host.disk();
+    let offset = cx.propagation.offset();
     let aof = &mut cx.persistence.aof;
     let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
     if is_whole && aof.manifest.end_last_incremental(offset.0) {

@@ -116,12 +116,14 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     let offset = server.propagation.offset();
     let base_is_rdb = server.config.aof_use_rdb_preamble;
     server.persistence.saves_begun += 1;
-    let (process, number) = (server.identity.process_id, server.persistence.saves_begun);
+    let process = server.identity.process_id;
+    let number = server.persistence.saves_begun;
     let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
     let names = &server.persistence.aof.names;
     let temp_base = disk.absolute(&names.path(&names.temp_base(process, number)));
-    let (syncs, breathe) = (server.config.aof_rewrite_incremental_fsync, server.host.breathe());
+    let syncs = server.config.aof_rewrite_incremental_fsync;
+    let breathe = server.host.breathe();
     let checksum = SharedChecksum::default();
     let file = checksum.sink(FileSink::new(disk, &temp_base, &temp_base, syncs, breathe));
     let sink: Box<dyn PieceSink> = if base_is_rdb {
@@ -164,7 +166,8 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
 /// Creates a new incremental file, which receives all subsequent commands. Unless it is temporary, their replies are
 /// held until the manifest lists it.
 pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::Result<()> {
-    let (disk, offset) = (server.host.disk(), server.propagation.offset());
+    let disk = server.host.disk();
+    let offset = server.propagation.offset();
     let aof = &mut server.persistence.aof;
     let mut manifest = aof.manifest.clone();
     let name = if is_temp { aof.names.temp_incremental() } else { manifest.new_incremental(&aof.names, offset.0) };

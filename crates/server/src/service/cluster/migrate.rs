@@ -73,7 +73,8 @@ fn new_connection(server: &Server, target: Target, transfer: Transfer) -> Way {
 
 fn connect(migrations: &Migrations, actions: &mut Vec<Action>, config: &Config, number: u64) {
     let Some(way) = migrations.ways.get(&number) else { return };
-    let (host, port) = (way.target.host.clone(), way.target.port);
+    let host = way.target.host.clone();
+    let port = way.target.port;
     actions.push(Action::Connect { link: link(number), host, port, is_tls: config.tls_cluster });
 }
 
@@ -116,7 +117,8 @@ fn resume(server: &mut Server, number: u64) {
         // Keys are sent only after the target has confirmed the database selection.
         let is_greeted = way.sent.iter().all(|sent| matches!(sent, Sent::Restore { .. }));
         if is_greeted && transfer.error.is_none() && !server.migrations.is_resting {
-            let (now, is_deposed) = (server.now.unix(), server.lacks_lease());
+            let now = server.now.unix();
+            let is_deposed = server.lacks_lease();
             send_keys(
                 &mut server.migrations,
                 &mut server.keyspace,
@@ -257,7 +259,8 @@ fn is_foreign(reply: &[u8]) -> bool {
 }
 
 fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
-    let (is_replica, epoch) = (server.is_replica(), server.propagation.epoch());
+    let is_replica = server.is_replica();
+    let epoch = server.propagation.epoch();
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
     let error = line
@@ -267,14 +270,16 @@ fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
         Sent::Select(db) if error.is_none() => way.selected = db,
         Sent::Restore { key, is_wide: false, .. } if is_foreign(line) => {
             // The target is older, or uses the other RDB dialect (Redis or Valkey). Send the key again.
-            let (db, number) = (transfer.db, transfer.number);
+            let db = transfer.db;
+            let number = transfer.number;
             transfer.keys.push_front(key.clone());
             way.wants_wide = true;
             return server.migrations.in_flight.unlock(db, &key, number);
         }
         Sent::Restore { key, .. } => {
-            let (db, number, has_moved) =
-                (transfer.db, transfer.number, error.is_none() && !transfer.copies && !is_replica);
+            let db = transfer.db;
+            let number = transfer.number;
+            let has_moved = error.is_none() && !transfer.copies && !is_replica;
             transfer.epoch = if has_moved { epoch } else { transfer.epoch };
             server.migrations.in_flight.unlock(db, &key, number);
             if line.starts_with(b"-BUSYKEY") {
@@ -302,7 +307,8 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     if way.is_reused && !way.transfers.is_empty() && way.received.is_empty() {
         // The target may have closed an idle connection. Send the same keys on a new one.
-        let (sent, mut freed) = (std::mem::take(&mut way.sent), Vec::new());
+        let sent = std::mem::take(&mut way.sent);
+        let mut freed = Vec::new();
         if let Some(transfer) = way.transfers.front_mut() {
             for sent in sent.into_iter().rev() {
                 if let Sent::Restore { key, .. } = sent {
@@ -311,7 +317,10 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
                 }
             }
         }
-        (way.is_open, way.is_greeted, way.is_reused, way.selected) = (false, false, false, 0);
+        way.is_open = false;
+        way.is_greeted = false;
+        way.is_reused = false;
+        way.selected = 0;
         let Some(way) = server.migrations.ways.remove(&number) else { return };
         for (db, key, transfer) in &freed {
             server.migrations.in_flight.unlock(*db, key, *transfer);

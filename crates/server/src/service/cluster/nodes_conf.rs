@@ -69,7 +69,8 @@ impl NodesConf {
     /// Holds a packet until the version of nodes.conf with the newest slot claim is on disk. If `after_save` is set,
     /// the packet waits for the most recently requested version instead. Returns the packet if it can be sent now.
     pub fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
-        let (written, needed) = (self.file.written(), if after_save { self.file.ordered() } else { self.claim });
+        let written = self.file.written();
+        let needed = if after_save { self.file.ordered() } else { self.claim };
         // A packet must not overtake held packets that are about to be released.
         if written >= needed && self.held.front().is_none_or(|(texts, ..)| *texts > written) {
             return Some(bytes);

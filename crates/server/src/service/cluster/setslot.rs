@@ -53,7 +53,8 @@ pub fn begin(
     if !has_readers(sync, &server.replication) {
         return None;
     }
-    let (offset, epoch) = (server.propagation.offset(), server.propagation.epoch());
+    let offset = server.propagation.offset();
+    let epoch = server.propagation.epoch();
     let owning_shard = server.cluster.as_deref().and_then(|cluster| cluster.owning_shard(slot));
     server.waiters.slot_changes.push(SlotChange {
         client,
@@ -230,7 +231,8 @@ fn revoke(
     if replication.is_replica() || cluster.nodes().myself().is_replica() {
         return;
     }
-    let (number, open) = (slot.to_string(), cluster.open_slots().into_iter().find(|open| open.0 == slot));
+    let number = slot.to_string();
+    let open = cluster.open_slots().into_iter().find(|open| open.0 == slot);
     let request: &[&[u8]] = match &open {
         Some((_, action, node)) => &[b"CLUSTER", b"SETSLOT", number.as_bytes(), action.as_bytes(), node.as_bytes()],
         None => &[b"CLUSTER", b"SETSLOT", number.as_bytes(), b"STABLE"],

@@ -70,7 +70,8 @@ fn is_active(server: &Server, account: Account) -> bool {
 
 /// Returns the next state of an account's backlog, and whether its consumer has stopped.
 fn advance(server: &Server, budget: &Budget, account: Account, mut backlog: Backlog) -> (Backlog, bool) {
-    let (bytes, now) = (budget.usage.bytes_of(account), server.now.mono);
+    let bytes = budget.usage.bytes_of(account);
+    let now = server.now.mono;
     let free_limit = budget.free_limit_for(account);
     let limit = |backlog: &Backlog| budget.limit_for(account).saturating_add(backlog.overdraft).min(free_limit);
     let Some(since) = backlog.delayed_since else {

@@ -43,7 +43,8 @@ pub(super) fn probe(server: &mut Server) {
     let has_unused_pages = |bytes_min: Option<usize>| bytes_min.is_some_and(|bytes| alloc::dirty_bytes() >= bytes);
     if has_unused_pages(decide(&reading).purge_min) {
         purge(&mut reading, &mut *server.host);
-        (server.memory.probe.purged_at, reading.since_purge_us) = (server.now.mono, 0);
+        server.memory.probe.purged_at = server.now.mono;
+        reading.since_purge_us = 0;
     }
     let spill_bytes = decide(&reading).spill_bytes;
     if spill_bytes > 0 && reply_spill::spill_largest(&mut server.clients, spill_bytes) {
@@ -72,12 +73,15 @@ pub(super) fn probe(server: &mut Server) {
 /// Measures the process. None if it has no limit, which ends all pressure, or if the measurement fails, for example
 /// without a free descriptor, which changes nothing. Only cron probes again then.
 fn read(server: &mut Server) -> Option<Reading> {
-    let (memory, now) = (&mut server.memory, server.now.mono);
+    let memory = &mut server.memory;
+    let now = server.now.mono;
     let has_sent_much = server.stats.total_net_output_bytes > memory.probe_above_sent;
-    (memory.probe.above, memory.probe_above_sent) = (UNLIMITED, u64::MAX);
+    memory.probe.above = UNLIMITED;
+    memory.probe_above_sent = u64::MAX;
     let limit = memory.process_limit;
     if limit == 0 {
-        (memory.pressure.level, memory.pressure.allocatable) = (Level::Low, None);
+        memory.pressure.level = Level::Low;
+        memory.pressure.allocatable = None;
         memory.spill.configure(UNLIMITED, None);
         set_cap(server, None);
         return None;
@@ -87,7 +91,8 @@ fn read(server: &mut Server) -> Option<Reading> {
         memory.pressure.socket_bytes = server.host.socket_memory(limit);
         memory.socket_read_due = now.plus_us(SOCKET_READ_US);
     }
-    let (clients, sockets) = (server.clients.usage(), memory.pressure.socket_bytes);
+    let clients = server.clients.usage();
+    let sockets = memory.pressure.socket_bytes;
     memory.has_unbounded_replies &= clients.unread >= server.clients.paused_usage().unread + RELEASED_MIN;
     Some(Reading {
         limit,
@@ -106,13 +111,15 @@ fn read(server: &mut Server) -> Option<Reading> {
 /// Returns the allocator's unused pages to the kernel, and measures again.
 fn purge(reading: &mut Reading, host: &mut dyn Host) {
     alloc::purge();
-    (reading.resident, reading.allocated) = (host.anonymous_memory() + reading.sockets, alloc::used_memory());
+    reading.resident = host.anonymous_memory() + reading.sockets;
+    reading.allocated = alloc::used_memory();
 }
 
 /// Stores the pressure, and the thresholds of the next probe.
 fn publish(server: &mut Server, reading: &Reading, decision: &Decision) {
     let memory = &mut server.memory;
-    (memory.pressure.level, memory.pressure.allocatable) = (decision.level, Some(decision.allocatable));
+    memory.pressure.level = decision.level;
+    memory.pressure.allocatable = Some(decision.allocatable);
     memory.probe.relieved_bytes = decision.relieved;
     memory.probe.above = reading.allocated + decision.probe_after_allocated;
     memory.probe_above_sent = server.stats.total_net_output_bytes + decision.probe_after_sent as u64;
@@ -120,7 +127,8 @@ fn publish(server: &mut Server, reading: &Reading, decision: &Decision) {
 }
 
 fn lower_cap(server: &mut Server, reading: &Reading, peak: Peak, excess: usize) {
-    let (usage, allocator) = (server.memory_usage(), alloc::allocator_stats());
+    let usage = server.memory_usage();
+    let allocator = alloc::allocator_stats();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.bytes_of(account)).sum();
     let holdings = Holdings {

@@ -50,7 +50,8 @@ pub(super) fn spill_largest(clients: &mut Clients, excess: usize) -> bool {
 /// Closes the clients with spilled replies if a file cannot be read, or if persistence or the replication log needs the
 /// disk space. Deletes the files that are no longer used.
 pub(super) fn cron(server: &mut Server) {
-    let (full_errors, now) = (server.host.disk().full_errors(), server.now.mono);
+    let full_errors = server.host.disk().full_errors();
+    let now = server.now.mono;
     let was_full = std::mem::replace(&mut server.memory.disk_full_errors, full_errors) < full_errors;
     let budget = server.replication.disk_budget();
     if was_full && budget.reply_bytes() > 0 {

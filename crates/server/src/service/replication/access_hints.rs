@@ -26,7 +26,8 @@ const LINK_REQUEST_US: u64 = 60_000_000;
 
 /// Sends the next batch to the replica that has waited longest.
 pub fn cron(server: &mut Server) {
-    let (now, end) = (server.now.mono, server.replication.log.end());
+    let now = server.now.mono;
+    let end = server.replication.log.end();
     let mut feeds = std::mem::take(&mut server.ext_mut().access_feeds);
     if !is_wanted(server) {
         return;

@@ -27,10 +27,8 @@ pub(crate) fn offer(cx: &mut ReplicationContext<'_>, client: u64) -> Option<Stri
     let replica = cx.replication.replicas.get_mut(client)?;
     // A Russet replica gains nothing from a second connection, since the log spills to disk. It gets one only if the
     // operator has enabled dual-channel replication.
-    let (redis, valkey) = (
-        config.repl_rdb_channel && replica.capa_rdb_channel && !replica.capa_russet,
-        config.dual_channel_replication_enabled && replica.capa_dual_channel,
-    );
+    let redis = config.repl_rdb_channel && replica.capa_rdb_channel && !replica.capa_russet;
+    let valkey = config.dual_channel_replication_enabled && replica.capa_dual_channel;
     let is_plain = replica.channel != Channel::Both || replica.rdb_only || !replica.capa_eof;
     if !config.repl_diskless_sync || is_plain || !(redis || valkey) {
         return None;
@@ -70,7 +68,8 @@ pub fn join_snapshot(cx: &mut ReplicationContext<'_>, client: u64, snapshot: u64
     };
     if is_known {
         let replica = replication.replicas.of(client, cx.now.mono);
-        (replica.channel, replica.joins) = (Channel::Stream, Some(snapshot));
+        replica.channel = Channel::Stream;
+        replica.joins = Some(snapshot);
     }
     is_known
 }
@@ -98,7 +97,9 @@ pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], of
             && let Some(replica) = replication.replicas.get_mut(stream)
         {
             replica.stage = Stage::Parallel;
-            (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, ReplOffset::ZERO);
+            replica.cursor = offset;
+            replica.joined_at = offset;
+            replica.ack_offset = ReplOffset::ZERO;
         }
     }
 }

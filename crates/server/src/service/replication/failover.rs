@@ -50,7 +50,8 @@ pub fn resume(server: &mut Server) {
     let (target, until, timeout_us, is_forced) = match &mut server.replication.failover {
         Failover::None => return,
         Failover::InProgress { until, was_asked, .. } => {
-            let (is_late, was_asked) = (until.take_if(|until| now >= *until).is_some(), *was_asked);
+            let is_late = until.take_if(|until| now >= *until).is_some();
+            let was_asked = *was_asked;
             if is_late && was_asked {
                 // The target may already be the master, so keep waiting: a split brain would be worse than blocked
                 // writes.

@@ -298,7 +298,8 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         close_aof_and_replicas(server);
         empty(server);
-        (server.replication.has_history, server.replication.is_incomplete) = (false, true);
+        server.replication.has_history = false;
+        server.replication.is_incomplete = true;
     }
     Ok(())
 }
@@ -361,7 +362,8 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.log = Log::at(incoming.offset);
     server.propagation.slot_changes.clear();
     server.cluster.iter_mut().for_each(|cluster| cluster.note_full_sync());
-    (server.replication.has_history, server.replication.is_incomplete) = (true, false);
+    server.replication.has_history = true;
+    server.replication.is_incomplete = false;
     server.replication.began_empty = false;
     let is_kept = keep_or_discard(&mut ReplicationContext::of(server), incoming.destination);
     replica::begin_stream(&mut ReplicationContext::of(server), &report);

@@ -35,14 +35,16 @@ pub fn tracked(server: &Server, index: usize) -> Option<ClientId> {
 /// Returns whether a tracked replica has been sent the whole stream, and reports a change of its state to the cluster.
 /// Called after the replica's output is written and before any client reply is written.
 pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
-    let (now, end) = (cx.now.mono, cx.replication.offset());
+    let now = cx.now.mono;
+    let end = cx.replication.offset();
     let is_gathered = cx.propagation.offset() == cx.propagation.ended_at();
     let is_written = cx.clients.get(id).is_some_and(|client| client.out.is_empty());
     let Some(replica) = cx.replication.replicas.get_mut(id.0) else { return false };
     let has_all = is_gathered && is_written && replica.is_online() && replica.cursor == end;
     let was_reported = replica.keeps_up;
     if has_all {
-        (replica.behind_since, replica.keeps_up) = (None, true);
+        replica.behind_since = None;
+        replica.keeps_up = true;
     } else if now.since(*replica.behind_since.get_or_insert(now)) >= BEHIND_US {
         replica.keeps_up = false;
     }

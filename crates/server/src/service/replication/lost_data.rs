@@ -40,12 +40,14 @@ pub fn check_psync(
     // In a cluster shard with an in-sync set, the check is skipped, because the set decides which node has the data.
     let is_decided = cx.cluster.is_some() && cx.sync_replication.is_some_and(SyncReplication::has_in_sync_set);
     let Some(replica) = replication.replicas.get(client.0).filter(|_| !is_decided) else { return Ok(()) };
-    let (offers, node_id) = (replica.offers, NodeId::parse(&replica.node_id));
+    let offers = replica.offers;
+    let node_id = NodeId::parse(&replica.node_id);
     let is_own_history = replication.former_replids.iter().chain([&replication.replid]).any(|name| name == replid);
     let has_lost_all = replication.began_empty && !is_own_history;
     let should_yield =
         has_lost_all && offers.replaces_empty || offers.replaces_stale && is_ahead(cx, offers, replid, offset);
-    let (now, name) = (cx.now, master::name_of(cx.replication, cx.clients, client.0));
+    let now = cx.now;
+    let name = master::name_of(cx.replication, cx.clients, client.0);
     if let Some(cluster) = &mut cx.cluster {
         if should_yield && cluster.yield_to(now, &name) {
             return Err(CommandError::coded("YIELDING This master has restarted with less data than the replica has"));
@@ -116,7 +118,8 @@ pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u6
         refuse(cx, REFUSAL_US.saturating_sub(uptime_us));
     } else if master.refusal == Refusal::None {
         // Do not refuse the sync: there is no evidence that this master ever had this replica's data.
-        (master.refusal, master.retry_at) = (Refusal::Waived, now);
+        master.refusal = Refusal::Waived;
+        master.retry_at = now;
     }
 }
 
@@ -151,7 +154,8 @@ fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
         return;
     };
     master.refusal = Refusal::Until(cx.now.mono.plus_us(wait_us));
-    let (host, port) = (&master.host, master.port);
+    let host = &master.host;
+    let port = master.port;
     let choice = match wait_us.div_ceil(1_000_000) {
         0 => String::new(),
         seconds => {
@@ -169,6 +173,8 @@ pub(crate) fn cron(replication: &mut Replication, now: MonoTime) {
     let Some(master) = &mut replication.master else { return };
     if matches!(master.refusal, Refusal::Until(until) if now >= until) && master.link.is_none() && !master.is_syncing()
     {
-        (master.refusal, master.needs_safety_copy, master.retry_at) = (Refusal::Waived, true, now);
+        master.refusal = Refusal::Waived;
+        master.needs_safety_copy = true;
+        master.retry_at = now;
     }
 }

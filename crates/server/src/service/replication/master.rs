@@ -91,7 +91,8 @@ pub fn begin_stream(
         Some((offset, Ok(()))) => {
             assert!(offset <= replication.log.end(), "a replica resumes within the log");
             replica.stage = if joins.is_some() { Stage::Parallel } else { Stage::Online };
-            (replica.cursor, replica.joined_at) = (offset, offset);
+            replica.cursor = offset;
+            replica.joined_at = offset;
             replica.ack_offset = if joins.is_some() { ReplOffset::ZERO } else { offset };
             replication.syncs[1] += 1;
             let backlog = replication.log.end() - offset;
@@ -149,7 +150,8 @@ fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
         log::notice("Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC");
     }
     let replica = cx.replication.replicas.of(client, cx.now.mono);
-    (replica.stage, replica.ack_at) = (Stage::Waiting, cx.now.mono);
+    replica.stage = Stage::Waiting;
+    replica.ack_at = cx.now.mono;
 }
 
 fn attach(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
@@ -244,7 +246,8 @@ pub(crate) fn disk_queue(replication: &mut Replication, host: &mut dyn Host) -> 
 
 /// Returns the log's memory limit if the log exceeds it and spilling to disk is due.
 fn exceeded_memory_max(server: &Server) -> Option<usize> {
-    let (backlog, bytes) = (server.config.repl_backlog_size as usize, server.replication.log.memory_bytes());
+    let backlog = server.config.repl_backlog_size as usize;
+    let bytes = server.replication.log.memory_bytes();
     if bytes <= backlog + EXCESS_MIN || server.now.mono < server.replication.spill_again_at {
         return None;
     }
@@ -285,7 +288,8 @@ pub fn wake_replicas(server: &mut Server) {
     if let Some(memory_max) = exceeded_memory_max(server) {
         spill(&mut ReplicationContext::of(server), memory_max);
     }
-    let (end, asks) = (server.replication.log.end(), server.replication.master.is_none());
+    let end = server.replication.log.end();
+    let asks = server.replication.master.is_none();
     let has_more = |replica: &Replica| match replica.stage {
         Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(asks)),
         Stage::Snapshot(_) => true,
@@ -310,7 +314,8 @@ pub fn send_stream(
     write: impl FnOnce(&mut [IoSlice<'_>]) -> io::Result<usize>,
 ) -> Option<(usize, io::Result<usize>)> {
     const SLICES_MAX: usize = 64;
-    let (log, asks) = (&replication.log, replication.master.is_none());
+    let log = &replication.log;
+    let asks = replication.master.is_none();
     let replica = replication.replicas.get_mut(client.id.0)?;
     let logged = log.end().bytes_since(std::mem::replace(&mut replica.log_end_seen, log.end()));
     let is_streaming = matches!(replica.stage, Stage::Online | Stage::Parallel);
@@ -329,7 +334,9 @@ pub fn send_stream(
 
 /// Appends a replica's next data to the output buffer of the client at `index`, up to a limit.
 pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
-    let (clients, replication, sharing) = (&mut *cx.clients, &mut *cx.replication, &*cx.sharing);
+    let clients = &mut *cx.clients;
+    let replication = &mut *cx.replication;
+    let sharing = &*cx.sharing;
     let Some(client) = clients.at(index).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else { return };
     let id = client.id;
     let asks = replication.master.is_none();
@@ -407,7 +414,8 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
 /// Is more data available for the replica at `index` than its output buffer holds?
 pub fn has_more(replication: &Replication, clients: &Clients, sharing: &Option<Sharing>, index: ClientIndex) -> bool {
     let Some(client) = clients.get_at(index).map(|client| client.id.0) else { return false };
-    let (end, asks) = (replication.log.end(), replication.master.is_none());
+    let end = replication.log.end();
+    let asks = replication.master.is_none();
     let Some(replica) = replication.replicas.get(client) else { return false };
     let is_there = match &replica.stage {
         Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(asks)),
@@ -452,7 +460,8 @@ pub fn acknowledge(
     fsynced: Option<ReplOffset>,
 ) -> Option<Event> {
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
-    let (now, asks) = (server.now.mono, server.replication.master.is_none());
+    let now = server.now.mono;
+    let asks = server.replication.master.is_none();
     server.clients.get_mut(client).into_iter().for_each(|client| client.last_interaction = now);
     let replica = server.replication.replicas.get_mut(client.0)?;
     replica.ack_at = now;

@@ -44,7 +44,8 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     }
     replica::promote(server);
     if let Some(sync) = server.sync_replication.as_deref_mut() {
-        (sync.timers.copy_at, sync.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
+        sync.timers.copy_at = now.plus_us(RETRY_US);
+        sync.failed_source = (!is_complete).then_some(address);
     }
     // Leave the in-sync set, because the state file's proof of completeness covers only the data from before the copy.
     sync_replication::replica::leave_set(&mut SyncContext::of(server));

@@ -26,7 +26,8 @@ pub(crate) fn limit(config: &Config) -> OutputBufferLimit {
 /// Retains the log from the offset at which a disconnected replica would resume.
 pub(crate) fn retain_log_for(cx: &mut ReplicationContext<'_>, name: String, replica: &Replica) {
     let config = cx.config;
-    let (ttl, backlog) = (config.repl_lost_replica_ttl.max(0) as u64, config.repl_backlog_size as u64);
+    let ttl = config.repl_lost_replica_ttl.max(0) as u64;
+    let backlog = config.repl_backlog_size as u64;
     // A client that announced no port, or used SYNC, is a tool that will not resume.
     let comes_back = replica.port != 0 && !replica.uses_sync;
     if ttl == 0 || backlog <= BACKLOG_MIN || !comes_back {
@@ -44,7 +45,8 @@ pub(crate) fn cron(replication: &mut Replication, config: &Config, now: MonoTime
     if replication.places.is_empty() {
         return;
     }
-    let (hard, end) = (limit(config).hard_bytes, replication.log.end());
+    let hard = limit(config).hard_bytes;
+    let end = replication.log.end();
     let backlog = config.repl_backlog_size as u64;
     let needs = |place: &Place| end.bytes_since(place.offset).saturating_sub(backlog);
     replication.places.retain(|place| {

@@ -56,7 +56,8 @@ fn begin(cx: &mut PersistenceContext<'_>, mut options: RdbOptions) {
     let path = path(cx.config);
     let incremental = cx.config.rdb_save_incremental_fsync;
     let file = FileSink::new(cx.host.disk(), &path.with_added_extension("tmp"), &path, incremental, cx.host.breathe());
-    let (dirty, size) = (cx.keyspace.dirty, options.size.clone());
+    let dirty = cx.keyspace.dirty;
+    let size = options.size.clone();
     // Omit the replication fields, so that a server that is restored from the copy begins a new replication history.
     options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     let writer = Box::new(RdbWriter::new(options, Box::new(file)));

@@ -23,7 +23,8 @@ const SUSPENSION_US: u64 = 60_000_000;
 /// Sets the disk space that is reserved for the next snapshot to `reserved_bytes`, and checks the disk. Returns true
 /// while spilling is suspended because its files were deleted.
 pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool {
-    let (disk, now) = (cx.host.disk(), cx.now.mono);
+    let disk = cx.host.disk();
+    let now = cx.now.mono;
     // Failed writes of replies do not count. Nor do others while there are replies to delete, which may be enough.
     let shared = cx.replication.disk_budget().clone();
     let full_errors = disk.full_errors().saturating_sub(shared.reply_full_errors());

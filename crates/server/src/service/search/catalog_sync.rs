@@ -62,7 +62,8 @@ impl Repair {
                 (Ok(Response::Catalog(stamp, catalog)), is_spare) => {
                     stamps.push((node, stamp));
                     if let Some(catalog) = catalog.filter(|_| !is_spare && stamp > self.stamp) {
-                        (self.newest, self.stamp) = (Arc::new(Catalog::decode(&catalog)?), stamp);
+                        self.newest = Arc::new(Catalog::decode(&catalog)?);
+                        self.stamp = stamp;
                     }
                 }
                 (Err(Failure::Error(_)), _) if self.has_pushed && self.ignores_rejections => {}
@@ -240,7 +241,8 @@ impl Task for CatalogTask {
 /// in case one of them has lost its catalog.
 pub(super) fn cron(cx: &mut SearchContext<'_>) {
     let (Some(cluster), catalog) = (cx.cluster, cx.keyspace.indexes.catalog()) else { return };
-    let (nodes, (task, started)) = (cluster.nodes(), cx.search.last_sync);
+    let nodes = cluster.nodes();
+    let (task, started) = cx.search.last_sync;
     if nodes.len() == 1 && nodes.myself().slot_count == 0 && catalog.version > 0 {
         // Reset the version: the node may join another cluster, whose catalog must take precedence.
         let mut catalog = Catalog::clone(catalog);

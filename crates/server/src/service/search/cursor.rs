@@ -46,7 +46,8 @@ impl Page {
         if server.memory_budget().is_exhausted(Account::Queries) {
             return Err(scheduler::out_of_memory());
         }
-        let (idle_us_max, used_at) = (options.max_idle_ms * 1000, server.now.mono);
+        let idle_us_max = options.max_idle_ms * 1000;
+        let used_at = server.now.mono;
         // The query is charged for the rows until the first page is written.
         let charge = server.keyspace.ledger().charge_to(Account::Queries, 0);
         let cursor =
@@ -104,6 +105,7 @@ pub fn take(search: &mut Search, keyspace: &Keyspace, user: &[u8], id: u64) -> O
 
 /// Removes the cursors that have been idle for too long, or whose index has been dropped or flushed.
 pub(super) fn expire(cx: &mut SearchContext<'_>) {
-    let (now, indexes) = (cx.now.mono, &cx.keyspace.indexes);
+    let now = cx.now.mono;
+    let indexes = &cx.keyspace.indexes;
     cx.search.cursors.retain(|_, cursor| now.since(cursor.used_at) <= cursor.idle_us_max && !cursor.is_stale(indexes));
 }

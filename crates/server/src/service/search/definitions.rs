@@ -36,7 +36,8 @@ impl Edit {
         commands: &CommandTable,
         catalog: &Catalog,
     ) -> Result<(Catalog, Vec<u8>), CommandError> {
-        let (mut edited, args) = (catalog.clone(), self.args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let mut edited = catalog.clone();
+        let args = self.args.iter().map(Vec::as_slice).collect::<Vec<_>>();
         let schema = edited.apply(self.change, &args)?;
         if let Some(caller) = &self.caller {
             caller.check(acl, commands, &schema, if self.deletes_documents { access::WRITE } else { access::READ })?;

@@ -41,7 +41,8 @@ impl Gather {
 
     pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Result<Step<Vec<Partial>>, Failure> {
         let is_first_round = self.partials.is_empty();
-        let (mut ranges, mut all_moved) = (Vec::new(), Vec::new());
+        let mut ranges = Vec::new();
+        let mut all_moved = Vec::new();
         for (_, result) in ready!(self.calls.step(server, deadline)) {
             let Response::Rows { partial, slots, moved } = result? else { return Err(shards::unexpected()) };
             self.partials.push(partial);

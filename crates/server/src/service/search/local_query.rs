@@ -48,7 +48,8 @@ impl LocalQuery {
         if !live.is_backfilling() || self.collector.is_some() || self.plan.is_info() {
             return Ok(false);
         }
-        let (now, percent) = (MonoTime(cx.host.mono_us()), (live.scanned_share() * 100.0) as u32);
+        let now = MonoTime(cx.host.mono_us());
+        let percent = (live.scanned_share() * 100.0) as u32;
         if cx.search.lacks_memory {
             return Err(CommandError::coded(format!(
                 "OOM The index is {percent}% built, and the rest exceeds 'maxmemory'"
@@ -91,7 +92,8 @@ impl LocalQuery {
                 cx.search.cursors.values().filter(|cursor| !cursor.is_stale(&cx.keyspace.indexes)).count();
             return Ok(Some(self.plan.info(summary(cx, live), all_cursors as u64)));
         };
-        let (keyspace, now_ms) = (&*cx.keyspace, cx.now.unix().0);
+        let keyspace = &*cx.keyspace;
+        let now_ms = cx.now.unix().0;
         let read = |key: &[u8]| keyspace.inspect(INDEXED_DB, key).filter(|entry| !is_due(entry.expire_at(), now_ms));
         let allows = coverage.map(|Coverage { slots, except }| {
             move |key: &[u8]| {

@@ -49,7 +49,8 @@ impl Purge {
         let all = 0..live.index.documents_end();
         let mut left = self.left.take().unwrap_or(all);
         let is_complete = !live.is_backfilling();
-        let (mut budget, mut commands) = (Budget::step(), Vec::new());
+        let mut budget = Budget::step();
+        let mut commands = Vec::new();
         while !budget.is_spent()
             && let Some((doc, key)) = take_key(&self.live(cx.keyspace)?.index, &mut left)
         {

@@ -130,7 +130,8 @@ impl QueryTask {
 
     /// Runs stages until one of them has performed a step of work or must wait.
     fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
-        let (deadline, mut budget) = (self.attempts.deadline, Budget::step());
+        let deadline = self.attempts.deadline;
+        let mut budget = Budget::step();
         loop {
             self.stage = match &mut self.stage {
                 Stage::Local(parsed, local) => {
@@ -146,7 +147,8 @@ impl QueryTask {
                     merge(parsed, vec![result])?
                 }
                 Stage::Start => {
-                    let (catalog, stamp) = (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp());
+                    let catalog = server.keyspace.indexes.catalog().clone();
+                    let stamp = server.keyspace.indexes.stamp();
                     match self.gather(&mut SearchContext::of(server), &catalog, stamp) {
                         // Compare the masters' catalogs before failing, because the index, or a field that the query
                         // names, may be newer than this node's catalog.

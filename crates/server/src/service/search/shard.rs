@@ -213,7 +213,8 @@ impl ShardQuery {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
         }
         let owned = &cluster.nodes().myself().slots;
-        let (foreign, moved_keys) = (self.slots.without(owned), cx.migrations.moved_keys);
+        let foreign = self.slots.without(owned);
+        let moved_keys = cx.migrations.moved_keys;
         if query.moved.is_none() {
             return Ok(View { slots: self.slots.without(&foreign), moved_keys });
         }
@@ -233,7 +234,8 @@ impl ShardQuery {
 
     /// The keys for which the coordinator must ask other nodes: the targets of migrating slots, and the new owners of lost ones.
     fn moved(&self, cx: &SearchContext<'_>, view: &View, index: &[u8]) -> Result<Vec<Moved>, Failure> {
-        let (cluster, schema) = (cluster_of(cx.cluster)?, &cx.keyspace.indexes.catalog().find(index)?.schema);
+        let cluster = cluster_of(cx.cluster)?;
+        let schema = &cx.keyspace.indexes.catalog().find(index)?.schema;
         let mut by_target = BTreeMap::new();
         let mut add = |target: NodeId, slot: Slot, except: Vec<Vec<u8>>| {
             let target = target.as_bytes().to_vec();
@@ -263,7 +265,8 @@ impl ShardQuery {
 }
 
 fn install(cx: &mut SearchContext<'_>, encoded: &Encoded, rule: Rule, origin: Origin) -> Result<Response, Failure> {
-    let (catalog, own) = (Catalog::decode(encoded)?, cx.keyspace.indexes.stamp());
+    let catalog = Catalog::decode(encoded)?;
+    let own = cx.keyspace.indexes.stamp();
     if rule == Rule::Version {
         definitions::check_replicas(cx, &catalog)?;
     }

@@ -77,7 +77,8 @@ pub fn explain(cx: &mut ServerContext<'_>) -> Result<Vec<u8>, CommandError> {
 impl WordEdit {
     /// The catalog after this edit; None if no word changes.
     pub(super) fn apply(&mut self, cx: &SearchContext<'_>, catalog: &Catalog) -> Result<Option<Catalog>, CommandError> {
-        let (mut edited, args) = (catalog.clone(), self.args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let mut edited = catalog.clone();
+        let args = self.args.iter().map(Vec::as_slice).collect::<Vec<_>>();
         if let Some(caller) = &self.caller {
             if self.change == WordChange::Synonyms {
                 caller.check(cx.acl, cx.commands, &catalog.find(args[0])?.schema, access::READ)?;

@@ -115,10 +115,15 @@ pub(crate) fn describe(
 /// Logs and records the outcome of a migration.
 pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMigration, state: MoveState, message: &str) {
     debug_assert!(state.is_over(), "a migration ends in a final state");
-    (about.updated, about.ended) = (cx.now.unix().0, cx.now.unix().0);
-    (about.state, about.message, about.ended_at) = (state, message.to_owned(), cx.now.mono);
+    about.updated = cx.now.unix().0;
+    about.ended = cx.now.unix().0;
+    about.state = state;
+    about.message = message.to_owned();
+    about.ended_at = cx.now.mono;
     let (what, with) = if about.is_import { ("Import", about.source) } else { ("Export", about.target) };
-    let (name, slots, state) = (&about.name, &about.slots, state.name());
+    let name = &about.name;
+    let slots = &about.slots;
+    let state = state.name();
     let why = if message.is_empty() { String::new() } else { format!(": {}", log::user_data(message.trim_end())) };
     log::notice(&format!("{what} {name} of slots {slots}, with node {with}: {state}{why}"));
     let most = cx.config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize;
@@ -197,7 +202,8 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, pull
 pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(export) = cx.slot_moves.exports.get(&number) else { return tasks::pull_opened(cx, number) };
     let about = &export.about;
-    let (source, name) = (about.source.to_string(), about.name.clone());
+    let source = about.source.to_string();
+    let name = about.name.clone();
     let mut words = vec![b"CLUSTER".to_vec(), b"SYNCSLOTS".to_vec(), b"ESTABLISH".to_vec(), b"SOURCE".to_vec()];
     words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
     words.extend(ranges_as_words(&about.slots));
@@ -215,7 +221,8 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
         None => greet(cx.actions, cx.config, number, login, &[&words]),
     };
     if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
-        (export.replies_due, export.about.state) = (replies_due, MoveState::AwaitingAnswer);
+        export.replies_due = replies_due;
+        export.about.state = MoveState::AwaitingAnswer;
     }
 }
 
@@ -337,7 +344,8 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
         (b"REQUEST-FAILOVER", MoveState::Paused) if !is_fenced => MoveState::Granted,
         _ => return false,
     };
-    (export.about.state, export.about.updated) = (next, now);
+    export.about.state = next;
+    export.about.updated = now;
     if next == MoveState::WaitingToPause {
         export.asked_at = Some(server.now.mono);
     }
@@ -496,7 +504,8 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(),
     if export.about.state == MoveState::WaitingToSnapshot {
         let (encoder, job) = SlotStream::with_ledger(cx.keyspace.ledger(), delay, cx.host.wake(), cx.host.sleep());
         cx.host.spawn("slots", job).map_err(|error| format!("No thread for the keys: {error}"))?;
-        (export.encoder, export.about.state) = (Some(encoder), MoveState::Snapshotting);
+        export.encoder = Some(encoder);
+        export.about.state = MoveState::Snapshotting;
         export.about.updated = cx.now.unix().0;
     }
     let until = cx.host.mono_us() + slice_us;
@@ -585,8 +594,8 @@ fn pause_if_ready(server: &mut Server, number: u64) {
         || slot_transfer::is_pending(server.sync_replication.as_deref())
         || is_failing_over(server);
     let config = &server.config;
-    let (most, later) =
-        (config.slot_migration_max_failover_repl_bytes, config.cluster_slot_migration_handoff_max_lag_bytes);
+    let most = config.slot_migration_max_failover_repl_bytes;
+    let later = config.cluster_slot_migration_handoff_max_lag_bytes;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     // The last chunk holds this turn's writes, and does not count as lag.
     let before_this_turn = export.unsent + export.outbox_bytes - export.outbox.back().map_or(0, Vec::len);
@@ -600,12 +609,14 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     debug_assert!(export.held.is_empty(), "held writes are queued before the pause");
     debug_assert!(export.tail.is_empty(), "later writes are queued before the pause");
     debug_assert_eq!(export.outbox_bytes, export.outbox.iter().map(Vec::len).sum::<usize>());
-    (export.paused_at, export.about.state) = (Some(now), MoveState::Paused);
+    export.paused_at = Some(now);
+    export.about.state = MoveState::Paused;
     export.about.updated = server.now.unix().0;
     log::notice(&format!("Pausing writes to slots {} for the ownership transfer", export.about.slots));
     let is_pulled = export.puller.is_some();
     if is_pulled {
-        (export.granted_at, export.about.state) = (Some(now), MoveState::Granted);
+        export.granted_at = Some(now);
+        export.about.state = MoveState::Granted;
     }
     server.update_write_restrictions();
     send(&mut MigrationContext::of(server), number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
@@ -715,7 +726,8 @@ fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
     let in_slot = |slot: &Slot| databases.clone().map(|db| keyspace.count_in_slot(db, *slot)).sum::<usize>();
     let keys = slots.iter().map(in_slot).sum::<usize>() as u64;
     let moves = &mut *slot_moves;
-    (moves.trim.keys, moves.trim.trimmed) = (keys, 0);
+    moves.trim.keys = keys;
+    moves.trim.trimmed = 0;
     moves.trim.started += u64::from(!std::mem::replace(&mut moves.has_leftovers, true));
 }
 
@@ -817,7 +829,8 @@ pub fn cron(server: &mut Server) {
         } else if let Some(granted_at) = export.granted_at {
             // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is
             // final.
-            let (is_half, is_over) = (now.since(granted_at) >= pause_max / 2, now.since(granted_at) >= pause_max);
+            let is_half = now.since(granted_at) >= pause_max / 2;
+            let is_over = now.since(granted_at) >= pause_max;
             let Some(cluster) = server.cluster.as_mut().filter(|_| is_half) else { continue };
             // This node may have been replaced while it was partitioned, so it asks the other nodes again once it is up
             // to date.

@@ -116,7 +116,8 @@ pub fn open_channel(
         if let Some(puller) = &mut export.puller {
             puller.keys = Some(client);
         }
-        (export.about.state, export.about.updated) = (MoveState::WaitingToSnapshot, now);
+        export.about.state = MoveState::WaitingToSnapshot;
+        export.about.updated = now;
         export.outbox_bytes += first.len();
         export.outbox.push_back(first);
     }
@@ -137,7 +138,8 @@ pub fn acknowledged(slot_moves: &mut SlotMigrations, now: Now, client: ClientId)
     export.about.acknowledged = now.unix().0;
     let has_sent_keys = export.puller.as_ref().is_some_and(|puller| puller.keys.is_none());
     if export.about.state == MoveState::Snapshotting && has_sent_keys {
-        (export.about.state, export.about.updated) = (MoveState::WaitingToPause, now.unix().0);
+        export.about.state = MoveState::WaitingToPause;
+        export.about.updated = now.unix().0;
         export.asked_at = Some(now.mono);
     }
 }

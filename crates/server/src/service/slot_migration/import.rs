@@ -67,7 +67,9 @@ impl Proposal {
     /// # Errors
     /// If the syntax or a slot range is invalid.
     pub fn parse(argv: &[&[u8]]) -> Result<Proposal, CommandError> {
-        let (mut source, mut name, mut slots) = (None, None, None);
+        let mut source = None;
+        let mut name = None;
+        let mut slots = None;
         let mut at = 3;
         while let Some(&word) = argv.get(at) {
             let value = argv.get(at + 1).copied().ok_or(CommandError::Syntax)?;
@@ -91,7 +93,8 @@ impl Proposal {
 /// # Errors
 /// If a slot is invalid, a range is empty, or two ranges overlap.
 pub fn read_ranges(argv: &[&[u8]], at: &mut usize) -> Result<SlotSet, CommandError> {
-    let (mut ranges, mut slots) = (Vec::new(), SlotSet::default());
+    let mut ranges = Vec::new();
+    let mut slots = SlotSet::default();
     *at -= 1;
     while let Some(first) = argv.get(*at).copied().and_then(crate::base::number::parse_i64) {
         let last = argv.get(*at + 1).ok_or(CommandError::err("No end slot for final slot range"))?;
@@ -207,7 +210,8 @@ pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Pro
     if let Some(number) = cx.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
         export::close(cx.actions, number);
         if let Some(pull) = cx.slot_moves.pulls.remove(&number) {
-            (about.task, about.retries) = (pull.about.name, pull.about.retries);
+            about.task = pull.about.name;
+            about.retries = pull.about.retries;
         }
     }
     let now = cx.now.mono;
@@ -278,8 +282,10 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
 }
 
 fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
-    let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
-    let (epoch, offset) = (cx.propagation.epoch(), cx.propagation.offset());
+    let now = cx.now.mono;
+    let unix_ms = cx.now.unix().0;
+    let epoch = cx.propagation.epoch();
+    let offset = cx.propagation.offset();
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = unix_ms;
     if import.fetch.is_some() {
@@ -306,7 +312,8 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
 /// Whether the replicas have acknowledged the propagation offset `offset`. The acknowledgement was requested at
 /// `since`.
 fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
-    let (online, offset) = (server.working_replicas().count(), server.replication.offset_of(offset));
+    let online = server.working_replicas().count();
+    let offset = server.replication.offset_of(offset);
     let have_all = server.working_replicas().filter(|replica| replica.ack_offset >= offset).count();
     if online == 0 {
         return !has_electable_replica(server);
@@ -338,7 +345,8 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
             continue;
         }
         if let Some(import) = server.slot_moves.imports.get_mut(&number) {
-            (import.loaded, import.about.state) = (None, MoveState::AwaitingPause);
+            import.loaded = None;
+            import.about.state = MoveState::AwaitingPause;
         }
         send(&mut MigrationContext::of(server), number, b"REQUEST-PAUSE");
     }
@@ -347,7 +355,8 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
 /// Requests ownership of slots whose keys have all arrived and are as durable as the writes that the source
 /// acknowledged: on disk with `appendfsync always`, and on the replicas that are in sync.
 pub(crate) fn ask_when_safe(server: &mut Server) {
-    let (now, unix_ms) = (server.now.mono, server.now.unix().0);
+    let now = server.now.mono;
+    let unix_ms = server.now.unix().0;
     let waiting = server.slot_moves.imports.iter().filter(|(_, import)| import.about.state == MoveState::AwaitingPause);
     let waiting: Vec<_> = waiting.filter_map(|(number, import)| Some((*number, import.complete?))).collect();
     for (number, (since, epoch, offset)) in waiting {
@@ -457,7 +466,8 @@ fn execute(
     id: CommandId,
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
-    let (vanished, queued) = (server.keyspace.events.vanished.len(), server.keyspace.compression.queued_bytes());
+    let vanished = server.keyspace.events.vanished.len();
+    let queued = server.keyspace.compression.queued_bytes();
     server.keyspace.exchange_arrival(number);
     let notify_flags = std::mem::take(&mut server.keyspace.events.notify_flags);
     let result = call::replay(server, index, id, argv, &[]);
@@ -564,7 +574,9 @@ fn claim(cx: &mut MigrationContext<'_>, number: u64) {
 /// Finishes an import and propagates the outcome.
 pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
     let Some(import) = cx.slot_moves.imports.get(&number) else { return };
-    let (name, client, is_fetched) = (import.about.name.clone(), import.client, import.fetch.is_some());
+    let name = import.about.name.clone();
+    let client = import.client;
+    let is_fetched = import.fetch.is_some();
     let word = match state {
         MoveState::Success => "SUCCESS",
         MoveState::Cancelled => "CANCELLED",
@@ -671,7 +683,8 @@ pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
 
 /// The ESTABLISH command that starts a migration.
 fn establish_command(about: &SlotMigration) -> Vec<Vec<u8>> {
-    let (source, name) = (about.source.to_string(), about.name.clone());
+    let source = about.source.to_string();
+    let name = about.name.clone();
     let mut words: Vec<Vec<u8>> = [b"CLUSTER".as_slice(), b"SYNCSLOTS", b"ESTABLISH", b"SOURCE"].map(Vec::from).into();
     words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
     words.extend(export::ranges_as_words(&about.slots));

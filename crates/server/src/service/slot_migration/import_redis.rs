@@ -72,7 +72,8 @@ pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
     let nodes = cluster.nodes();
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
-    let (myself, source) = (nodes.myself().id, nodes.get(fetch.from));
+    let myself = nodes.myself().id;
+    let source = nodes.get(fetch.from);
     let secret = source.and_then(|node| node.secret).unwrap_or(*cluster.secret());
     let name = import.about.name.as_bytes();
     let auth: &[&[u8]] = &[b"AUTH", b"internal connection", secret.as_bytes()];
@@ -111,10 +112,12 @@ fn send(number: u64, bytes: Vec<u8>) -> Action {
 /// Handles replies and commands received on a link.
 pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u8]) {
     let Some(number) = number_of(cx.slot_moves, from) else { return };
-    let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
+    let now = cx.now.mono;
+    let unix_ms = cx.now.unix().0;
     let most = cx.config.client_output_buffer_limit.replica.hard_bytes;
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
-    (import.heard_at, import.about.acknowledged) = (now, unix_ms);
+    import.heard_at = now;
+    import.about.acknowledged = unix_ms;
     let Some(fetch) = &mut import.fetch else { return };
     let on_keys = from != fetch.writes.number;
     let link = if on_keys { fetch.keys.as_mut() } else { Some(&mut fetch.writes) };
@@ -223,12 +226,14 @@ fn apply(server: &mut Server, number: u64) {
     let client = server.slot_moves.imports.get(&number).and_then(|import| import.client);
     let Some(index) = client.and_then(|client| server.clients.index_of(client)) else { return };
     let Some(link) = link_of(&mut server.slot_moves, number) else { return };
-    let (from, mut stream) = (link.number, std::mem::take(&mut link.stream));
+    let from = link.number;
+    let mut stream = std::mem::take(&mut link.stream);
     if stream.parse().is_err() {
         return abort(&mut MigrationContext::of(server), number, "The source sent something that is no command");
     }
     let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
-    let (mut done, mut count) = (stream.position(), 0);
+    let mut done = stream.position();
+    let mut count = 0;
     while let Some((argv, end)) = stream.next_command() {
         done = end;
         if argv.is_empty() {
@@ -259,7 +264,8 @@ fn apply(server: &mut Server, number: u64) {
 
 /// Acknowledges the applied offset to the source, once the remaining lag is small.
 fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
-    let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
+    let now = cx.now.mono;
+    let unix_ms = cx.now.unix().0;
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     let is_due = match import.about.state {
@@ -278,14 +284,16 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);
     // The source pauses writes no earlier than when it reads the previous ACK, so the pause is measured from that ACK.
     import.asked_at = Some(fetch.told_at.replace(now).unwrap_or(now));
-    (import.about.state, import.about.updated) = (MoveState::AwaitingPause, unix_ms);
+    import.about.state = MoveState::AwaitingPause;
+    import.about.updated = unix_ms;
     cx.actions.push(Action::Send { link: link(number), bytes });
 }
 
 /// Handles a CLUSTER SYNCSLOTS message in the command stream.
 pub(crate) fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     let now = cx.now.mono;
-    let (epoch, offset) = (cx.propagation.epoch(), cx.propagation.offset());
+    let epoch = cx.propagation.epoch();
+    let offset = cx.propagation.offset();
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     match (word, import.about.state) {

@@ -23,7 +23,8 @@ const CANCELLED_AT_SOURCE: &str = "The task was cancelled at its source";
 pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
     let Some(cluster) = &server.cluster else { return String::new() };
     let nodes = cluster.nodes();
-    let (myself, source) = (nodes.myself().id, nodes.get(from).map_or(NodeId::ZERO, |node| node.id));
+    let myself = nodes.myself().id;
+    let source = nodes.get(from).map_or(NodeId::ZERO, |node| node.id);
     let about = SlotMigration {
         retries: Some(0),
         ..export::describe(&mut server.rng, server.now, true, slots, source, myself)
@@ -84,7 +85,8 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     write_request(&mut bytes, &words);
     cx.actions.push(Action::Send { link: export::link(number), bytes });
     if let Some(pull) = cx.slot_moves.pulls.get_mut(&number) {
-        (pull.replies_due, pull.about.state) = (replies_due, MoveState::AwaitingAnswer);
+        pull.replies_due = replies_due;
+        pull.about.state = MoveState::AwaitingAnswer;
     }
 }
 

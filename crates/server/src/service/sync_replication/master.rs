@@ -65,7 +65,8 @@ fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector
     let is_endorsed = voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
         && proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config);
     let has_nothing_to_lose = !is_member && is_endorsed && (transfer::is_empty_shard(cx) || is_abandoned(cx, now));
-    let (address, is_enabled) = (own_address(cx), cx.config.sync_replication);
+    let address = own_address(cx);
+    let is_enabled = cx.config.sync_replication;
     let sponsor = recovery::poll_sponsor(cx, now);
     let Some(SyncReplication { proposer, stored, wants_takeover, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
@@ -148,9 +149,13 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     }
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.members.begin_term();
-    (sync.is_leading, sync.is_successor, sync.began_at) = (true, false, now);
-    (sync.failed_source, server.replication.has_failed_command) = (None, false);
-    (sync.timers.heartbeat_at, sync.timers.link_request_at) = (now, now.plus_us(HEARTBEAT_US));
+    sync.is_leading = true;
+    sync.is_successor = false;
+    sync.began_at = now;
+    sync.failed_source = None;
+    server.replication.has_failed_command = false;
+    sync.timers.heartbeat_at = now;
+    sync.timers.link_request_at = now.plus_us(HEARTBEAT_US);
     update_admission(server, now);
     if server.keeps(Rule::CommitLogFirst) {
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
@@ -179,8 +184,10 @@ fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
 /// Proposes the in-sync record that this master wants. If `transfers` is None, the committed record's slot transfers
 /// are kept.
 fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector], transfers: Option<Vec<Transfer>>) {
-    let (timeout_us, address) = (timeout_us(cx.config), own_address(cx));
-    let (is_enabled, waits_first) = (cx.config.sync_replication, cx.debug.keeps(Rule::WaitBeforeAdd));
+    let timeout_us = timeout_us(cx.config);
+    let address = own_address(cx);
+    let is_enabled = cx.config.sync_replication;
+    let waits_first = cx.debug.keeps(Rule::WaitBeforeAdd);
     let Some(SyncReplication { proposer, members, stored, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
@@ -253,7 +260,8 @@ fn write_heartbeats(
     }
     sync.timers.step_at = sync.timers.step_at.min(sync.timers.heartbeat_at);
     let Some(record) = sync.proposer.committed() else { return Vec::new() };
-    let (mut written, mut lacks_link) = (Vec::new(), false);
+    let mut written = Vec::new();
+    let mut lacks_link = false;
     for (_, replica) in
         replication.replicas.iter_mut().filter(|(_, replica)| replica.introduction.is_some() && replica.is_online())
     {
@@ -342,15 +350,15 @@ pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
 #[must_use]
 pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     server.sync_replication.as_ref()?.committed_epoch?;
-    let (now, may_commit) = (
-        MonoTime(server.host.mono_us()),
-        proof::may_acknowledge(server.sync_replication.as_deref(), &server.persistence.aof, &server.config),
-    );
+    let now = MonoTime(server.host.mono_us());
+    let may_commit =
+        proof::may_acknowledge(server.sync_replication.as_deref(), &server.persistence.aof, &server.config);
     let sync = server.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_open)?;
     let before = (sync.committed_epoch, sync.admission.lease_until);
     while may_commit && let Some((epoch, at)) = sync.members.poll_commit() {
         debug_assert!(sync.committed_epoch < Some(epoch), "epochs commit in order");
-        (sync.committed_epoch, sync.may_be_restored) = (Some(epoch), false);
+        sync.committed_epoch = Some(epoch);
+        sync.may_be_restored = false;
         sync.stats.note_commit(now.since(at));
     }
     let lease_until = lease_until(server, now);
@@ -394,9 +402,11 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let holds = is_master && server.has_in_sync_set();
     let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
     let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
-    let (lacks_replicas, frozen, epoch) =
-        (lacks_replicas(server), slot_transfer::frozen_slots(server), server.propagation.epoch());
-    let (timeout_us, waits_out_leases) = (timeout_us(&server.config), server.keeps(Rule::WaitOutLease));
+    let lacks_replicas = lacks_replicas(server);
+    let frozen = slot_transfer::frozen_slots(server);
+    let epoch = server.propagation.epoch();
+    let timeout_us = timeout_us(&server.config);
+    let waits_out_leases = server.keeps(Rule::WaitOutLease);
     let is_unsupported =
         is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
     let is_enabled = server.config.sync_replication;
@@ -425,8 +435,10 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     }
     let is_settled = is_open && (!holds || now.since(sync.began_at) >= timeout_us);
     let admission = &mut sync.admission;
-    (admission.is_limited, admission.is_open) = (holds || is_master && is_enabled, is_open);
-    (admission.lacks_replicas, admission.frozen) = (admission.is_limited && lacks_replicas && is_settled, frozen);
+    admission.is_limited = holds || is_master && is_enabled;
+    admission.is_open = is_open;
+    admission.lacks_replicas = admission.is_limited && lacks_replicas && is_settled;
+    admission.frozen = frozen;
     let lease_until = lease_until(server, now);
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.admission.lease_until = lease_until;

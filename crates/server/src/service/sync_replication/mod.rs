@@ -105,10 +105,12 @@ pub(crate) fn update_write_restrictions(server: &mut Server) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.proposer.resign(now);
     (sync.members, sync.transfers, sync.sponsor, sync.failed_source) = Default::default();
-    (sync.is_leading, sync.is_successor) = (false, false);
+    sync.is_leading = false;
+    sync.is_successor = false;
     sync.wants_takeover &= !is_replica;
     sync.is_starting &= !is_replica;
-    (sync.began_at, sync.blocked_since) = (now, None);
+    sync.began_at = now;
+    sync.blocked_since = None;
     sync.wake();
     master::update_admission(server, now);
 }
@@ -132,7 +134,8 @@ pub fn note_slot_change(
 ) {
     if let Some((sync, cluster)) = sync.filter(|sync| sync.record().is_some()).zip(cluster) {
         cluster.save_config(now);
-        (sync.has_changed_slots, sync.awaits_nodes_conf) = (true, true);
+        sync.has_changed_slots = true;
+        sync.awaits_nodes_conf = true;
         if sync.committed_epoch.is_some() {
             propagation.tell_replicas(&[b"PING"]);
             keyspace.unsynced.note_all();

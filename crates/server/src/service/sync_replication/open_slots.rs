@@ -35,13 +35,15 @@ pub fn begin(
     timeout_ms: u64,
 ) -> Option<Box<Block>> {
     let (cluster, SlotAction::Node(to)) = (cx.cluster.as_deref()?, action) else { return None };
-    let (nodes, owner) = (cluster.nodes(), cluster.nodes().owner(slot)?);
+    let nodes = cluster.nodes();
+    let owner = cluster.nodes().owner(slot)?;
     let peer = match (owner, to) {
         (MYSELF, _) => cluster.migrating_to(slot).filter(|target| nodes.find(&target.id) == Some(to)).map(|_| to)?,
         (_, MYSELF) => cluster.importing_from(slot).map(|_| owner)?,
         _ => return None,
     };
-    let (peer, shard) = (nodes.get(peer)?.id, nodes.get(to)?.shard_id);
+    let peer = nodes.get(peer)?.id;
+    let shard = nodes.get(to)?.shard_id;
     if !slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, &peer) {
         return None;
     }
@@ -81,7 +83,8 @@ pub(super) fn new_offers(
     record: &Record,
 ) -> Vec<Transfer> {
     let Some(sync) = sync_replication.as_deref_mut() else { return Vec::new() };
-    let (mut requested, own) = (std::mem::take(&mut sync.transfers.requested), sync.stored.shard.clone());
+    let mut requested = std::mem::take(&mut sync.transfers.requested);
+    let own = sync.stored.shard.clone();
     requested.retain(|slot, peer| {
         *peer != own
             && !record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot))

@@ -55,7 +55,8 @@ pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
         && (cx.config.sync_replication || cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set));
     let aof = &cx.persistence.aof;
     let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| cx.persistence.has_started) else { return };
-    let (saving, proof) = (&mut sync.saving, &mut sync.stored.proof);
+    let saving = &mut sync.saving;
+    let proof = &mut sync.stored.proof;
     if !is_wanted {
         saving.next_mark = None;
         saving.is_needed |= proof.take().is_some();
@@ -97,7 +98,8 @@ pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof
 
 /// Whether the files that this process is about to load match this proof.
 pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
-    let (disk, aof) = (server.host.disk(), &server.persistence.aof);
+    let disk = server.host.disk();
+    let aof = &server.persistence.aof;
     let size = |name: &[u8]| disk.size(Path::new(&aof.names.path(name))).unwrap_or(0);
     let found =
         AofMark { base_seq: base_seq(&aof.manifest), bytes: aof.manifest.files().map(|file| size(&file.name)).sum() };

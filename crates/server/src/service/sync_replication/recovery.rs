@@ -59,7 +59,8 @@ pub fn handle_psync(
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
     let sync = cx.sync_replication.as_deref_mut()?;
     // The sponsor may have granted a lease until just now, so wait for it to expire as after a restart.
-    (sync.sponsor, sync.follower) = (Some((sponsor, now)), Follower::after_restart(now));
+    sync.sponsor = Some((sponsor, now));
+    sync.follower = Follower::after_restart(now);
     // Postpone copying from other members: one sponsor is enough, and another member's history may have a different
     // replication ID.
     sync.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
@@ -132,7 +133,8 @@ pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
         requester.offers.is_recovering && is_same_shard && super::is_member(cx.sync_replication.as_deref(), cx.debug);
     if is_admitted {
         // The next PSYNC must name the replication history under which the data is sent now.
-        (cx.replication.has_history, cx.replication.restored_db) = (true, None);
+        cx.replication.has_history = true;
+        cx.replication.restored_db = None;
     }
     is_admitted
 }

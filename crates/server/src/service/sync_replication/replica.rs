@@ -138,8 +138,11 @@ pub(crate) fn note_failed_command(cx: &mut SyncContext<'_>) {
 
 pub(crate) fn leave_set(cx: &mut SyncContext<'_>) {
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
-        (sync.stored.copy, sync.stored.proof) = (CopyId(cx.rng.next_u64()), None);
-        (sync.saving.is_needed, sync.saving.next_mark, sync.may_be_restored) = (true, None, false);
+        sync.stored.copy = CopyId(cx.rng.next_u64());
+        sync.stored.proof = None;
+        sync.saving.is_needed = true;
+        sync.saving.next_mark = None;
+        sync.may_be_restored = false;
         sync.wake();
     }
 }

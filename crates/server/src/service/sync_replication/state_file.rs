@@ -24,7 +24,8 @@ impl Saving {
 
     /// Records which version of the state file must be written to persist the current registers.
     pub(super) fn note_register_change(&mut self) {
-        (self.is_needed, self.registers_number) = (true, self.file.ordered() + 1);
+        self.is_needed = true;
+        self.registers_number = self.file.ordered() + 1;
     }
 }
 
@@ -49,7 +50,8 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
         if stored.own().active().is_some_and(|record| record.has_member(stored.copy)) {
             log::warning("This node may have lost acknowledged writes in its restart; it has left the in-sync set");
         }
-        (stored.copy, stored.proof) = (CopyId(server.rng.next_u64()), None);
+        stored.copy = CopyId(server.rng.next_u64());
+        stored.proof = None;
     }
     install(&mut SyncContext::of(server), stored, claim)?;
     super::update_write_restrictions(server);
@@ -70,7 +72,8 @@ pub(super) fn open(cx: &mut SyncContext<'_>) {
 }
 
 fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Result<(), String> {
-    let (path, now) = (path(cx), cx.now.mono);
+    let path = path(cx);
+    let now = cx.now.mono;
     let file = StateFile::open(cx.host, "sync-state", path, "Changes of in-sync sets").map_err(|error| {
         format!("Cannot start the thread for the state of synchronous replication: {}", reason(&error))
     })?;
@@ -152,7 +155,8 @@ pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
         return;
     }
     saving.file.save(stored.emit());
-    let (number, claim) = (saving.file.ordered(), claim_of(stored));
+    let number = saving.file.ordered();
+    let claim = claim_of(stored);
     // Versions pile up while the disk is full, so consecutive versions with the same claim share an entry.
     if saving.claims.len() > 8 && saving.claims.back().is_some_and(|(_, last)| *last == claim) {
         saving.claims.pop_back();
@@ -168,7 +172,8 @@ pub(crate) fn note_shutdown(cx: &mut SyncContext<'_>, has_saved: bool) {
         return;
     };
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
-    (sync.stored.proof, sync.saving.is_needed) = (Some(proof), true);
+    sync.stored.proof = Some(proof);
+    sync.saving.is_needed = true;
     save_if_needed(cx.sync_replication.as_deref_mut());
     while cx
         .sync_replication

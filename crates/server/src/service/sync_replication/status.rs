@@ -16,8 +16,8 @@ use crate::dispatch::unsynced;
 const UNANSWERED_US: u64 = 1_000_000;
 
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let (request_timeout_us, is_transferring) =
-        (master::request_timeout_us(&server.config), slot_transfer::is_pending(server.sync_replication.as_deref()));
+    let request_timeout_us = master::request_timeout_us(&server.config);
+    let is_transferring = slot_transfer::is_pending(server.sync_replication.as_deref());
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let since = &mut sync.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
@@ -90,7 +90,8 @@ fn no_quorum(server: &Server) -> String {
 }
 
 fn blocked_reason(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> String {
-    let (members, command) = (record.shown_members(), takeover_command(server));
+    let members = record.shown_members();
+    let command = takeover_command(server);
     if sync.saving.file.is_written(sync.saving.file.ordered()) == Some(false) {
         "the state file cannot be written".to_owned()
     } else if let Some(source) = &sync.failed_source {

@@ -41,7 +41,8 @@ pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, 
 pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let Some(sync) = server.sync_replication.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
     let Some(record) = sync.proposer.proposed().or(sync.proposer.committed()) else { return Vec::new() };
-    let (mut transfers, record) = (record.transfers.clone(), record.clone());
+    let mut transfers = record.transfers.clone();
+    let record = record.clone();
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(&mut SyncContext::of(server));
     forget_dissolved(&mut SyncContext::of(server));

@@ -55,7 +55,8 @@ pub(super) fn follow_shard(cx: &mut SyncContext<'_>) {
 /// Makes a server outside a cluster a node of this shard, and discards the register of its former shard.
 pub(super) fn join_shard(sync: &mut SyncReplication, shard: String) {
     sync.stored.registers.clear();
-    (sync.stored.shard, sync.proposer) = (shard, Default::default());
+    sync.stored.shard = shard;
+    sync.proposer = Default::default();
     sync.saving.note_register_change();
 }
 

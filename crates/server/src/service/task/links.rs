@@ -34,7 +34,8 @@ pub(super) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) 
         Some((number, link)) if link.awaited.is_empty() || links().count() >= LINKS_PER_NODE_MAX => *number,
         _ => connect(cx, node)?,
     };
-    let (link, inbox) = (cx.search.links.get_mut(&number)?, Inbox::default());
+    let link = cx.search.links.get_mut(&number)?;
+    let inbox = Inbox::default();
     link.awaited.push_back(Some((cx.search.current, inbox.clone())));
     link.active_at = cx.now.mono;
     match &mut link.unsent {
@@ -117,14 +118,17 @@ pub(crate) fn close_unused(cx: &mut SearchContext<'_>) {
 
 fn connect(cx: &mut SearchContext<'_>, node: NodeId) -> Option<u64> {
     let nodes = cx.cluster?.nodes();
-    let (address, config) = (&nodes.get(nodes.find(&node)?)?.address, cx.config);
+    let address = &nodes.get(nodes.find(&node)?)?.address;
+    let config = cx.config;
     let number = cx.search.next_number();
     cx.actions.push(peer::connect(config, id(number), address)?);
-    let (mut unsent, mut awaited) = (Vec::new(), VecDeque::new());
+    let mut unsent = Vec::new();
+    let mut awaited = VecDeque::new();
     if peer::write_auth(config, &mut unsent) {
         awaited.push_back(None);
     }
-    let (masteruser, masterauth) = (config.masteruser.to_vec(), config.masterauth.to_vec());
+    let masteruser = config.masteruser.to_vec();
+    let masterauth = config.masterauth.to_vec();
     let link = Link {
         node,
         masteruser,

@@ -35,9 +35,12 @@ pub fn may_wait(cx: &mut ServerContext<'_>) -> bool {
 /// Runs a task to complete the current command. If `may_wait` is false, the task runs to completion immediately and
 /// must not contact another node.
 pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) -> CommandResult {
-    let (number, proto, may_wait) = (cx.server.search.next_number(), cx.reply.proto(), may_wait(cx));
+    let number = cx.server.search.next_number();
+    let proto = cx.reply.proto();
+    let may_wait = may_wait(cx);
     cx.server.search.current = number;
-    let (mut out, mut steps) = (Output::default(), 0);
+    let mut out = Output::default();
+    let mut steps = 0;
     let charge = cx.server.keyspace.ledger().charge_to(Account::Queries, 0);
     let wakes_at = loop {
         steps += 1;
@@ -70,7 +73,8 @@ pub(crate) fn out_of_memory() -> CommandError {
 /// Starts a task that no client waits for. Returns its number.
 pub(crate) fn spawn(search: &mut Search, keyspace: &Keyspace, task: impl Task + 'static) -> u64 {
     let number = search.next_number();
-    let (task, out) = (Box::new(task), Output::default());
+    let task = Box::new(task);
+    let out = Output::default();
     let charge = keyspace.ledger().charge_to(Account::Queries, 0);
     schedule(search, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None, charge });
     number
@@ -91,7 +95,8 @@ pub fn run(server: &mut Server) {
     {
         server.search.wake(number);
     }
-    let (mut now_us, mut steps) = (server.host.mono_us(), 0);
+    let mut now_us = server.host.mono_us();
+    let mut steps = 0;
     let end_us = now_us + time_share::command_slice_us(server, TURN_US);
     let steps_max = TURN_STEPS_MAX * time_share::stretch(server) as usize;
     while now_us < end_us
@@ -169,7 +174,8 @@ fn step(server: &mut Server, number: u64) -> Option<CommandId> {
     let caller = running.caller;
     server.search.current = number;
     let offset = server.propagation.offset();
-    let (before, reply) = (running.charge.bytes(), &mut Reply::new(&mut running.out, running.proto));
+    let before = running.charge.bytes();
+    let reply = &mut Reply::new(&mut running.out, running.proto);
     let mut result = charged_step(server, &mut *running.task, reply, &running.charge);
     if matches!(result, Ok(Step::More | Step::Wait(_)))
         && running.charge.bytes() > before.max(SMALL_QUERY_BYTES)
@@ -209,7 +215,8 @@ fn schedule(search: &mut Search, number: u64, running: Running) {
 fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandError>) {
     let Some(index) = server.clients.index_of(id) else { return };
     let Some(client) = server.clients.at(index) else { return };
-    let (position, mark) = (client.out.position(), client.out.mark());
+    let position = client.out.position();
+    let mark = client.out.mark();
     match result {
         Ok(mut out) => client.out.append(&mut out),
         Err(error) => write_error(server, index, &error.to_string()),

@@ -21,7 +21,8 @@ pub fn is_alone(server: &Server) -> bool {
 /// The masters that own slots.
 pub(crate) fn owners(cluster: Option<&Cluster>) -> Result<Vec<NodeId>, Failure> {
     let owners = cluster_of(cluster)?.nodes().iter().map(|(_, node)| node).filter(|node| node.slot_count > 0);
-    let (mut ids, mut slots) = (Vec::new(), 0);
+    let mut ids = Vec::new();
+    let mut slots = 0;
     for owner in owners {
         if !is_healthy(cluster, owner.id) {
             return Err(unavailable(cluster, owner.id, "it is failing"));

@@ -26,7 +26,8 @@ pub fn write_last(reply: &mut Reply<'_>, sample: Option<Sample>) {
 /// A double, or in RESP2 a simple string in the notation of RedisTimeSeries.
 pub fn write_value(reply: &mut Reply<'_>, value: f64) {
     let mut buffer = [0; 32];
-    let (mut rest, is_plain) = (&mut buffer[..], (1.0..1e16).contains(&value.abs()));
+    let mut rest = &mut buffer[..];
+    let is_plain = (1.0..1e16).contains(&value.abs());
     let _ = match value {
         _ if is_plain && value as i64 as f64 == value => {
             rest.write_all(itoa::Buffer::new().format(value as i64).as_bytes())

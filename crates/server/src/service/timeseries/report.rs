@@ -83,7 +83,9 @@ impl Report {
             write_head(reply, &[label, &b"="[..], &value].concat(), 4, &selection.labels, &labels);
             write_names(reply, "reducers", &[reducer.name()]);
             write_names(reply, "sources", &keys);
-            (self.merge, self.rows, self.written) = (Some(Merge::new(tables, query?.is_reverse)), Rows::new(1), 0);
+            self.merge = Some(Merge::new(tables, query?.is_reverse));
+            self.rows = Rows::new(1);
+            self.written = 0;
         } else {
             let (key, found) = self.found.pop_first()?;
             if !has_samples {
@@ -100,7 +102,8 @@ impl Report {
             if query.is_some() || found.rows.is_empty() {
                 reply.array(found.rows.len());
             }
-            (self.rows, self.written) = (found.rows, 0);
+            self.rows = found.rows;
+            self.written = 0;
         }
         Some(SERIES_COST)
     }

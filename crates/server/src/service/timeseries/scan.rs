@@ -92,7 +92,8 @@ impl Scan {
         if self.holds_slots {
             self.hold.get_or_insert_with(|| server.search.holds.acquire());
         }
-        let (cluster, mut budget) = (server.cluster.as_deref(), STEP_BUDGET);
+        let cluster = server.cluster.as_deref();
+        let mut budget = STEP_BUDGET;
         if cluster.is_some_and(|cluster| !cluster.is_ok() && !cluster.settings().allow_reads_when_down) {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
         }
@@ -133,7 +134,8 @@ impl Scan {
     }
 
     fn visit(&mut self, db: &Db<'_>, series: &Series, budget: &mut usize) -> Result<(), Error> {
-        let (selection, mut found) = (&self.selection, Found::default());
+        let selection = &self.selection;
+        let mut found = Found::default();
         if selection.labels != Shown::Selected(Vec::new()) || selection.group.is_some() {
             found.labels = series.labels.iter().map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
         }
@@ -155,7 +157,8 @@ impl Scan {
                 let latest = query.wants_latest.then(|| latest_of(db, series)).flatten();
                 let mut query = query.clone();
                 if reads_forward(selection) {
-                    (query.is_reverse, query.count) = (false, None);
+                    query.is_reverse = false;
+                    query.count = None;
                 }
                 check_empty_buckets(&mut self.empty_buckets, &query, series, latest)?;
                 let range = Range::new(query, series, latest);

@@ -57,7 +57,8 @@ impl<'a> Evaluator<'a, '_> {
                 result.map_or(Term::Nothing, Term::from)
             }
             Expression::Relation(relation, operands) => {
-                let (left, right) = (self.evaluate(&operands[0], current)?, self.evaluate(&operands[1], current)?);
+                let left = self.evaluate(&operands[0], current)?;
+                let right = self.evaluate(&operands[1], current)?;
                 let mut holds = self.relate(*relation, &left, &right)?;
                 // Under the current rules, each match of a query is tested separately. Under the legacy rules, the
                 // matches are tested as one collection, like a computed list.

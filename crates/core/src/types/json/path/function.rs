@@ -177,10 +177,16 @@ fn round(function: Function, number: Number) -> Option<Number> {
 
 /// Applies an aggregate function to a term. None unless the term consists only of numbers.
 fn aggregate(function: Function, term: &Term<'_>) -> Option<Number> {
-    let (mut count, mut sum, mut min, mut max) = (0.0, 0.0, f64::INFINITY, f64::NEG_INFINITY);
+    let mut count = 0.0;
+    let mut sum = 0.0;
+    let mut min = f64::INFINITY;
+    let mut max = f64::NEG_INFINITY;
     for element in term.elements()? {
         let value = element.as_number()?.to_f64();
-        (count, sum, min, max) = (count + 1.0, sum + value, min.min(value), max.max(value));
+        count = count + 1.0;
+        sum = sum + value;
+        min = min.min(value);
+        max = max.max(value);
     }
     let mean = (count > 0.0).then(|| sum / count)?;
     Number::float(match function {

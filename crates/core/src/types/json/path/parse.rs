@@ -122,7 +122,8 @@ impl Parser<'_> {
         operators: &[(&str, Operator)],
         operand: fn(&mut Self) -> Result<Expression>,
     ) -> Result<Expression> {
-        let (first, mut rest) = (operand(self)?, Vec::new());
+        let first = operand(self)?;
+        let mut rest = Vec::new();
         while let Some((_, operator)) = operators.iter().find(|(symbol, _)| self.take(symbol)) {
             rest.push((*operator, operand(self)?));
         }
@@ -300,7 +301,8 @@ impl Parser<'_> {
     fn indexes_or_slice(&mut self) -> Result<Selector> {
         let start = self.integer();
         if self.take(":") {
-            let (end, mut step) = (self.integer(), 1);
+            let end = self.integer();
+            let mut step = 1;
             if self.take(":") && self.peek() != Some(b']') {
                 let offset = self.offset;
                 step = self.integer().and_then(|step| usize::try_from(step).ok()).unwrap_or(0);
@@ -372,7 +374,8 @@ impl<'a> Parser<'a> {
     /// A string in single or double quotes. Only quotes and backslashes can be escaped.
     fn string(&mut self) -> Option<Vec<u8>> {
         let quote = self.peek().filter(|byte| matches!(byte, b'"' | b'\''))?;
-        let (mut string, mut bytes) = (Vec::new(), self.rest()[1..].iter().copied());
+        let mut string = Vec::new();
+        let mut bytes = self.rest()[1..].iter().copied();
         loop {
             match bytes.next()? {
                 b'\\' => string.push(bytes.next().filter(|byte| matches!(byte, b'"' | b'\'' | b'\\'))?),
@@ -388,7 +391,8 @@ impl<'a> Parser<'a> {
     fn expected(&self, expectation: &str) -> Error {
         let (before, after) = self.text.split_at(self.offset);
         let marker = if after.is_empty() { " <<<<----" } else { " ---->>>> " };
-        let (before, after) = (String::from_utf8_lossy(before), String::from_utf8_lossy(after));
+        let before = String::from_utf8_lossy(before);
+        let after = String::from_utf8_lossy(after);
         Error::PathSyntax(format!(
             "Error occurred on position {}, \"{before}{marker}{after}\", expected one of the following: {expectation}.",
             self.offset

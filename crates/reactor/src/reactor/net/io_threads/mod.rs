@@ -91,7 +91,8 @@ impl Thread {
     fn start(number: usize, main: Arc<Waker>, hasher: KeyHasher, ledger: &Ledger) -> io::Result<Thread> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), worker::WAKE)?;
-        let ((to_thread, from_main), (to_main, from_thread)) = (sync_channel(QUEUE_MAX), sync_channel(QUEUE_MAX));
+        let (to_thread, from_main) = sync_channel(QUEUE_MAX);
+        let (to_main, from_thread) = sync_channel(QUEUE_MAX);
         let mut worker = Worker::new(poll, from_main, to_main, main, hasher);
         let backlog = worker.backlog();
         threads::spawn(&format!("io_thd_{number}"), move || {

@@ -106,7 +106,8 @@ impl MainLoop {
 
     fn handle_report(&mut self, address: Address, report: Report) {
         let Some(remote) = self.io.remote(address) else { return };
-        let (index, id) = (address.index, address.client);
+        let index = address.index;
+        let id = address.client;
         match report {
             Report::Handshake(Ok(peer)) => {
                 remote.phase = Phase::Open;
@@ -206,7 +207,8 @@ impl MainLoop {
             return false;
         }
         let is_batch_full = outbound.output.copied.len() >= COPIED_BYTES_MAX && !server.is_over;
-        let (in_flight, mut borrowed) = (client.bytes_in_flight, 0);
+        let in_flight = client.bytes_in_flight;
+        let mut borrowed = 0;
         if in_flight < window {
             client.out.write_on();
             let is_counted = server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0;

@@ -188,7 +188,8 @@ impl Worker {
 
     fn resume(&mut self, address: Address, argument: Option<Box<Incoming>>) {
         if let Some(owned) = find(&mut self.sockets, address) {
-            (owned.is_paused, owned.argument) = (false, argument);
+            owned.is_paused = false;
+            owned.argument = argument;
             owned.queue_read(address, &mut self.readable);
         }
     }
@@ -294,7 +295,8 @@ impl Worker {
         if written == Written::Partly {
             owned.queue_write(address, &mut self.writable);
         }
-        let (registry, token) = (self.poll.registry(), Token(address.index.as_usize()));
+        let registry = self.poll.registry();
+        let token = Token(address.index.as_usize());
         if written == Written::Failed {
             owned.unsent = Unsent::default();
             if owned.connection.note_broken() {
@@ -346,7 +348,8 @@ impl Worker {
         if is_growing || inbound.batch.reads.is_empty() && self.reports.is_empty() && self.progress.written.is_empty() {
             return self.free.push_front(inbound);
         }
-        (self.gathering_since, self.is_progress_awaited) = (None, false);
+        self.gathering_since = None;
+        self.is_progress_awaited = false;
         std::mem::swap(&mut inbound.reports, &mut self.reports);
         std::mem::swap(&mut inbound.progress, &mut self.progress);
         self.send(Message::Inbound(inbound));

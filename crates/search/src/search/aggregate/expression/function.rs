@@ -146,18 +146,24 @@ fn map_text(call: &Call<'_>, map: fn(&[u8]) -> Vec<u8>) -> Value {
 
 /// Counts the occurrences of a substring, which may overlap.
 fn contains(call: &mut Call<'_>) -> Result<Value, CommandError> {
-    let (text, needle) = (call.text(0)?, call.text(1)?);
-    let (finder, mut start, mut count) = (memchr::memmem::Finder::new(needle), 0, 0u32);
+    let text = call.text(0)?;
+    let needle = call.text(1)?;
+    let finder = memchr::memmem::Finder::new(needle);
+    let mut start = 0;
+    let mut count = 0u32;
     while let Some(offset) = text.get(start..).and_then(|rest| finder.find(rest)) {
         call.work.charge(needle.len())?;
-        (start, count) = (start + offset + 1, count + 1);
+        start = start + offset + 1;
+        count = count + 1;
     }
     Ok(Value::Number(count.into()))
 }
 
 /// Implements `substr`. A negative offset counts from the end, and a negative count omits that many bytes at the end.
 fn substr(call: &mut Call<'_>) -> Result<Value, CommandError> {
-    let (text, offset, count) = (call.text(0)?, call.integer(1)?, call.integer(2)?);
+    let text = call.text(0)?;
+    let offset = call.integer(1)?;
+    let count = call.integer(2)?;
     let len = text.len() as i64;
     let start = if offset < 0 { len + offset } else { offset };
     let end = if count < 0 { len + count } else { start.saturating_add(count).min(len) };
@@ -167,7 +173,9 @@ fn substr(call: &mut Call<'_>) -> Result<Value, CommandError> {
 /// Implements `format`. No work is charged, because the result is no longer than the arguments, whose bytes are already
 /// charged.
 fn format(call: &mut Call<'_>) -> Result<Value, CommandError> {
-    let (mut pattern, mut arguments, mut out) = (call.text(0)?.iter(), call.arguments[1..].iter(), Vec::new());
+    let mut pattern = call.text(0)?.iter();
+    let mut arguments = call.arguments[1..].iter();
+    let mut out = Vec::new();
     while let Some(&byte) = pattern.next() {
         match if byte == b'%' { pattern.next() } else { Some(&b'%') } {
             Some(b'%') => out.push(byte),
@@ -190,7 +198,8 @@ fn split(call: &mut Call<'_>) -> Result<Value, CommandError> {
         bytes.iter().for_each(|&byte| set[usize::from(byte)] = true);
         set
     };
-    let (separators, stripped) = (set(call.text_or(1, b",")?), set(call.text_or(2, b" ")?));
+    let separators = set(call.text_or(1, b",")?);
+    let stripped = set(call.text_or(2, b" ")?);
     let is_kept = |byte: &u8| !stripped[usize::from(*byte)];
     let mut parts = Vec::new();
     for part in call.text(0)?.split(|&byte| separators[usize::from(byte)]) {

@@ -51,7 +51,8 @@ impl<'a> Parser<'a, '_> {
     fn expression(&mut self, strength_min: u8) -> Result<Expression, CommandError> {
         check_limit(self.depth + 1, EXPRESSION_DEPTH_MAX, "levels of nesting in an expression")?;
         self.depth += 1;
-        let (first, mut rest) = (self.operand()?, Vec::new());
+        let first = self.operand()?;
+        let mut rest = Vec::new();
         while let Some(&(_, operator, strength)) =
             OPERATORS.iter().find(|(symbol, _, strength)| *strength >= strength_min && self.take(symbol))
         {

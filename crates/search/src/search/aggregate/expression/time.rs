@@ -95,7 +95,8 @@ impl DateTime {
     /// The value, the field width and the padding flag for a numeric conversion such as `%Y`. None for other
     /// conversions.
     fn number(&self, conversion: u8) -> Option<(i64, usize, u8)> {
-        let (hour, days_since_monday) = (self.unix.rem_euclid(DAY) / HOUR, (self.weekday() + 6) % 7);
+        let hour = self.unix.rem_euclid(DAY) / HOUR;
+        let days_since_monday = (self.weekday() + 6) % 7;
         // A week belongs to the ISO 8601 year of its Thursday.
         let thursday = || DateTime::at(((self.unix.div_euclid(DAY) + 3 - days_since_monday) * DAY) as f64);
         let (number, width) = match conversion {
@@ -123,7 +124,8 @@ impl DateTime {
     }
 
     fn word(&self, conversion: u8) -> Option<&'static str> {
-        let (weekday, month) = (WEEKDAYS[self.weekday() as usize], MONTHS[self.month as usize - 1]);
+        let weekday = WEEKDAYS[self.weekday() as usize];
+        let month = MONTHS[self.month as usize - 1];
         let half = usize::from(self.unix.rem_euclid(DAY) >= 12 * HOUR);
         Some(match conversion {
             b'A' => weekday,
@@ -176,8 +178,14 @@ impl Fields {
             b'B' | b'b' | b'h' => self.month = read_name(text, &MONTHS)? + 1,
             b'd' | b'e' => self.day = read_number(text, 1, 31)?,
             b'j' => (self.month, self.day) = (1, read_number(text, 1, 366)?),
-            b'H' | b'k' => (self.hour, self.is_twelve_hour) = (read_number(text, 0, 23)?, false),
-            b'I' | b'l' => (self.hour, self.is_twelve_hour) = (read_number(text, 1, 12)?, true),
+            b'H' | b'k' => {
+                self.hour = read_number(text, 0, 23)?;
+                self.is_twelve_hour = false;
+            }
+            b'I' | b'l' => {
+                self.hour = read_number(text, 1, 12)?;
+                self.is_twelve_hour = true;
+            }
             b'p' | b'P' => self.is_afternoon = read_name(text, &["AM", "PM"])? == 1,
             b'M' => self.minute = read_number(text, 0, 59)?,
             b'S' => self.second = read_number(text, 0, 61)?,

@@ -165,7 +165,8 @@ impl<'a> Clauses<'a> {
         }
         let has_list = args.first().is_some_and(|word| parse_count(word).is_some());
         let mut list = if has_list { take_list(args, "COMBINE")? } else { &[] };
-        let (mut alpha, mut beta) = (None, None);
+        let mut alpha = None;
+        let mut beta = None;
         while !list.is_empty() {
             if take_keyword(&mut list, "WINDOW") {
                 // The fused rows of both searches must fit into one sort.
@@ -207,7 +208,8 @@ impl<'a> Clauses<'a> {
             None => self.vector.to_vec(),
         };
         spec.check_blob(&vector)?;
-        let (mut query, alias) = (parse_condition(self.filter, schema, options)?, DISTANCE.to_vec());
+        let mut query = parse_condition(self.filter, schema, options)?;
+        let alias = DISTANCE.to_vec();
         match self.radius {
             Some(radius) => {
                 query.restrict(Node::VectorRange { field, vector, radius, epsilon: None, alias: Some(alias) })

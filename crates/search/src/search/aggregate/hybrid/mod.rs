@@ -134,7 +134,8 @@ impl Merger {
             reply.simple("results");
             reply.array(pipeline.row_count());
         }
-        let (mut row, explains) = (Vec::new(), self.request.fusion.explains);
+        let mut row = Vec::new();
+        let explains = self.request.fusion.explains;
         while pipeline.has_rows() {
             if budget.is_spent() {
                 return Progress::More;

@@ -122,7 +122,8 @@ impl KnnSearch {
                         if brute_force.is_batch_complete { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                     });
                     if progress == Progress::Done {
-                        (brute_force.is_scan_complete, brute_force.is_batch_complete) = (true, true);
+                        brute_force.is_scan_complete = true;
+                        brute_force.is_batch_complete = true;
                     } else if brute_force.is_batch_complete && brute_force.yields_to_graph {
                         let nearest = Nearest::new(vectors, brute_force.probe.clone(), self.k, self.ef_runtime);
                         self.phase = Phase::Whole(Box::new(nearest));

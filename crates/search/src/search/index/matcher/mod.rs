@@ -128,8 +128,8 @@ impl Matcher {
         options: &QueryOptions,
         needs_scores: bool,
     ) -> Result<Matcher, CommandError> {
-        let (scorer, language) =
-            (needs_scores.then_some(options.scorer), options.language.unwrap_or(index.schema.language));
+        let scorer = needs_scores.then_some(options.scorer);
+        let language = options.language.unwrap_or(index.schema.language);
         let compile = || Matcher::compile(index, query, scorer, language, options.expander);
         let rescorer = options.rescorer.filter(|_| needs_scores);
         let survey = (rescorer == Some(Rescorer::Norm)).then(|| compile().map(Box::new)).transpose()?;
@@ -224,7 +224,8 @@ impl Matcher {
         if visit.is_aborted {
             return Err(too_many_spans());
         }
-        let (mut spans, mut words) = (spans.iter().peekable(), Vec::new());
+        let mut spans = spans.iter().peekable();
+        let mut words = Vec::new();
         for (field, first, ids) in index.text.positioned_values(doc) {
             for (id, position) in varint::ids(ids).zip(first..) {
                 while spans.next_if(|span| span.end <= position).is_some() {}

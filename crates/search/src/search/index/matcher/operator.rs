@@ -448,7 +448,8 @@ impl Kind {
     /// Returns the document's score if it matches. With `is_known`, the match is already established, and only the
     /// score is computed.
     fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
-        let (index, doc) = (visit.index, visit.doc);
+        let index = visit.index;
+        let doc = visit.doc;
         let condition_score = || scoring.map_or(0.0, Scoring::condition);
         match self {
             Kind::All => Some(scoring.map_or(0.0, |scoring| scoring.term(index, doc, 1.0, 1))),

@@ -80,7 +80,8 @@ impl TermPattern {
 }
 
 fn parse_wildcard(mut text: &[u8]) -> TermPattern {
-    let (mut prefix, mut symbols) = (Vec::new(), Vec::new());
+    let mut prefix = Vec::new();
+    let mut symbols = Vec::new();
     while let Some(&byte) = text.split_off_first() {
         let symbol = match byte {
             b'*' => Symbol::AnyText,
@@ -118,9 +119,10 @@ fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
 /// needs no edit, so the search branches only at the first difference.
 fn is_within_edits(mut left: &[u8], mut right: &[u8], edits: usize) -> bool {
     loop {
-        let (left_rest, right_rest) = (after_character(left), after_character(right));
-        let (left_first, right_first) =
-            (&left[..left.len() - left_rest.len()], &right[..right.len() - right_rest.len()]);
+        let left_rest = after_character(left);
+        let right_rest = after_character(right);
+        let left_first = &left[..left.len() - left_rest.len()];
+        let right_first = &right[..right.len() - right_rest.len()];
         if !left_first.iter().eq(right_first) {
             let alternatives = [(left_rest, right_rest), (left_rest, right), (left, right_rest)];
             return edits > 0 && alternatives.into_iter().any(|(left, right)| is_within_edits(left, right, edits - 1));
@@ -128,7 +130,8 @@ fn is_within_edits(mut left: &[u8], mut right: &[u8], edits: usize) -> bool {
         if left.is_empty() {
             return true;
         }
-        (left, right) = (left_rest, right_rest);
+        left = left_rest;
+        right = right_rest;
     }
 }
 

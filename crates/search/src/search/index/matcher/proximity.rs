@@ -58,7 +58,8 @@ fn holds_in_any_order(operands: &[Spans], slop: usize) -> bool {
         }
         let spans: &Spans = &operands[operand];
         let Some(next) = spans.get(chosen + 1) else { break };
-        (end, covered) = (end.max(next.end), covered - spans[chosen].len() + next.len());
+        end = end.max(next.end);
+        covered = covered - spans[chosen].len() + next.len();
         window.push(Reverse((next.start, operand, chosen + 1)));
     }
     false

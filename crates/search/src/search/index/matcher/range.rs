@@ -169,7 +169,8 @@ fn retain_between(
     bitmap: &mut Bitmap,
     budget: &mut Budget,
 ) {
-    let (min, max) = (*range.start(), *range.end());
+    let min = *range.start();
+    let max = *range.end();
     let has_several = numbers.has_several().block(window.start);
     for first in window.clone().step_by(64) {
         let position = first as usize / 64 % bitmap.0.len();

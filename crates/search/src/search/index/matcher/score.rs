@@ -128,7 +128,8 @@ impl Scoring {
 /// is no such distance, the penalty is the number of parts minus one.
 fn slop(root: &mut Operator, visit: &mut Visit<'_>) -> f64 {
     let (parts, count) = root.parts();
-    let (mut previous, mut squares) = (Vec::new(), 0.0);
+    let mut previous = Vec::new();
+    let mut squares = 0.0;
     for part in parts {
         let mut positions = Vec::new();
         part.positions(visit, &mut positions);

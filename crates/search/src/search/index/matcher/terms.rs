@@ -133,12 +133,14 @@ impl TermScan {
     pub fn new(index: &Index, source: Source, fields: &[FieldId], selector: Selector) -> TermScan {
         let mut fields = fields.to_vec();
         fields.sort_unstable();
-        let (mut field_bits, mut other_bits) = (0, 0);
+        let mut field_bits = 0;
+        let mut other_bits = 0;
         for (id, field) in (0..).zip(index.text.fields()) {
             *if fields.binary_search(&id).is_ok() { &mut field_bits } else { &mut other_bits } |= field.bit;
         }
         if let Source::Tags(_) = source {
-            (field_bits, other_bits) = (u8::MAX, 0);
+            field_bits = u8::MAX;
+            other_bits = 0;
         }
         let state = match &selector {
             Selector::Pattern(pattern) if !pattern.prefix().is_empty() => {
@@ -269,7 +271,8 @@ impl TermScan {
         if let State::Abandoned = self.state {
             return;
         }
-        let (dictionary, documents) = (self.source.dictionary(index), index.documents.live.len());
+        let dictionary = self.source.dictionary(index);
+        let documents = index.documents.live.len();
         let candidates = std::mem::replace(bitmap, Bitmap::EMPTY);
         let mut term_count = 0;
         self.hits.clear();
@@ -381,7 +384,8 @@ impl TermScan {
 
     /// Finds the selected terms in the document's record, in any field and in no particular order.
     fn occurrences(&mut self, visit: &mut Visit<'_>, mut found: impl FnMut(Occurrence)) {
-        let (index, doc) = (visit.index, visit.doc);
+        let index = visit.index;
+        let doc = visit.doc;
         let names = self.source.dictionary(index).terms();
         let version = index.documents.version;
         if let Selector::Exact(terms) = &self.selector
@@ -553,7 +557,8 @@ impl Phrase {
     }
 
     fn resolve(&mut self, visit: &mut Visit<'_>) {
-        let (text, version) = (&visit.index.text, visit.index.documents.version);
+        let text = &visit.index.text;
+        let version = visit.index.documents.version;
         if self.resolved.as_ref().is_none_or(|(resolved_at, _)| *resolved_at != version) {
             let encoded = self.words.iter().try_fold(Vec::new(), |mut encoded, word| {
                 varint::push(&mut encoded, text.words().terms().find(word)? as usize);

@@ -37,7 +37,8 @@ impl Session {
         if self.progress.is_none() && !(may_begin && self.has_long_reply()) {
             return false;
         }
-        let (mut progress, mut written) = (self.progress.take().unwrap_or_default(), 0);
+        let mut progress = self.progress.take().unwrap_or_default();
+        let mut written = 0;
         let is_muted = self.requests[0].is_muted;
         let mut write = |chunk: Shared<Vec<u8>>| {
             written += chunk.len();
@@ -154,7 +155,8 @@ impl Session {
                 let part = &mut self.parts[at];
                 if progress.offsets[at] == part.bytes.len() && !frame::is_error(&part.bytes) {
                     self.part_bytes -= part.memory_bytes();
-                    (part.bytes, progress.offsets[at]) = (Vec::new(), 0);
+                    part.bytes = Vec::new();
+                    progress.offsets[at] = 0;
                     self.part_bytes += part.memory_bytes();
                 }
             }

@@ -257,7 +257,9 @@ impl Session {
         let Some(request) = self.requests.front().filter(|request| request.part_count <= self.done_prefix) else {
             return false;
         };
-        let (count, is_verbatim, mut written) = (request.part_count, request.is_verbatim(), 0);
+        let count = request.part_count;
+        let is_verbatim = request.is_verbatim();
+        let mut written = 0;
         let may_be_long = if is_verbatim { self.parts[0].long.is_some() } else { self.may_have_long_reply() };
         if may_be_long {
             self.poll_long_reply(out, rng, retention, true);
@@ -308,7 +310,10 @@ impl Session {
             if has_ended {
                 self.outages.end_pipeline();
             }
-            (self.alone, self.broadcast, self.rereads_from, self.awaits_silent_link) = (None, None, None, false);
+            self.alone = None;
+            self.broadcast = None;
+            self.rereads_from = None;
+            self.awaits_silent_link = false;
             self.paced_from = None;
             self.parts.shrink_to(IDLE_CAPACITY);
             self.requests.shrink_to(IDLE_CAPACITY);
@@ -357,9 +362,11 @@ impl Session {
         let part_count = plan.parts.len();
         self.alone = plan.parts.first().map(|part| part.lane).filter(|&lane| lane != Lane::Shared);
         if plan.is_paced() {
-            (self.alone, self.paced_from) = (Some(Lane::Shared), Some(PACED_PARTS_MAX));
+            self.alone = Some(Lane::Shared);
+            self.paced_from = Some(PACED_PARTS_MAX);
             for part in plan.parts[PACED_PARTS_MAX..].iter_mut().filter(|part| !part.writes) {
-                (part.state, self.parked) = (State::Parked, self.parked + 1);
+                part.state = State::Parked;
+                self.parked = self.parked + 1;
             }
         }
         self.broadcast = plan.broadcast;
@@ -404,8 +411,12 @@ impl Session {
         }
         let part = &mut self.parts[at];
         let (State::Sent(link), lane) = (part.state, part.lane) else { return None };
-        let (importer, fixed, slot) = (part.importer.take(), part.fixed(), part.slot);
-        (part.state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
+        let importer = part.importer.take();
+        let fixed = part.fixed();
+        let slot = part.slot;
+        part.state = State::Unsent;
+        self.in_flight = self.in_flight - 1;
+        self.unsent = self.unsent + 1;
         let ends_wait =
             |reply: &[u8]| lane == Lane::Blocking && UNBLOCK_ERRORS.iter().any(|end| reply.starts_with(end));
         match (answer, fixed) {
@@ -575,7 +586,9 @@ impl Session {
         };
         let ticket = Ticket { index: self.index, client: self.client, part: self.first_part + at as u64 };
         link.push_part(view.now, &backend.scripts, &self.application, ticket, part);
-        (part.state, self.in_flight, self.unsent) = (State::Sent(number), self.in_flight + 1, self.unsent - 1);
+        part.state = State::Sent(number);
+        self.in_flight = self.in_flight + 1;
+        self.unsent = self.unsent - 1;
     }
 
     #[inline]
@@ -595,7 +608,8 @@ impl Session {
         let part = &mut self.parts[at];
         debug_assert_eq!(part.state, State::Unsent, "a part completes once");
         self.part_bytes -= part.memory_bytes();
-        (part.state, part.bytes) = (State::Done, reply.into());
+        part.state = State::Done;
+        part.bytes = reply.into();
         if let Some(long) = &mut part.long {
             long.request = Chain::default();
         }
@@ -674,9 +688,12 @@ impl Session {
     /// whose slots are unchanged are kept.
     fn replan_broadcast(&mut self, view: View<'_>) {
         let Some(model) = &self.broadcast else { return };
-        let (planned, mut previous) = (for_each_master(view, model), std::mem::take(&mut self.parts));
+        let planned = for_each_master(view, model);
+        let mut previous = std::mem::take(&mut self.parts);
         self.requests[0].part_count = planned.len();
-        (self.done_prefix, self.unsent, self.part_bytes) = (0, 0, 0);
+        self.done_prefix = 0;
+        self.unsent = 0;
+        self.part_bytes = 0;
         for part in planned {
             let same = previous.iter().position(|old| old.state == State::Done && old.covers(&part));
             self.push_part(same.and_then(|at| previous.remove(at)).unwrap_or(part));

@@ -165,7 +165,8 @@ pub fn begin_snapshot(server: &mut Server) {
         log::warning(&format!("Cannot start a snapshot for replicas: {why}"));
         return;
     }
-    let (offset, replid) = (server.replication.log.end(), server.replication.replid.clone());
+    let offset = server.replication.log.end();
+    let replid = server.replication.replid.clone();
     server.sharing = Some(Sharing { spool, mark: server.rng.hex_digits(40), is_whole: false });
     let mut joined = Vec::new();
     for (client, replica) in server.replication.replicas.iter_mut() {
@@ -177,7 +178,9 @@ pub fn begin_snapshot(server: &mut Server) {
         let taken = (0, server.now.mono);
         replica.stage =
             Stage::Snapshot(SnapshotTransfer { reader: SpoolReader::default(), by_length, has_begun: false, taken });
-        (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, ReplOffset::ZERO);
+        replica.cursor = offset;
+        replica.joined_at = offset;
+        replica.ack_offset = ReplOffset::ZERO;
         joined.push((client, dual_channel::first_line(replica, client, &replid, offset)));
     }
     let clients: Vec<u64> = joined.iter().map(|(client, _)| *client).collect();

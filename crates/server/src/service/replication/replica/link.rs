@@ -60,7 +60,8 @@ fn master_of(replication: &mut Replication, link: LinkId) -> Option<&mut Master>
 
 /// Handles a newly established link to the master.
 pub fn link_opened(server: &mut Server, link: LinkId) {
-    let (now, greeting) = (server.now.mono, greeting(&mut ReplicationContext::of(server)));
+    let now = server.now.mono;
+    let greeting = greeting(&mut ReplicationContext::of(server));
     if let Some(bytes) = ack_link_of(&mut server.replication, link).map(|acks| acks.handle_opened(&greeting)) {
         return server.actions.push(Action::Send { link, bytes });
     }
@@ -268,8 +269,10 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
     master.phase = Phase::Connected;
     master.down_since = None;
     master.up_since = Some(now);
-    (master.awaits_disk, master.unsupported_snapshots) = (false, 0);
-    (master.is_trusted_with_data, master.refusal) = (true, master_link::Refusal::None);
+    master.awaits_disk = false;
+    master.unsupported_snapshots = 0;
+    master.is_trusted_with_data = true;
+    master.refusal = master_link::Refusal::None;
     master.is_operators_choice = false;
     let addr = format!("{}:{}", master.host, master.port);
     if master.client.is_none() {
@@ -299,7 +302,8 @@ pub(crate) fn begin_stream(cx: &mut ReplicationContext<'_>, report: &LoadReport)
     forget_client(cx.replication, cx.clients);
     if let Some(master) = &mut cx.replication.master {
         // The data came from this master, so it is trusted even if the link has closed since.
-        (master.db, master.is_trusted_with_data) = (db, true);
+        master.db = db;
+        master.is_trusted_with_data = true;
     }
 }
 

@@ -69,7 +69,8 @@ pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
 /// Follows the configured master. Called at startup, before any data are loaded.
 pub(crate) fn follow_configured(server: &mut Server) {
     full_sync::remove_leftovers(&mut ReplicationContext::of(server));
-    let (host, port) = (server.config.replicaof.host.display().into_owned(), server.config.replicaof.port);
+    let host = server.config.replicaof.host.display().into_owned();
+    let port = server.config.replicaof.port;
     if !host.is_empty() {
         follow(server, &host, port);
     }
@@ -92,7 +93,10 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
     server.replication.is_active = true;
     server.replication.has_history = true;
     match &mut server.replication.master {
-        Some(master) => (master.db, master.is_trusted_with_data) = (db, true),
+        Some(master) => {
+            master.db = db;
+            master.is_trusted_with_data = true;
+        }
         None => {
             server.replication.restored_db = Some(db);
             server.replication.shift_replid(&mut server.rng);

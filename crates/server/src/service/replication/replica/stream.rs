@@ -71,13 +71,17 @@ fn apply_stream(server: &mut Server) {
     let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
     // Positions in the stream's buffer, from which offsets are computed.
     let first = stream.position();
-    let (begin, mut done, mut in_multi, mut count) = (server.replication.offset(), first, false, 0);
+    let begin = server.replication.offset();
+    let mut done = first;
+    let mut in_multi = false;
+    let mut count = 0;
     let is_getack = |argv: &[&[u8]]| argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
     let propagated = server.propagation.offset();
     server.replication.is_applying = true;
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
-    let (mut has_refused_write, mut wants_ack_link) = (false, false);
+    let mut has_refused_write = false;
+    let mut wants_ack_link = false;
     // What was noted while loading a file, or for the clients of a writable replica, is not part of the stream.
     server.propagation.take_noted_features();
     loop {
@@ -179,7 +183,8 @@ fn record_features(server: &mut Server, argv: &[&[u8]], end: ReplOffset) {
 /// Prefetches the keys of the stream's next step, so that their cache misses overlap.
 fn prefetch(cx: &ReplicationContext<'_>, index: ClientIndex, stream: &Stream) {
     let Some(db) = cx.clients.get_at(index).map(|client| client.db) else { return };
-    let (keyspace, count) = (&*cx.keyspace, STEP_COMMANDS.min(cx.config.prefetch_batch_max_size as usize));
+    let keyspace = &*cx.keyspace;
+    let count = STEP_COMMANDS.min(cx.config.prefetch_batch_max_size as usize);
     let hashes: SmallVec<[_; STEP_COMMANDS]> =
         stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
     hashes.into_iter().for_each(|hash| keyspace.prefetch_entry(db, hash));
@@ -236,7 +241,8 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     let id = crate::dispatch::find_command(server, argv)?;
     let Some(client) = server.clients.at(index) else { return Ok(()) };
     client.last_command = Some(id);
-    let (db, dirty) = (client.db, server.keyspace.dirty);
+    let db = client.db;
+    let dirty = server.keyspace.dirty;
     let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
     // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
