@@ -219,7 +219,9 @@ pub(super) async fn connect_tcp(address: &Address) -> std::io::Result<TcpStream>
 
 impl Connector for Dialer {
     fn note_hostname(&self, address: &Address, hostname: &str) {
-        self.tls.iter().for_each(|tls| tls.note_hostname(address, hostname));
+        if let Some(tls) = &self.tls {
+            tls.note_hostname(address, hostname);
+        }
     }
 
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>> {

@@ -226,7 +226,9 @@ impl Deadline {
 
     /// Like `observe`, and also for slot migrations.
     pub(super) fn observe_nodes(&mut self, nodes: &[Node]) {
-        nodes.iter().for_each(|node| self.observe(&node.info));
+        for node in nodes {
+            self.observe(&node.info);
+        }
         if nodes.iter().any(|node| !node.migrations.is_empty()) {
             self.extend();
         }

@@ -152,7 +152,9 @@ fn load(node: &mut Node, files: Vec<FileToLoad>, bytes: u64, any_version: bool) 
             break end;
         }
         let state = node.server.persistence.loading.as_ref();
-        state.iter().for_each(|state| bar.set_position(state.loading.bytes()));
+        if let Some(state) = &state {
+            bar.set_position(state.loading.bytes());
+        }
         if state.is_none_or(|state| !state.has_more) {
             node.server.host.wait_for_jobs();
         }

@@ -97,17 +97,27 @@ impl Accumulator {
         let values = numbers.clone().map(|sample| sample.value);
         match self.aggregator {
             // A comparison with NaN is false.
-            Min | Max | Range => samples.iter().for_each(|&Sample { value, .. }| {
-                state.value = if value > state.value { value } else { state.value };
-                state.second = if value < state.second { value } else { state.second };
-            }),
-            Sum => values.for_each(|value| state.value += value),
+            Min | Max | Range => {
+                for &Sample { value, .. } in samples {
+                    state.value = if value > state.value { value } else { state.value };
+                    state.second = if value < state.second { value } else { state.second };
+                }
+            }
+            Sum => {
+                for value in values {
+                    state.value += value;
+                }
+            }
             Avg => match samples.iter().fold(state.value, |sum, sample| sum + sample.value) {
                 sum if sum.is_finite() && !state.is_mean => {
                     state.value = sum;
                     state.count = state.count.wrapping_add(samples.len() as u64);
                 }
-                _ => values.for_each(|value| state.add_to_mean(value)),
+                _ => {
+                    for value in values {
+                        state.add_to_mean(value);
+                    }
+                }
             },
             Count => state.value += values.count() as f64,
             CountNan => state.value += (samples.len() - values.count()) as f64,
@@ -115,12 +125,18 @@ impl Accumulator {
             First if state.has_samples => {}
             First => values.take(1).for_each(|value| state.value = value),
             Last => values.rev().take(1).for_each(|value| state.value = value),
-            StdP | StdS | VarP | VarS => values.for_each(|value| {
-                state.value = state.value + value;
-                state.second = state.second + value * value;
-                state.count = state.count.wrapping_add(1);
-            }),
-            Twa => numbers.clone().for_each(|sample| state.add_area(*sample)),
+            StdP | StdS | VarP | VarS => {
+                for value in values {
+                    state.value = state.value + value;
+                    state.second = state.second + value * value;
+                    state.count = state.count.wrapping_add(1);
+                }
+            }
+            Twa => {
+                for sample in numbers.clone() {
+                    state.add_area(*sample);
+                }
+            }
         }
         state.has_samples |= match self.aggregator {
             CountNan | CountAll => state.value > 0.0,

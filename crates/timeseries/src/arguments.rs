@@ -216,7 +216,9 @@ pub fn queries(args: Args<'_>, keys: usize, is_reverse: bool) -> Result<Vec<Quer
         query.times = Some(times.into());
     }
     let Some(mut all) = parsed else { return Ok(vec![query; keys]) };
-    all.iter_mut().for_each(|aggregation| aggregation.buckets.alignment = alignment);
+    for aggregation in &mut all {
+        aggregation.buckets.alignment = alignment;
+    }
     Ok(all.into_iter().map(|aggregation| Query { aggregation: Some(aggregation), ..query.clone() }).collect())
 }
 

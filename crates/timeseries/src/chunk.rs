@@ -186,7 +186,9 @@ impl Chunk {
         if !is_early(&self.first) && is_due(&self.end.sample) {
             out.extend(rest);
         } else {
-            rest.take_while(is_due).filter(|sample| !is_early(sample)).for_each(|sample| out.push(sample));
+            for sample in rest.take_while(is_due).filter(|sample| !is_early(sample)) {
+                out.push(sample);
+            }
         }
     }
 

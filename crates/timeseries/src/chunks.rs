@@ -104,13 +104,17 @@ impl Chunks {
         if index + 1 < self.len() {
             let closed = Arc::make_mut(self.closed.get_or_insert_default());
             closed.remove(index..index + 1);
-            parts.into_iter().rev().for_each(|part| closed.insert(index, part));
+            for part in parts.into_iter().rev() {
+                closed.insert(index, part);
+            }
         } else if parts.is_empty() && index > 0 {
             self.open = self.get(index - 1).clone();
             self.remove(index - 1..index);
         } else {
             self.open = Chunk::new(encoding);
-            parts.into_iter().for_each(|part| self.push(part));
+            for part in parts {
+                self.push(part);
+            }
         }
     }
 

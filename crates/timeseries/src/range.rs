@@ -147,7 +147,9 @@ impl Range {
             } else {
                 let run = self.samples[self.consumed..].iter().take(rows_max - before);
                 self.consumed += run.len();
-                run.for_each(|sample| rows.push(sample.time, [sample.value]));
+                for sample in run {
+                    rows.push(sample.time, [sample.value]);
+                }
             }
             self.rows_left = if is_end && rows.len() < rows_max { 0 } else { self.rows_left - (rows.len() - before) };
             *budget =
@@ -199,7 +201,9 @@ impl Range {
                 continue;
             };
             let len = rest.partition_point(|sample| (start..end).contains(&sample.time));
-            self.states.iter_mut().for_each(|state| state.add(&rest[..len]));
+            for state in &mut self.states {
+                state.add(&rest[..len]);
+            }
             self.previous = rest[..len].iter().rfind(|sample| !sample.value.is_nan()).copied().or(self.previous);
             self.consumed += len;
             if len == rest.len() && !is_end {

@@ -48,13 +48,19 @@ pub fn save(series: &Series, out: &mut dyn Writer) {
     out.double(last.value);
     let policy = options.duplicate_policy.map_or(0, |policy| policy as u64 + 1);
     numbers(out, [series.chunks.count() as u64, policy, series.source.is_some().into()]);
-    series.source.iter().for_each(|source| out.string(source));
+    if let Some(source) = &series.source {
+        out.string(source);
+    }
     out.number(options.ignore_ms);
     out.double(options.ignore_value);
     out.number(series.labels.iter().len() as u64);
-    series.labels.iter().flat_map(|(name, value)| [name, value]).for_each(|text| out.string(text));
+    for text in series.labels.iter().flat_map(|(name, value)| [name, value]) {
+        out.string(text);
+    }
     out.number(series.rules.len() as u64);
-    series.rules.iter().for_each(|rule| save_rule(rule, version, out));
+    for rule in &series.rules {
+        save_rule(rule, version, out);
+    }
     out.number(series.chunks.len() as u64);
     for (index, chunk) in series.chunks().enumerate() {
         // Redis appends to the last chunk in place.
@@ -98,7 +104,9 @@ pub fn load(fields: &mut dyn Reader, version: u64) -> Result<Series> {
 }
 
 fn numbers<const N: usize>(out: &mut dyn Writer, values: [u64; N]) {
-    values.into_iter().for_each(|value| out.number(value));
+    for value in values {
+        out.number(value);
+    }
 }
 
 fn save_rule(Rule { destination, buckets, open, state }: &Rule, version: u64, out: &mut dyn Writer) {

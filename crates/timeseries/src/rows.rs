@@ -102,7 +102,9 @@ impl Merge {
         let mut state = Accumulator::new(reducer, [0; 2], None);
         let mut count = 0;
         let time = self.advance(|_, _, row| {
-            row.iter().for_each(|&value| state.add(&[Sample { time: 0, value }]));
+            for &value in row {
+                state.add(&[Sample { time: 0, value }]);
+            }
             count += 1;
         })?;
         let value = if state.has_samples || reducer == Aggregator::CountNan { state.result(None) } else { f64::NAN };

@@ -165,9 +165,9 @@ pub(super) async fn count_keys(session: &Session<'_>, node: &Node, slots: &SlotS
         let mut connection = session.client.connect(&node.address).await?;
         connection.call(&["SELECT", db]).await?;
         let mut requests = Vec::new();
-        slots.iter().for_each(|slot| {
+        for slot in slots.iter() {
             write_request(&mut requests, &[b"CLUSTER", b"COUNTKEYSINSLOT", slot.to_string().as_bytes()])
-        });
+        }
         connection.send(&requests).await?;
         for slot in slots.iter() {
             counts[slot.index()] += connection.reply().await?.count();

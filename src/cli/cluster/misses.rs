@@ -130,7 +130,9 @@ fn advice(sizing: Option<Curve>) -> String {
 fn to_json(report: &Report) -> Value {
     let total = report.total();
     let with_figures = |mut object: Value, figures: Figures| {
-        Figure::ALL.iter().for_each(|&figure| object[figure.name()] = json!(figures[figure]));
+        for &figure in Figure::ALL.iter() {
+            object[figure.name()] = json!(figures[figure]);
+        }
         object["reads"] = json!(figures.reads());
         object["uncertain"] = json!(figures.uncertain(&total));
         object

@@ -62,7 +62,9 @@ impl RdbFile {
                 // selected slots.
                 Some(Item::Arrival(_, ranges)) => {
                     let indexes = ranges.into_iter().flat_map(|(first, last)| first..=last.min(SLOTS as u64));
-                    indexes.filter_map(Slot::new).for_each(|slot| self.slots.remove(slot));
+                    for slot in indexes.filter_map(Slot::new) {
+                        self.slots.remove(slot);
+                    }
                 }
                 Some(_) => {}
                 None if self.loader.is_at_end() => return Ok(None),

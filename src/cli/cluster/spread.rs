@@ -76,7 +76,9 @@ fn improve(
         let mut seen = vec![source];
         while let Some((domain, chain)) = queue.pop_front() {
             if masters_in(domain).len() + 2 <= masters_in(source).len() {
-                chain.into_iter().for_each(|(shard, index)| chosen[shard] = index);
+                for (shard, index) in chain {
+                    chosen[shard] = index;
+                }
                 return true;
             }
             for &shard in masters_in(domain) {

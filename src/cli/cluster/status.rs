@@ -19,7 +19,9 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
         status.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| row(shard, node))).collect();
     let mut add_column = |title: &str, cell: fn(&NodeStatus) -> Option<&str>| {
         header += &format!(" {title}");
-        rows.iter_mut().zip(nodes()).for_each(|(row, node)| row.push(cell(node).unwrap_or("-").to_owned()));
+        for (row, node) in rows.iter_mut().zip(nodes()) {
+            row.push(cell(node).unwrap_or("-").to_owned());
+        }
     };
     let versions: BTreeSet<&str> = nodes().filter_map(|node| node.version.as_deref()).collect();
     if versions.len() > 1 {

@@ -86,7 +86,9 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
         for (db, keys) in databases {
             connection.call(&["SELECT", db]).await?;
             let classes = scan_database(estimate, &mut connection, keys, rate, &bar).await?;
-            classes.values().for_each(|class| shard.add(class.extrapolate()));
+            for class in classes.values() {
+                shard.add(class.extrapolate());
+            }
         }
         estimate.totals.add(shard);
         estimate.shards.insert(address, shard);

@@ -219,10 +219,9 @@ pub(super) fn lines_by_name(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool)
     for directive in DIRECTIVES.iter().filter(|directive| !directive.is_equal(&loaded.config, &default)) {
         if is_selected(directive.name()) && !PER_NODE.contains(&directive.name()) {
             let text = lines.entry(directive.name().to_owned()).or_default();
-            directive
-                .lines(&loaded.config, &default)
-                .iter()
-                .for_each(|line| push_line(text, directive.name(), &line.words));
+            for line in directive.lines(&loaded.config, &default).iter() {
+                push_line(text, directive.name(), &line.words);
+            }
         }
     }
     for (name, entries) in [("user", &loaded.users), ("rename-command", &loaded.rename_commands)] {

@@ -70,7 +70,9 @@ impl Pair<'_> {
         let mut sides = open();
         let mut paused_sides = open();
         // Use larger pages while paused, because only a few round trips fit into one pause of the master's writes.
-        paused_sides.iter_mut().for_each(|side| side.page_bytes *= 8);
+        for side in &mut paused_sides {
+            side.page_bytes *= 8;
+        }
         let mut scan = Scan::default();
         while let Some(keys) = scan.next(&mut sides[0]).await? {
             let mut suspects = differing(&mut sides, &keys).await?;

@@ -86,7 +86,9 @@ async fn hash_contents(
         }
     }
     while !readers.is_empty() {
-        readers.iter_mut().for_each(|(_, pages, _)| pages.request(database));
+        for (_, pages, _) in &mut readers {
+            pages.request(database);
+        }
         let replies = database.run().await?;
         throttle.spend(replies.iter().map(value::size).sum()).await;
         let pages =
@@ -155,17 +157,25 @@ impl Digest {
                 }
             }
             // Hash the parsed score, because servers differ in how they print floats. Adding zero turns -0 into 0.
-            (b"zset", _) => page.as_chunks().0.iter().for_each(|[member, score]| {
-                add(hash((member.bytes(), parse(score).map(|score: f64| (score + 0.0).to_bits()))))
-            }),
+            (b"zset", _) => {
+                for [member, score] in page.as_chunks().0.iter() {
+                    add(hash((member.bytes(), parse(score).map(|score: f64| (score + 0.0).to_bits()))))
+                }
+            }
             (b"ReJSON-RL", [text]) if let Some(document) = parse::<serde_json::Value>(text) => add(hash(document)),
-            _ => page.iter().for_each(|element| self.add_element(element)),
+            _ => {
+                for element in page {
+                    self.add_element(element);
+                }
+            }
         }
     }
 
     fn add_element(&mut self, element: &Frame) {
         (element.bytes(), element.elements().len()).hash(&mut self.ordered);
-        element.elements().iter().for_each(|element| self.add_element(element));
+        for element in element.elements().iter() {
+            self.add_element(element);
+        }
     }
 
     async fn add_groups(&mut self, database: &mut Database<'_>, key: &[u8]) -> Result<()> {
@@ -173,7 +183,9 @@ impl Digest {
         for mut group in stream::groups(database, key).await? {
             (&group.name, &group.last_id, &group.consumers).hash(&mut self.ordered);
             while let Some(entries) = group.pending(database, key).await? {
-                entries.iter().for_each(|[id, consumer, _, count]| (id, consumer, count).hash(&mut self.ordered));
+                for [id, consumer, _, count] in &entries {
+                    (id, consumer, count).hash(&mut self.ordered);
+                }
             }
         }
         Ok(())

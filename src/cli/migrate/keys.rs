@@ -111,7 +111,9 @@ impl<'a> Database<'a> {
 
     /// Runs the same command for each key.
     pub(super) async fn each(&mut self, command: &str, keys: &[Bytes]) -> Result<Vec<Frame>> {
-        keys.iter().for_each(|key| self.push(command, key, &[]));
+        for key in keys {
+            self.push(command, key, &[]);
+        }
         self.run().await
     }
 

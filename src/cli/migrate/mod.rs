@@ -215,7 +215,9 @@ impl Migration<'_> {
             switch::promote(self, shard).await?;
             warnings.extend(switch::finish(self, shard).await?);
         }
-        warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+        for warning in &warnings {
+            note(&format!("warning: {warning}"));
+        }
         let masters: Vec<_> = shards.iter().map(|shard| &shard.new_master().address).collect();
         Ok(Outcome::message(self.summary())
             .with("masters", json!(masters))

@@ -186,7 +186,9 @@ impl Changes<'_> {
         // Send all commands in a single write, so that an interruption cannot leave a password that the next run does
         // not know.
         let mut requests = Vec::new();
-        commands.iter().for_each(|command| write_request(&mut requests, command));
+        for command in &commands {
+            write_request(&mut requests, command);
+        }
         connection.send(&requests).await?;
         for _ in &commands {
             connection.reply().await?;

@@ -52,18 +52,24 @@ pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Resu
         }
     }
     let mut rest: Vec<&mut Value> = values.iter_mut().filter(|value| value.length == 0).collect();
-    rest.iter().for_each(|value| database.push("TYPE", &value.key, &[]));
+    for value in &rest {
+        database.push("TYPE", &value.key, &[]);
+    }
     for (value, kind) in rest.iter_mut().zip(database.run().await?) {
         value.kind = shared(&kind);
     }
     rest.retain(|value| value.kind != "none");
-    rest.iter().for_each(|value| database.push(length_command(&value.kind), &value.key, &[]));
+    for value in &rest {
+        database.push(length_command(&value.kind), &value.key, &[]);
+    }
     for (value, length) in rest.iter_mut().zip(database.run().await?) {
         value.length = length.count();
         value.bytes = length.count();
     }
     rest.retain(|value| value.kind != "string");
-    rest.iter().for_each(|value| database.push("MEMORY USAGE", &value.key, &[b"SAMPLES", b"10000"]));
+    for value in &rest {
+        database.push("MEMORY USAGE", &value.key, &[b"SAMPLES", b"10000"]);
+    }
     for (value, memory) in rest.iter_mut().zip(database.run_tolerating(&["ERR", "NOPERM"]).await?) {
         let per_element = if matches!(memory, Frame::Error(_)) { ELEMENT_BYTES } else { FRAMING_BYTES };
         let elements = if value.has_pages() { value.length } else { 1 };

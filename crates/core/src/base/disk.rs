@@ -518,7 +518,9 @@ impl Disk for MemoryDisk {
                 durable.insert(name.clone(), file.clone());
             }
             let mut dirs = locked(&self.dirs);
-            dirs.iter_mut().filter(|(dir, _)| parent(dir) == path).for_each(|(_, is_durable)| *is_durable = true);
+            for (_, is_durable) in dirs.iter_mut().filter(|(dir, _)| parent(dir) == path) {
+                *is_durable = true;
+            }
         }
         self.note();
         Ok(())

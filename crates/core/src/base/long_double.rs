@@ -174,7 +174,9 @@ impl LongDouble {
         let shift = i64::from(mantissa.trailing_zeros()).min((-exponent).max(0));
         let mut whole = Big::from(u128::from(mantissa >> shift));
         let behind = (-exponent - shift).max(0);
-        (0..behind / 27).for_each(|_| whole.multiply_add(5u64.pow(27), 0));
+        for _ in 0..behind / 27 {
+            whole.multiply_add(5u64.pow(27), 0);
+        }
         whole.multiply_add(5u64.pow((behind % 27) as u32), 0);
         whole.shift_left(exponent.max(0) as usize);
         let digits = whole.into_decimal();

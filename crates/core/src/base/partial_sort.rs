@@ -133,7 +133,9 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
 }
 
 fn swap_runs<T>(items: &mut [T], a: usize, b: usize, len: usize) {
-    (0..len).for_each(|index| items.swap(a + index, b + index));
+    for index in 0..len {
+        items.swap(a + index, b + index);
+    }
 }
 
 #[cfg(test)]

@@ -73,7 +73,9 @@ impl Texts {
 impl<'a> FromIterator<&'a [u8]> for Texts {
     fn from_iter<I: IntoIterator<Item = &'a [u8]>>(texts: I) -> Texts {
         let mut all = Texts::default();
-        texts.into_iter().for_each(|text| all.push(text));
+        for text in texts {
+            all.push(text);
+        }
         all
     }
 }

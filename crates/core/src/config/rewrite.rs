@@ -129,7 +129,9 @@ impl OldFile {
         let subject = |line: &[u8], skipped: usize| {
             let mut words = split_words(line).unwrap_or_default().split_off(skipped);
             words.truncate(key(words.len()));
-            words.first_mut().into_iter().for_each(|option| option.make_ascii_lowercase());
+            if let Some(option) = words.first_mut() {
+                option.make_ascii_lowercase();
+            }
             words
         };
         if lines.iter().all(|line| subject(line, 0).is_empty()) {

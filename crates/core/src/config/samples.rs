@@ -55,9 +55,9 @@ fn sample(head: &str, lines_of: impl Fn(&Directive, &Config) -> Vec<String>) -> 
             // The default, no master, is expressed by omitting the line, so show an example value.
             let example =
                 Config { replicaof: ReplicaOf { host: Text::from("192.0.2.1"), port: 6379 }, ..config.clone() };
-            lines_of(directive, &example)
-                .iter()
-                .for_each(|line| out += &format!("# None by default. Example: {line}\n"));
+            for line in lines_of(directive, &example).iter() {
+                out += &format!("# None by default. Example: {line}\n");
+            }
             continue;
         }
         for line in lines_of(directive, &config) {

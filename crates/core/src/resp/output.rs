@@ -377,7 +377,9 @@ impl Output {
         }
         self.queued += slice.queued;
         self.owned += slice.owned;
-        slice.pieces.into_iter().rev().for_each(|piece| self.pieces.push_front(piece));
+        for piece in slice.pieces.into_iter().rev() {
+            self.pieces.push_front(piece);
+        }
     }
 
     /// Moves the tail buffer into the queue, so that later output starts a new piece.
@@ -518,7 +520,9 @@ impl Output {
     /// Copies all unsent bytes into one vector, for tests and for queued replies.
     pub fn to_vec(&self) -> Vec<u8> {
         let mut all = Vec::with_capacity(self.queued + self.tail.len());
-        self.pieces.iter().for_each(|piece| all.extend_from_slice(piece.bytes()));
+        for piece in &self.pieces {
+            all.extend_from_slice(piece.bytes());
+        }
         all.extend_from_slice(&self.tail);
         all.drain(..self.sent);
         all

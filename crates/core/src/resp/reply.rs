@@ -111,7 +111,9 @@ impl<'a> Reply<'a> {
         tail.push(b'-');
         let start = tail.len();
         write_shown(line, tail);
-        tail[start..].iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
+        for byte in tail[start..].iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')) {
+            *byte = b' ';
+        }
         tail.extend_from_slice(b"\r\n");
     }
 
@@ -313,7 +315,9 @@ pub fn write_command(bytes: &mut Vec<u8>, argv: &[&[u8]]) {
         count @ 0..10 => bytes.extend_from_slice(&[b'*', b'0' + count as u8, b'\r', b'\n']),
         count => write_header(bytes, b'*', count as i64),
     }
-    argv.iter().for_each(|arg| write_bulk(bytes, arg));
+    for arg in argv {
+        write_bulk(bytes, arg);
+    }
 }
 
 #[inline(always)]

@@ -263,10 +263,26 @@ impl CommandInfo {
             "migrate" if argv.get(3).is_some_and(|key| key.is_empty()) => {
                 found = key::keys_of_migrate(argv).map(|at| (at, self.keys[0].flags)).collect();
             }
-            "set" if !key::set_reads(argv) => found.iter_mut().for_each(|(_, flags)| *flags = OVERWRITE),
-            "set" => found.iter_mut().for_each(|(_, flags)| *flags = READ_MODIFY),
-            "bitfield" if !key::bitfield_writes(argv) => found.iter_mut().for_each(|(_, flags)| *flags = READ),
-            "bitfield" => found.iter_mut().for_each(|(_, flags)| *flags = READ_MODIFY),
+            "set" if !key::set_reads(argv) => {
+                for (_, flags) in &mut found {
+                    *flags = OVERWRITE;
+                }
+            }
+            "set" => {
+                for (_, flags) in &mut found {
+                    *flags = READ_MODIFY;
+                }
+            }
+            "bitfield" if !key::bitfield_writes(argv) => {
+                for (_, flags) in &mut found {
+                    *flags = READ;
+                }
+            }
+            "bitfield" => {
+                for (_, flags) in &mut found {
+                    *flags = READ_MODIFY;
+                }
+            }
             _ => {}
         }
         Some(found)

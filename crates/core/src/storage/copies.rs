@@ -104,7 +104,9 @@ impl EntryCopy<'_> {
 impl Drop for EntryCopies {
     fn drop(&mut self) {
         // SAFETY: these are copies, and the list that lends them out is dropped here.
-        self.iter().for_each(|entry| unsafe { entry.drop_copied_object() });
+        for entry in self.iter() {
+            unsafe { entry.drop_copied_object() };
+        }
     }
 }
 

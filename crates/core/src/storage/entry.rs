@@ -366,7 +366,9 @@ impl<'a> EntryRef<'a> {
     #[inline]
     pub(super) fn prefetch_bytes(self, bytes_max: usize) {
         let (start, len) = self.external().map_or_else(|| (self.at, self.used()), |string| (string.at, string.len));
-        (0..len.min(bytes_max) + 32).step_by(64).for_each(|offset| prefetch(start.as_ptr().wrapping_add(offset)));
+        for offset in (0..len.min(bytes_max) + 32).step_by(64) {
+            prefetch(start.as_ptr().wrapping_add(offset));
+        }
     }
 
     /// Appends a copy of the entry's bytes, with an external string inline. An object is cloned (its nodes are shared),

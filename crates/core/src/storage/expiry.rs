@@ -62,7 +62,9 @@ impl ExpiryIndex {
         if other.len == 0 {
             self.joined.pop();
         }
-        unpack_all(&leaf).for_each(|(at, hash)| self.insert(at, hash));
+        for (at, hash) in unpack_all(&leaf) {
+            self.insert(at, hash);
+        }
     }
 
     /// Returns the position of the leaf that covers the record (`at`, `hash`), and the record in that leaf's packed

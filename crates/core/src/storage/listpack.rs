@@ -408,7 +408,7 @@ pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> 
     let mut lp = vec![0; 1024];
     let mut len = HEADER;
     let mut count = 0;
-    elements.for_each(|element| {
+    for element in elements {
         let end = len + entry_bytes(element);
         if end >= lp.len() {
             lp.resize((end + 1).max(2 * lp.len()), 0);
@@ -416,7 +416,7 @@ pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> 
         write_entry(&mut lp[len..end], element);
         len = end;
         count = count + 1;
-    });
+    }
     finish(lp, len, count)
 }
 

@@ -99,11 +99,17 @@ pub(crate) fn change<R>(
         return change(string.make_mut());
     }
     for range in ranges {
-        loans.iter_mut().for_each(|loan| loan.save(string, range.clone()));
+        for loan in &mut loans {
+            loan.save(string, range.clone());
+        }
     }
-    loans.iter_mut().for_each(|loan| loan.string = None);
+    for loan in &mut loans {
+        loan.string = None;
+    }
     let result = change(string.make_mut());
-    loans.iter_mut().for_each(|loan| loan.string = Some(string.clone()));
+    for loan in &mut loans {
+        loan.string = Some(string.clone());
+    }
     result
 }
 

@@ -34,9 +34,15 @@ impl Object {
         /// A smaller collection is likely to be in the CPU's cache.
         const LEN_MIN: usize = 20_000;
         match self {
-            Object::Dict(dict) if dict.len() >= LEN_MIN => names.chunks(16).for_each(|names| dict.prefetch(names)),
+            Object::Dict(dict) if dict.len() >= LEN_MIN => {
+                for names in names.chunks(16) {
+                    dict.prefetch(names);
+                }
+            }
             Object::Zset(zset) if zset.len() >= LEN_MIN as u64 => {
-                names.chunks(8).for_each(|names| zset.prefetch(names))
+                for names in names.chunks(8) {
+                    zset.prefetch(names);
+                }
             }
             _ => {}
         }

@@ -317,7 +317,9 @@ fn move_nodes<K, V>(
                 mover.relocate_vec(items);
             }
             let shown = items.iter_mut().skip(path.child(level) * values).take(values);
-            shown.for_each(|item| value(&mut item.1, mover));
+            for item in shown {
+                value(&mut item.1, mover);
+            }
             path.next(level, items.len().div_ceil(values))
         }
         Node::Inner(children) => {

@@ -22,7 +22,9 @@ pub fn prefetch(address: *const u8) {
 pub(super) fn prefetch_slice<T>(slice: &[T]) {
     let start = slice.as_ptr().cast::<u8>();
     let end = slice.as_ptr_range().end.addr();
-    (start.addr() & !63..end).step_by(64).for_each(|line| prefetch(start.with_addr(line)));
+    for line in (start.addr() & !63..end).step_by(64) {
+        prefetch(start.with_addr(line));
+    }
 }
 
 /// Prefetches the start of `buffer`'s spare capacity into the L2 cache before it is filled. A new allocation usually

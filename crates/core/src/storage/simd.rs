@@ -85,13 +85,17 @@ mod portable {
     pub(super) fn histogram(values: &[u8]) -> [u32; 64] {
         // Separate counters keep equal neighbors from waiting for each other's stores.
         let mut counts = [[0; 64]; 4];
-        values.iter().enumerate().for_each(|(index, value)| counts[index % 4][usize::from(value & 63)] += 1);
+        for (index, value) in values.iter().enumerate() {
+            counts[index % 4][usize::from(value & 63)] += 1;
+        }
         std::array::from_fn(|value| counts.iter().map(|counts| counts[value]).sum())
     }
 
     #[inline(always)]
     pub(super) fn combine_bytes(target: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
-        target.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        for (byte, other) in target.iter_mut().zip(source) {
+            *byte = combine(*byte, *other);
+        }
     }
 }
 

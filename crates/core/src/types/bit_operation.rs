@@ -37,17 +37,37 @@ fn combine_block<'a>(
 ) {
     scratch.clear();
     match operation {
-        Operation::Not => block.iter_mut().for_each(|byte| *byte = !*byte),
-        Operation::And => others.for_each(|other| {
-            combine_bytes(block, other, |a, b| a & b);
-            block[other.len()..].fill(0);
-        }),
-        Operation::Or => others.for_each(|other| combine_bytes(block, other, |a, b| a | b)),
-        Operation::Xor => others.for_each(|other| combine_bytes(block, other, |a, b| a ^ b)),
-        Operation::Diff => others.for_each(|other| combine_bytes(block, other, |a, b| a & !b)),
+        Operation::Not => {
+            for byte in block.iter_mut() {
+                *byte = !*byte;
+            }
+        }
+        Operation::And => {
+            for other in others {
+                combine_bytes(block, other, |a, b| a & b);
+                block[other.len()..].fill(0);
+            }
+        }
+        Operation::Or => {
+            for other in others {
+                combine_bytes(block, other, |a, b| a | b);
+            }
+        }
+        Operation::Xor => {
+            for other in others {
+                combine_bytes(block, other, |a, b| a ^ b);
+            }
+        }
+        Operation::Diff => {
+            for other in others {
+                combine_bytes(block, other, |a, b| a & !b);
+            }
+        }
         Operation::Diff1 | Operation::AndOr => {
             scratch.resize(block.len(), 0);
-            others.for_each(|other| combine_bytes(scratch, other, |a, b| a | b));
+            for other in others {
+                combine_bytes(scratch, other, |a, b| a | b);
+            }
             let flip = if operation == Operation::Diff1 { 0xff } else { 0 };
             combine_bytes(block, scratch, |first, any| (first ^ flip) & any);
         }

@@ -388,7 +388,9 @@ fn format_of(plain: &[u8]) -> u8 {
 fn looks_random(plain: &[u8]) -> bool {
     let mut is_seen = [0u8; 256];
     for part in 1..=4 {
-        plain[part * (plain.len() / 5)..][..16].iter().for_each(|&byte| is_seen[usize::from(byte)] = 1);
+        for &byte in plain[part * (plain.len() / 5)..][..16].iter() {
+            is_seen[usize::from(byte)] = 1;
+        }
     }
     is_seen.iter().fold(0u8, |count, seen| count.wrapping_add(*seen)) >= 50
 }

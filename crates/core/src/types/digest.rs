@@ -18,7 +18,9 @@ impl Digest {
     /// Adds a part whose order does not matter.
     pub fn add(&mut self, part: &[u8]) {
         let hash = Sha1::digest(part);
-        self.0.iter_mut().zip(hash).for_each(|(byte, other)| *byte ^= other);
+        for (byte, other) in self.0.iter_mut().zip(hash) {
+            *byte ^= other;
+        }
     }
 
     /// Adds a part whose order matters.
@@ -68,7 +70,11 @@ pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
 fn mix_list(digest: &mut Digest, entry: EntryRef<'_>) {
     let mut digits = itoa::Buffer::new();
     match entry.value() {
-        Value::Bytes(bytes) => listpack::iter(bytes).for_each(|element| digest.chain(element.as_bytes(&mut digits))),
+        Value::Bytes(bytes) => {
+            for element in listpack::iter(bytes) {
+                digest.chain(element.as_bytes(&mut digits));
+            }
+        }
         Value::Object(Object::List(list)) => {
             list.for_range(0, list.len(), |element| digest.chain(element.as_bytes(&mut digits)))
         }
@@ -80,13 +86,23 @@ fn mix_set(digest: &mut Digest, entry: EntryRef<'_>) {
     let mut digits = itoa::Buffer::new();
     match entry.value() {
         Value::Bytes(bytes) if entry.encoding() == Encoding::Intset => {
-            intset::iter(bytes).for_each(|member| digest.add(digits.format(member).as_bytes()));
+            for member in intset::iter(bytes) {
+                digest.add(digits.format(member).as_bytes());
+            }
         }
-        Value::Bytes(bytes) => packed::iter(bytes).for_each(|member| digest.add(text(member, &mut digits))),
-        Value::Object(Object::Dict(dict)) => dict.iter().for_each(|member| match member.expire_at {
-            None => digest.add(member.field),
-            Some(_) => digest.add(&[member.field, b"!!sexpire!!"].concat()),
-        }),
+        Value::Bytes(bytes) => {
+            for member in packed::iter(bytes) {
+                digest.add(text(member, &mut digits));
+            }
+        }
+        Value::Object(Object::Dict(dict)) => {
+            for member in dict.iter() {
+                match member.expire_at {
+                    None => digest.add(member.field),
+                    Some(_) => digest.add(&[member.field, b"!!sexpire!!"].concat()),
+                }
+            }
+        }
         _ => {}
     }
 }
@@ -123,7 +139,11 @@ fn mix_zset(digest: &mut Digest, entry: EntryRef<'_>) {
                 mix(text(member, &mut digits), score.as_f64().unwrap_or(0.0));
             }
         }
-        Value::Object(Object::Zset(zset)) => zset.tree().iter().for_each(|(score, member)| mix(member, score)),
+        Value::Object(Object::Zset(zset)) => {
+            for (score, member) in zset.tree().iter() {
+                mix(member, score);
+            }
+        }
         _ => {}
     }
 }
@@ -148,7 +168,9 @@ fn mix_array(digest: &mut Digest, entry: EntryRef<'_>) {
     let mut left = MISSING_MAX;
     array::for_each_with_gaps(array, |gap, item| {
         if gap <= left {
-            (0..gap).for_each(|_| digest.chain(b"(null)"));
+            for _ in 0..gap {
+                digest.chain(b"(null)");
+            }
             left -= gap;
         } else {
             digest.chain(format!("{gap} missing").as_bytes());
@@ -161,7 +183,9 @@ fn mix_module(digest: &mut Digest, entry: EntryRef<'_>) {
     let Some(value) = module::value(entry) else { return };
     value.digest(&mut |parts| {
         let mut element = Digest::default();
-        parts.iter().for_each(|part| element.chain(part));
+        for part in parts {
+            element.chain(part);
+        }
         digest.merge(element);
     });
 }

@@ -418,9 +418,9 @@ pub fn with_value<'p>(
     let bytes: usize = pairs.clone().map(|(name, value)| name.len() + value.len()).sum();
     if count > limits.entries || !is_short || bytes >= PACKED_BYTES_MAX / 2 {
         let mut dict = Dict::new(seed);
-        pairs.for_each(|(name, value)| {
+        for (name, value) in pairs {
             dict.insert(name, value, None);
-        });
+        }
         return write(NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
     }
     match Template::share(pairs.clone().map(|(name, _)| name)) {

@@ -144,7 +144,9 @@ pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
         let run = run_at(bytes, at).ok_or(Invalid::Corrupted)?;
         let values = union.get_mut(index..index + run.len).ok_or(Invalid::Corrupted)?;
         if run.value > 0 {
-            values.iter_mut().for_each(|value| *value = run.value.max(*value));
+            for value in values.iter_mut() {
+                *value = run.value.max(*value);
+            }
         }
         at = at + run.bytes;
         index = index + run.len;

@@ -202,7 +202,9 @@ impl ModuleValue for Suggestions {
     }
 
     fn digest(&self, visit: &mut dyn FnMut(&[&[u8]])) {
-        self.iter().for_each(|entry| visit(&[entry.text(), &entry.weight.to_le_bytes(), entry.payload()]));
+        for entry in self.iter() {
+            visit(&[entry.text(), &entry.weight.to_le_bytes(), entry.payload()]);
+        }
     }
 
     fn save(&self, out: &mut dyn FieldWriter) {

@@ -47,7 +47,9 @@ impl ModuleValue for Series {
         let first = cursor.tree as usize * DEFRAGMENTED_CHUNKS;
         let count = self.chunks().len();
         for index in first..count.min(first + DEFRAGMENTED_CHUNKS) {
-            self.unshared_data(index).into_iter().for_each(|data| mover.relocate_slice(data));
+            if let Some(data) = self.unshared_data(index) {
+                mover.relocate_slice(data);
+            }
         }
         cursor.after(None, count.div_ceil(DEFRAGMENTED_CHUNKS) as u32)
     }

@@ -115,7 +115,9 @@ pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8]) -> Option<()> {
         let key = rest.split_off(..usize::from(u16::from_le_bytes([len_low, len_high])))?;
         hints.push((key, u32::from_le_bytes([a, b, c, 0]).wrapping_add(shift)));
     }
-    hints.chunks(16).for_each(|hints| keyspace.set_access_bits(db, hints));
+    for hints in hints.chunks(16) {
+        keyspace.set_access_bits(db, hints);
+    }
     Some(())
 }
 
@@ -139,7 +141,9 @@ impl Keyspace {
 
     fn set_access_bits(&mut self, db: DbIndex, hints: &[(&[u8], u32)]) {
         let hashes: smallvec::SmallVec<[u64; 16]> = hints.iter().map(|hint| self.prefetch_bucket(db, hint.0)).collect();
-        hashes.iter().for_each(|&hash| self.prefetch_entry(db, hash));
+        for &hash in &hashes {
+            self.prefetch_entry(db, hash);
+        }
         for (&(key, bits), hash) in hints.iter().zip(hashes) {
             let hash = self.hash_in(db, hash);
             if let Some(mut found) = self.dbs[usize::from(db.0)].get_mut(hash, key) {

@@ -170,7 +170,9 @@ impl Db<'_> {
         for group in arguments.chunks(16 * step).take(KEYS_MAX / 16) {
             let hashes: smallvec::SmallVec<[u64; 16]> =
                 group.iter().step_by(step).map(|key| keyspace.prefetch_bucket(db, key)).collect();
-            hashes.iter().for_each(|&hash| keyspace.prefetch_entry(db, hash));
+            for &hash in &hashes {
+                keyspace.prefetch_entry(db, hash);
+            }
             keyspace.prefetch_objects(hashes.iter().map(|&hash| (db, hash)));
         }
     }

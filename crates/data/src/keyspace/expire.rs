@@ -36,7 +36,9 @@ impl Keyspace {
             let db = self.occupied.0[position];
             let due = self.db(db).state().take_due_keys(last, limit - removed);
             removed += due.len();
-            due.for_each(|key| self.db(db).expire(&key));
+            for key in due {
+                self.db(db).expire(&key);
+            }
             if self.db(db).state().table().next_due().is_some_and(|at| at <= last) {
                 return (removed, false);
             }

@@ -232,7 +232,9 @@ impl Keyspace {
             && let Some(key) = self.events.unindexed.pop_front()
         {
             let entry = self.dbs[0].table().get(self.hasher.hash(&key), &key);
-            covering(by_prefix, prefix_lens, &key).for_each(|position| all[position].index.update(&key, entry, budget));
+            for position in covering(by_prefix, prefix_lens, &key) {
+                all[position].index.update(&key, entry, budget);
+            }
             if entry.is_some() && self.hasher.order() == KeyOrder::BySlot {
                 occupy(occupied_slots, &key);
             }

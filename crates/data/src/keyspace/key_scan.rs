@@ -139,7 +139,9 @@ impl KeyScans {
     }
 
     fn for_each(&self, mut visit: impl FnMut(&mut State)) {
-        self.0.iter().filter_map(Weak::upgrade).for_each(|scan| visit(&mut scan.borrow_mut()));
+        for scan in self.0.iter().filter_map(Weak::upgrade) {
+            visit(&mut scan.borrow_mut());
+        }
     }
 }
 

@@ -47,7 +47,9 @@ impl SeriesAndSuggestions {
     #[cold]
     fn remove_tracked(&mut self, entry: EntryRef<'_>) {
         self.count -= 1;
-        read_series(entry).into_iter().for_each(|series| self.labels.remove(entry.key(), &series.labels));
+        if let Some(series) = read_series(entry) {
+            self.labels.remove(entry.key(), &series.labels);
+        }
     }
 }
 

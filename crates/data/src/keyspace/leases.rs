@@ -320,7 +320,9 @@ impl LeaseTable {
         if invalid.len() < limit {
             self.migrated.remove(&slot);
         }
-        invalid.into_iter().for_each(|(db, hash)| self.invalidate(events, db, hash));
+        for (db, hash) in invalid {
+            self.invalidate(events, db, hash);
+        }
         true
     }
 
@@ -421,7 +423,9 @@ impl Db<'_> {
         });
         let hashes: Vec<u64> = matching.map(|(&hash, _)| hash).collect();
         let next = records.next().map(|(&hash, _)| hash);
-        hashes.into_iter().for_each(|hash| leases.invalidate(events, self.index, hash));
+        for hash in hashes {
+            leases.invalidate(events, self.index, hash);
+        }
         next
     }
 

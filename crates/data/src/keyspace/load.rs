@@ -70,12 +70,16 @@ impl Keyspace {
             db.set_resizing(resizing);
         }
         // Treat each replaced database as swapped: a key that a client watches or is blocked on may now exist.
-        (0..self.dbs.len() as u16).map(DbIndex).for_each(|db| self.events.swapped(db, db));
+        for db in (0..self.dbs.len() as u16).map(DbIndex) {
+            self.events.swapped(db, db);
+        }
     }
 
     /// Discards the staging databases. Another thread frees them.
     pub fn discard_aside(&mut self, aside: Aside) {
-        aside.0.into_iter().filter(|db| !db.table().is_empty()).for_each(|db| self.garbage.push_db(db));
+        for db in aside.0.into_iter().filter(|db| !db.table().is_empty()) {
+            self.garbage.push_db(db);
+        }
     }
 
     /// Replaces a database's table with an empty one that another thread has preallocated. Does nothing if the database

@@ -475,7 +475,9 @@ impl Keyspace {
 
     /// May tables shrink? (DEBUG DICT-RESIZING)
     pub fn set_resizing(&mut self, on: bool) {
-        self.dbs.iter_mut().for_each(|db| db.set_resizing(on));
+        for db in &mut self.dbs {
+            db.set_resizing(on);
+        }
     }
 
     /// Prefetches the bucket of a key that a command will look up. Returns the key's hash.

@@ -133,7 +133,9 @@ impl Retention {
     /// Charges every held value to its holder, because a whole database is about to be dropped.
     pub(super) fn note_flush(&mut self) {
         for mut held in std::mem::take(&mut self.holds).into_values() {
-            held.charged_holders().for_each(|holder| holder.charge(usize::MAX));
+            for holder in held.charged_holders() {
+                holder.charge(usize::MAX);
+            }
         }
     }
 
@@ -156,7 +158,11 @@ impl Retention {
             (is_held, Object::Blob(string)) if string.owners() > 1 + usize::from(is_held) => {
                 self.retain_string(string.clone(), Account::ClientOutput);
             }
-            (true, _) => held.charged_holders().for_each(|holder| holder.charge(usize::MAX)),
+            (true, _) => {
+                for holder in held.charged_holders() {
+                    holder.charge(usize::MAX);
+                }
+            }
             (false, _) => return false,
         }
         true

@@ -98,7 +98,9 @@ impl Keyspace {
         self.complete_key_scans(None);
         let Some(arrival) = self.arrivals.all.remove(&number) else { return };
         self.arrivals.by_slot.retain(|_, of| *of != number);
-        arrival.slots.iter().for_each(|slot| self.leases.invalidate_slot(*slot));
+        for slot in &arrival.slots {
+            self.leases.invalidate_slot(*slot);
+        }
         // If this server owned the slots before, a crash may have left some of their old keys behind.
         for (db, slot) in (0..self.dbs.len()).flat_map(|db| arrival.slots.iter().map(move |slot| (db, *slot))) {
             while self.dbs[db].table().count_in_slot(slot) > 0 {

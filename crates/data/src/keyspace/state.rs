@@ -246,7 +246,9 @@ impl DbState {
     /// Takes over all keys of `other`, which belong to these slots. The slots must be empty here. Records of expiring
     /// fields are adopted unmerged; `merge_expiries` integrates them later.
     pub(super) fn adopt(&mut self, mut other: DbState, slots: &[Slot]) {
-        slots.iter().for_each(|slot| self.table.adopt_slot(&mut other.table, *slot));
+        for slot in slots {
+            self.table.adopt_slot(&mut other.table, *slot);
+        }
         assert!(other.table.is_empty(), "keys would lose their indexes");
         self.indexes.expiring += other.indexes.expiring;
         self.indexes.fields.join(other.indexes.fields);

@@ -209,7 +209,9 @@ impl LoadSource for CompressingSource {
         let mut loaded = self.source.next();
         if let Loaded::Keys(keys) = &mut loaded {
             let start_us = (self.cpu_us)();
-            keys.iter_mut().for_each(|key| self.codec.compress_entry(&mut key.entry));
+            for key in keys.iter_mut() {
+                self.codec.compress_entry(&mut key.entry);
+            }
             self.codec.totals().background_us.fetch_add((self.cpu_us)().saturating_sub(start_us), Ordering::Relaxed);
         }
         loaded
@@ -303,7 +305,11 @@ impl LoadJob {
         match per_key() {
             0 => {}
             // Read the delay again for each key, because CONFIG SET may remove it.
-            1.. => (0..keys).for_each(|_| (self.sleep)(per_key().max(0) as u64)),
+            1.. => {
+                for _ in 0..keys {
+                    (self.sleep)(per_key().max(0) as u64);
+                }
+            }
             every => (self.sleep)(keys as u64 / every.unsigned_abs()),
         }
     }

@@ -321,7 +321,9 @@ impl Job for SnapshotJob {
                     self.discard_if_aborted();
                     // After the next call of `discard_if_aborted`, a save can be aborted only by removing its file, so
                     // the file must exist by then.
-                    self.sink.iter_mut().for_each(|sink| sink.create());
+                    if let Some(sink) = &mut self.sink {
+                        sink.create();
+                    }
                     self.discard_if_aborted();
                     if let Some(mut sink) = self.sink.take() {
                         match sink.finish() {

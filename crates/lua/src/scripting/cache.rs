@@ -19,7 +19,9 @@ impl Sha {
     /// The digest of a script.
     pub fn of(script: &[u8]) -> Sha {
         let mut digits = [0; 40];
-        digits.iter_mut().zip(sha1_hex(script).bytes()).for_each(|(to, from)| *to = from);
+        for (to, from) in digits.iter_mut().zip(sha1_hex(script).bytes()) {
+            *to = from;
+        }
         Sha(digits)
     }
 

@@ -310,7 +310,9 @@ impl Writer<'_> {
                 let format = format.as_bytes();
                 let format = up_to_nul(&format);
                 let mut kind = [b' '; 3];
-                kind.iter_mut().zip(format.iter()).for_each(|(to, from)| *to = *from);
+                for (to, from) in kind.iter_mut().zip(format.iter()) {
+                    *to = *from;
+                }
                 self.reply.verbatim(&kind, &text.as_bytes());
                 return Ok(());
             }

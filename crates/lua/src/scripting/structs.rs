@@ -236,7 +236,9 @@ fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
 /// Copies `part` into an array in little-endian order, reversing it if `is_big_endian`.
 fn ordered<const N: usize>(part: &[u8], is_big_endian: bool) -> [u8; N] {
     let mut bytes = [0; N];
-    bytes.iter_mut().zip(part).for_each(|(to, from)| *to = *from);
+    for (to, from) in bytes.iter_mut().zip(part) {
+        *to = *from;
+    }
     if is_big_endian {
         bytes.reverse();
     }
@@ -246,9 +248,13 @@ fn ordered<const N: usize>(part: &[u8], is_big_endian: bool) -> [u8; N] {
 fn integer(part: &[u8], is_big_endian: bool, is_signed: bool) -> f64 {
     let mut little = [0; 8];
     if is_big_endian {
-        little.iter_mut().zip(part.iter().rev()).for_each(|(to, from)| *to = *from);
+        for (to, from) in little.iter_mut().zip(part.iter().rev()) {
+            *to = *from;
+        }
     } else {
-        little.iter_mut().zip(part).for_each(|(to, from)| *to = *from);
+        for (to, from) in little.iter_mut().zip(part) {
+            *to = *from;
+        }
     }
     let bits = u64::from_le_bytes(little);
     if !is_signed {

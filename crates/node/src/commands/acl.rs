@@ -78,7 +78,9 @@ fn acl_cat(cx: &mut ServerContext<'_>) -> CommandResult {
     match *cx.argv {
         [_, _] => {
             cx.reply.array(Categories::ALL.len());
-            Categories::ALL.iter().for_each(|(_, name)| cx.reply.bulk(name.as_bytes()));
+            for (_, name) in Categories::ALL.iter() {
+                cx.reply.bulk(name.as_bytes());
+            }
         }
         [_, _, name] => {
             let unknown = || CommandError::err(format!("Unknown category '{}'", shown(name)));
@@ -87,7 +89,9 @@ fn acl_cat(cx: &mut ServerContext<'_>) -> CommandResult {
             let members = there.filter(|(_, entry)| entry.categories.has(category));
             let names: Vec<&str> = members.map(|(_, entry)| entry.name.as_str()).collect();
             cx.reply.array(names.len());
-            names.iter().for_each(|name| cx.reply.bulk(name.as_bytes()));
+            for name in &names {
+                cx.reply.bulk(name.as_bytes());
+            }
         }
         _ => return Err(CommandError::subcommand_syntax("ACL", cx.argv[1])),
     }
@@ -225,15 +229,21 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
     reply.bulk(b"flags");
     let flags = user.flags();
     reply.set(flags.len());
-    flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
+    for flag in &flags {
+        reply.bulk(flag.as_bytes());
+    }
     reply.bulk(b"passwords");
     reply.array(user.passwords.len());
-    user.passwords.iter().for_each(|hash| reply.bulk(hash.as_bytes()));
+    for hash in &user.passwords {
+        reply.bulk(hash.as_bytes());
+    }
     write_permissions(reply, user);
     if !roles.is_empty() {
         reply.bulk(b"roles");
         reply.array(roles.len());
-        roles.iter().for_each(|name| reply.bulk(name));
+        for name in &roles {
+            reply.bulk(name);
+        }
     }
     Ok(Outcome::Done)
 }
@@ -339,7 +349,9 @@ const ACL_LIST: Command = Command {
 fn acl_list(cx: &mut ServerContext<'_>) -> CommandResult {
     let roles = cx.server.acl.roles();
     cx.reply.array(roles.len() + cx.server.acl.users().len());
-    roles.into_iter().for_each(|role| cx.reply.bulk(&[b"role ".as_slice(), &role_text(role)].concat()));
+    for role in roles {
+        cx.reply.bulk(&[b"role ".as_slice(), &role_text(role)].concat());
+    }
     for user in cx.server.acl.users() {
         cx.reply.bulk(&[b"user ".as_slice(), &user.text()].concat());
     }
@@ -527,7 +539,9 @@ const ACL_USERS: Command = Command {
 };
 fn acl_users(cx: &mut ServerContext<'_>) -> CommandResult {
     cx.reply.array(cx.server.acl.users().len());
-    cx.server.acl.users().for_each(|user| cx.reply.bulk(&user.name));
+    for user in cx.server.acl.users() {
+        cx.reply.bulk(&user.name);
+    }
     Ok(Outcome::Done)
 }
 
@@ -552,5 +566,7 @@ fn acl_whoami(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Redacts all rules, because they may contain passwords.
 fn redact_all(cx: &mut ServerContext<'_>) {
-    (2..cx.argv.len()).for_each(|index| cx.redact(index));
+    for index in 2..cx.argv.len() {
+        cx.redact(index);
+    }
 }

@@ -30,7 +30,9 @@ pub(super) const SETROLE: Command = Command {
     handler: Handler::Server(setrole),
 };
 fn setrole(cx: &mut ServerContext<'_>) -> CommandResult {
-    (3..cx.argv.len()).for_each(|index| cx.redact(index));
+    for index in 3..cx.argv.len() {
+        cx.redact(index);
+    }
     let new = permission::new_channels(&cx.server.config);
     cx.server.acl.set_role(cx.argv[2], &cx.argv[3..], new).map_err(CommandError::err)?;
     let is_lost = permission::follow_users(cx.server, Some(cx.client));
@@ -78,7 +80,9 @@ fn getrole(cx: &mut ServerContext<'_>) -> CommandResult {
     let users = cx.server.acl.users_of_role(&role.name);
     cx.reply.bulk(b"users");
     cx.reply.array(users.len());
-    users.iter().for_each(|name| cx.reply.bulk(name));
+    for name in &users {
+        cx.reply.bulk(name);
+    }
     Ok(Outcome::Done)
 }
 
@@ -95,6 +99,8 @@ pub(super) const ROLES: Command = Command {
 fn roles(cx: &mut ServerContext<'_>) -> CommandResult {
     let roles = cx.server.acl.roles();
     cx.reply.array(roles.len());
-    roles.iter().for_each(|role| cx.reply.bulk(&role.name));
+    for role in &roles {
+        cx.reply.bulk(&role.name);
+    }
     Ok(Outcome::Done)
 }

@@ -597,7 +597,9 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
     let Some(len) = ranges.clone().map(|range| range.end).max() else {
         let bytes = string_of(cx.db.lookup_read(key))?;
         cx.reply.array(steps.len());
-        steps.iter().for_each(|step| cx.reply.int(step.field.read(&bytes, step.offset)));
+        for step in steps {
+            cx.reply.int(step.field.read(&bytes, step.offset));
+        }
         return Ok(Outcome::Done);
     };
     let (len_before, exists) = prepare(cx, key)?;

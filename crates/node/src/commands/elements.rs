@@ -89,7 +89,9 @@ pub(super) fn reply_scan(reply: &mut Reply<'_>, cursor: u64, elements: &Texts) {
     reply.array(2);
     reply.bulk(number::Decimal::new().u64(cursor));
     reply.array(elements.len());
-    elements.iter().for_each(|element| reply.bulk(element));
+    for element in elements.iter() {
+        reply.bulk(element);
+    }
 }
 
 /// How many random elements are wanted.

@@ -12,7 +12,9 @@ pub fn write(reply: &mut Reply<'_>, container: &str, entries: &[Entry]) {
     reply.simple(&format!("{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
     for (subcommand, about) in entries {
         reply.simple(subcommand);
-        about.iter().for_each(|line| reply.simple(&format!("    {line}")));
+        for line in about.iter() {
+            reply.simple(&format!("    {line}"));
+        }
     }
     reply.simple("HELP");
     reply.simple("    Lists the subcommands.");

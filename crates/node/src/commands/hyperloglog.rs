@@ -271,7 +271,9 @@ fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
             } else {
                 let registers = hll::registers(&bytes).map_err(invalid_error)?;
                 cx.reply.array(registers.len());
-                registers.iter().for_each(|&value| cx.reply.int(i64::from(value)));
+                for &value in &registers {
+                    cx.reply.int(i64::from(value));
+                }
             }
         }
         b"decode" if layout == Layout::Sparse => {

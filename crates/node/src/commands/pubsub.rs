@@ -397,9 +397,9 @@ pub(super) fn unsubscribe_from_all(clients: &mut Clients, pubsub: &mut Pubsub, i
         let Some(client) = clients.get_mut(id) else { return };
         let names: Vec<Vec<u8>> =
             client.subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect();
-        names.iter().for_each(|name| {
+        for name in &names {
             remove_subscription(clients, pubsub, id, kind, name);
-        });
+        }
     }
 }
 

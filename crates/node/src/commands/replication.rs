@@ -83,7 +83,9 @@ fn replicaof(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     replica::follow(cx.server, &host, port);
     let is_operator = !cx.client().is_sentinel();
-    cx.server.replication.master.iter_mut().for_each(|master| master.is_operators_choice = is_operator);
+    if let Some(master) = &mut cx.server.replication.master {
+        master.is_operators_choice = is_operator;
+    }
     cx.server.config.replicaof = crate::config::ReplicaOf { host: host.as_str().into(), port };
     log::notice(&format!("REPLICAOF {host}:{port} enabled (user request)"));
     cx.reply.ok();
@@ -438,7 +440,9 @@ fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     sync_replication::check_member(cx.server, "FAILOVER TAKEOVER")?;
     log::warning(&format!("Failover request received for replid {replid}."));
     replica::promote(cx.server);
-    cx.server.sync_replication.iter_mut().for_each(|sync| sync.is_successor = true);
+    if let Some(sync) = &mut cx.server.sync_replication {
+        sync.is_successor = true;
+    }
     cx.server.config.replicaof = Default::default();
     log::notice("MASTER MODE enabled (failover request)");
     Ok(())

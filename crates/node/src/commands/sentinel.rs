@@ -39,7 +39,9 @@ fn role(cx: &mut ServerContext<'_>) -> CommandResult {
     cx.reply.array(2);
     cx.reply.bulk(b"sentinel");
     cx.reply.array(names.len());
-    names.iter().for_each(|name| cx.reply.bulk(name.as_bytes()));
+    for name in &names {
+        cx.reply.bulk(name.as_bytes());
+    }
     Ok(Outcome::Done)
 }
 
@@ -247,7 +249,9 @@ fn write_fields(reply: &mut Reply<'_>, fields: &Fields) {
 fn write_all(cx: &mut ServerContext<'_>, all: Option<Vec<Fields>>) -> CommandResult {
     let all = all.ok_or_else(no_such_master)?;
     cx.reply.array(all.len());
-    all.iter().for_each(|fields| write_fields(&mut cx.reply, fields));
+    for fields in &all {
+        write_fields(&mut cx.reply, fields);
+    }
     Ok(Outcome::Done)
 }
 
@@ -558,7 +562,9 @@ fn pending_scripts(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.map(if process_id.is_some() { 5 } else { 4 });
         cx.reply.bulk(b"argv");
         cx.reply.array(script.argv.len());
-        script.argv.iter().for_each(|word| cx.reply.bulk(word.as_bytes()));
+        for word in &script.argv {
+            cx.reply.bulk(word.as_bytes());
+        }
         let ms = script.ms.to_string();
         let fields = match &process_id {
             Some(id) => vec![("flags", "running"), ("pid", id), ("run-time", &ms)],
@@ -664,7 +670,9 @@ fn simulate_failure(cx: &mut ServerContext<'_>) -> CommandResult {
     for word in &cx.argv[2..] {
         if word.eq_ignore_ascii_case(b"help") {
             cx.reply.array(CRASHES.len());
-            CRASHES.iter().for_each(|(name, _)| cx.reply.bulk(name.as_bytes()));
+            for (name, _) in &CRASHES {
+                cx.reply.bulk(name.as_bytes());
+            }
             return Ok(Outcome::Done);
         }
         let crash = CRASHES.iter().find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()));

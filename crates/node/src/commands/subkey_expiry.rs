@@ -201,7 +201,9 @@ impl Subkeys {
             }
         });
         cx.reply.array(answers.len());
-        answers.iter().for_each(|&answer| cx.reply.int(answer));
+        for &answer in &answers {
+            cx.reply.int(answer);
+        }
         if changed.is_empty() {
             return Ok(Outcome::Done);
         }
@@ -226,7 +228,9 @@ impl Subkeys {
     /// Counts, propagates and announces subkeys that were removed because their new expiry time is in the past.
     pub(super) fn record_removed(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
         cx.db.keyspace().stats.expired_subkeys += names.len() as u64;
-        names.iter().for_each(|name| cx.propagate_as(&[self.remove_command, key, name]));
+        for name in names {
+            cx.propagate_as(&[self.remove_command, key, name]);
+        }
         self.notify(cx, self.events[2], key, names);
     }
 
@@ -259,7 +263,9 @@ impl Subkeys {
         cx.db.expire_fields(key, names.iter().copied());
         let answers = self.persist(cx, key, names);
         cx.reply.array(answers.len());
-        answers.iter().for_each(|&answer| cx.reply.int(answer));
+        for &answer in &answers {
+            cx.reply.int(answer);
+        }
         Ok(Outcome::Done)
     }
 

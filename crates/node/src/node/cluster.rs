@@ -78,9 +78,9 @@ impl Node {
     pub(super) fn failback_cron(&mut self) {
         let now = self.server.now;
         let (is_enabled, is_target_ready) = failback_facts(&self.server);
-        self.refreshed_cluster()
-            .into_iter()
-            .for_each(|cluster| cluster.step_failback(now, is_enabled, is_target_ready));
+        if let Some(cluster) = self.refreshed_cluster() {
+            cluster.step_failback(now, is_enabled, is_target_ready);
+        }
     }
 
     /// The cluster's state machine, updated with the current state of this server.
@@ -109,7 +109,11 @@ impl Node {
         while let Some(output) = self.server.cluster.as_mut().and_then(|cluster| cluster.poll_output()) {
             match output {
                 Output::Event(event) => self.handle_cluster_event(&event),
-                Output::Save { text, .. } => self.nodes_conf.iter_mut().for_each(|conf| conf.file.save(text.clone())),
+                Output::Save { text, .. } => {
+                    if let Some(conf) = &mut self.nodes_conf {
+                        conf.file.save(text.clone());
+                    }
+                }
                 Output::Connect { link, host, port } => {
                     let is_tls = self.server.config.tls_cluster;
                     self.server.actions.push(Action::Connect { link, host, port, is_tls });
@@ -184,7 +188,9 @@ impl Node {
     fn reply_to_saved_changes(&mut self) {
         let Some(NodesConf { file, .. }) = &self.nodes_conf else { return };
         let awaiting = &mut self.server.awaiting_nodes_conf;
-        awaiting.iter_mut().for_each(|(number, _)| *number = number.or(Some(file.ordered())));
+        for (number, _) in awaiting.iter_mut() {
+            *number = number.or(Some(file.ordered()));
+        }
         while let Some(&(Some(number), id)) = self.server.awaiting_nodes_conf.front()
             && let Some(is_written) = file.is_written(number)
         {

@@ -233,7 +233,9 @@ impl Node {
         stats.output_rate.sample(stats.total_net_output_bytes, now.mono);
         stats.cycle_rate.sample(stats.eventloop_cycles, now.mono);
         stats.busy_rate.sample(stats.eventloop_duration_sum_us, now.mono);
-        stats.io_threads.iter_mut().for_each(|thread| thread.busy_rate.sample(thread.busy_us, now.mono));
+        for thread in &mut stats.io_threads {
+            thread.busy_rate.sample(thread.busy_us, now.mono);
+        }
         let input = stats.total_net_repl_input_bytes;
         let output = stats.total_net_repl_output_bytes;
         server.ext_mut().stats.repl_input_rate.sample(input, now.mono);

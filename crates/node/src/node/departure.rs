@@ -78,7 +78,9 @@ impl Node {
         server.monitors.retain(|&monitor| monitor != id);
         server.waiters.postponed.remove(&id);
         let Some(mut client) = server.clients.remove(id) else { return };
-        client.ticket().into_iter().for_each(|ticket| server.overload.users.remove(ticket, server.now.mono));
+        if let Some(ticket) = client.ticket() {
+            server.overload.users.remove(ticket, server.now.mono);
+        }
         server.overload.users.release(&mut client, server.now.mono);
         if let Some(subscriptions) = client.subscriptions {
             let kinds = [
@@ -87,7 +89,9 @@ impl Node {
                 (Kind::Shard, subscriptions.shard_channels),
             ];
             for (kind, names) in kinds {
-                names.iter().for_each(|name| server.pubsub.unsubscribe(kind, name, id.0));
+                for name in &names {
+                    server.pubsub.unsubscribe(kind, name, id.0);
+                }
             }
         }
     }

@@ -204,10 +204,14 @@ impl Node {
         let runs = requests.chunk_by(|one, next| one.client_index == next.client_index);
         let runs: SmallVec<[_; 16]> = runs.filter_map(|run| Some((clients.at(run[0].client_index)?.db, run))).collect();
         for &(db, run) in &runs {
-            run.iter().for_each(|request| keyspace.prefetch_bucket_of_hash(db, request.hash));
+            for request in run {
+                keyspace.prefetch_bucket_of_hash(db, request.hash);
+            }
         }
         for &(db, run) in &runs {
-            run.iter().for_each(|request| keyspace.prefetch_entry(db, request.hash));
+            for request in run {
+                keyspace.prefetch_entry(db, request.hash);
+            }
         }
         // Without pipelining, the kernel evicts more cache lines between requests, so extra prefetching is worth its
         // cost.

@@ -268,8 +268,12 @@ impl Node {
             read.map(|read| Ticket { user, lane: read.lane, arrival: read.arrival })
         };
         if new != old {
-            old.into_iter().for_each(|ticket| users.remove(ticket, now));
-            new.into_iter().for_each(|ticket| users.insert(ticket, index, now));
+            if let Some(ticket) = old {
+                users.remove(ticket, now);
+            }
+            if let Some(ticket) = new {
+                users.insert(ticket, index, now);
+            }
         }
         match &mut client.queued {
             Some(queued) if new.is_some() => queued.ticket = new,

@@ -132,7 +132,9 @@ impl Cluster {
         self.nodes.disown(MYSELF);
         self.migrating.clear();
         self.importing.clear();
-        self.nodes.other_keys().into_iter().for_each(|key| self.remove_node(key));
+        for key in self.nodes.other_keys() {
+            self.remove_node(key);
+        }
         self.banned.clear();
         let shard_id = NodeId::random(&mut self.rng);
         self.nodes.myself_mut().shard_id = shard_id;

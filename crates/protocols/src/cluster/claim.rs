@@ -32,7 +32,9 @@ impl Cluster {
     /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved.
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
         self.now = now;
-        slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
+        for slot in slots.iter() {
+            self.nodes.assign(slot, Some(MYSELF));
+        }
         // Take a new epoch, so that this claim wins against the former owner's.
         self.bump();
         log::notice(&format!("Imported slots {slots} with their keys"));
@@ -53,7 +55,9 @@ impl Cluster {
     /// Asks all nodes whether they know a newer claim to this master's slots. A node that does replies with an UPDATE.
     pub fn ask_about_slots(&mut self, now: Now) {
         self.now = now;
-        self.linked_nodes().into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+        for key in self.linked_nodes() {
+            self.send_heartbeat(key, Kind::Ping);
+        }
         self.finish_call();
     }
 

@@ -111,7 +111,9 @@ impl Cluster {
         let is_due =
             |(key, node): &(NodeKey, &Node)| node.ping_sent.is_none() && !waiting.confirmed_by.contains_key(key);
         let due: Vec<NodeKey> = self.nodes.iter().filter(is_due).map(|(key, _)| key).collect();
-        due.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+        for key in due {
+            self.send_heartbeat(key, Kind::Ping);
+        }
     }
 
     /// Whether this node confirms the slots that the sender of a ping claims.

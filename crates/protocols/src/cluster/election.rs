@@ -112,7 +112,9 @@ impl Cluster {
                 && (node.data_received < *since || !status.has(StatusFlags::MASTER_EXITED))
         };
         let due: Vec<NodeKey> = self.nodes.iter().filter(|(_, node)| is_due(node)).map(|(key, _)| key).collect();
-        due.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+        for key in due {
+            self.send_heartbeat(key, Kind::Ping);
+        }
     }
 
     fn plan_election(&mut self, reason: Reason) {
@@ -284,7 +286,9 @@ impl Cluster {
         }
         self.manual.predecessor = self.nodes.get(master).map(|master| master.id).filter(|_| is_graceful);
         self.nodes.myself_mut().config_epoch = config_epoch;
-        slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
+        for slot in slots.iter() {
+            self.nodes.assign(slot, Some(MYSELF));
+        }
         self.touch(SaveNeed::Synced);
         self.announce_claim();
         self.await_releases(assignments);

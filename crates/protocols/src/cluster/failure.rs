@@ -51,7 +51,9 @@ impl Cluster {
             let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
             let mut masters: Vec<(NodeId, NodeKey)> = voters.map(|(key, node)| (node.id, key)).collect();
             masters.sort_unstable();
-            masters.into_iter().take(COLLECTORS).for_each(|(_, key)| self.send_heartbeat(key, Kind::Pong));
+            for (_, key) in masters.into_iter().take(COLLECTORS) {
+                self.send_heartbeat(key, Kind::Pong);
+            }
         }
     }
 
@@ -79,7 +81,9 @@ impl Cluster {
     /// Clears the failure flags that nodes.conf recorded for masters with slots. They may be arbitrarily old, and would
     /// trigger an election.
     pub(super) fn forget_saved_failures(&mut self) {
-        self.nodes.others_mut().filter(|(_, node)| node.is_voter()).for_each(|(_, node)| forget_failure(node));
+        for (_, node) in self.nodes.others_mut().filter(|(_, node)| node.is_voter()) {
+            forget_failure(node);
+        }
     }
 
     /// Handles the report of the master `teller` that the node `about` is failing or healthy, as `flags` indicate.
@@ -121,7 +125,9 @@ impl Cluster {
         }
         log::notice(&format!("Marking node {shown} as failing (quorum reached). Its address is {address}."));
         self.mark_failed(key);
-        self.linked_nodes().into_iter().for_each(|to| self.send_to(to, Body::Fail(id)));
+        for to in self.linked_nodes() {
+            self.send_to(to, Body::Fail(id));
+        }
     }
 
     /// Handles a FAIL message: the sender has seen a majority of failure reports.

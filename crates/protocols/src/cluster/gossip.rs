@@ -151,7 +151,9 @@ impl Cluster {
 
     /// Sends pongs to notify these nodes of a local change immediately.
     pub(super) fn send_pongs(&mut self, keys: &[NodeKey]) {
-        keys.iter().for_each(|key| self.send_heartbeat(*key, Kind::Pong));
+        for key in keys {
+            self.send_heartbeat(*key, Kind::Pong);
+        }
     }
 
     /// Broadcasts this node's new claim, once it is saved.
@@ -393,7 +395,9 @@ impl Cluster {
         self.note_election_result(sender, header);
         self.resolve_collision(sender, header);
         if gossip.iter().all(|entry| entry.id.is_valid()) {
-            gossip.iter().for_each(|entry| self.handle_gossip(sender, entry));
+            for entry in gossip {
+                self.handle_gossip(sender, entry);
+            }
         }
         self.apply_extensions(sender, header, extensions);
     }

@@ -339,7 +339,9 @@ impl Cluster {
                 && link.node.and_then(|key| self.nodes.get(key)).is_none_or(|node| node.inbound != Some(*number))
         };
         let abandoned: Vec<u64> = self.links.iter().filter(is_abandoned).map(|(number, _)| number).collect();
-        abandoned.into_iter().for_each(|number| self.close_link(number));
+        for number in abandoned {
+            self.close_link(number);
+        }
     }
 
     pub(super) fn close_link(&mut self, number: u64) {
@@ -353,13 +355,17 @@ impl Cluster {
         self.now = now;
         let Some(node) = self.nodes.get(key) else { return };
         let numbers = [node.link.filter(|_| outbound), node.inbound.filter(|_| inbound)];
-        numbers.into_iter().flatten().for_each(|number| self.close_link(number));
+        for number in numbers.into_iter().flatten() {
+            self.close_link(number);
+        }
         self.finish_call();
     }
 
     /// Closes the links of a node that is no longer known.
     pub(super) fn close_links_of(&mut self, node: &Node) {
-        node.link.into_iter().chain(node.link_by_name).chain(node.inbound).for_each(|number| self.close_link(number));
+        for number in node.link.into_iter().chain(node.link_by_name).chain(node.inbound) {
+            self.close_link(number);
+        }
     }
 
     fn forget_link(&mut self, number: u64) -> Option<Link> {

@@ -206,7 +206,9 @@ impl Cluster {
             // An open link does not show that its node still runs.
             let voters: Vec<NodeKey> =
                 self.nodes.iter().filter(|(_, node)| node.is_voter()).map(|(key, _)| key).collect();
-            voters.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+            for key in voters {
+                self.send_heartbeat(key, Kind::Ping);
+            }
             self.wake_at(now.mono);
         }
         self.is_handing_over()
@@ -214,7 +216,9 @@ impl Cluster {
 
     /// Makes the failover that `hand_over` has started permanent: no failback follows.
     pub(crate) fn forgo_failback(&mut self) {
-        self.manual.shutdown_failover.iter_mut().for_each(|failover| failover.is_final = true);
+        if let Some(failover) = &mut self.manual.shutdown_failover {
+            failover.is_final = true;
+        }
     }
 
     /// Is this master paused for a failover? Its slots must not change meanwhile, because the replica claims the slots
@@ -312,7 +316,9 @@ impl Cluster {
             let why = if is_leaving { "is shutting down" } else { "returns its role to this node" };
             log::notice(&format!("The master {why}; starting a graceful failover."));
             self.begin_manual_failover(master, false);
-            self.manual.as_replica.iter_mut().for_each(|replica| replica.is_requested = true);
+            if let Some(replica) = &mut self.manual.as_replica {
+                replica.is_requested = true;
+            }
         }
     }
 

@@ -535,10 +535,14 @@ impl Cluster {
         if self.state.is_ok && self.nodes.myself().is_master() {
             assert!(self.confirmation.is_none(), "only a confirmed master serves");
             self.served = self.nodes.myself().slots.clone();
-            self.migrating.keys().for_each(|slot| self.served.remove(*slot));
+            for slot in self.migrating.keys() {
+                self.served.remove(*slot);
+            }
         } else if self.state.is_ok {
             self.served_reads = self.shard_slots();
-            self.migrating.keys().for_each(|slot| self.served_reads.remove(*slot));
+            for slot in self.migrating.keys() {
+                self.served_reads.remove(*slot);
+            }
         }
     }
 

@@ -504,7 +504,9 @@ impl Nodes {
         if let Some(node) = before.and_then(|key| self.by_key.get_mut(&key)) {
             node.slots.remove(slot);
             node.slot_count -= 1;
-            node.unclaimed.iter_mut().for_each(|unclaimed| unclaimed.remove(slot));
+            if let Some(unclaimed) = &mut node.unclaimed {
+                unclaimed.remove(slot);
+            }
         }
         // In a cluster with replicas, a master that receives its first slot may attract a spare one.
         let is_first = to.and_then(|key| self.by_key.get(&key)).is_some_and(|node| node.slot_count == 0);
@@ -521,7 +523,9 @@ impl Nodes {
     /// Unassigns all slots of a node.
     pub fn disown(&mut self, key: NodeKey) {
         let slots = self.get(key).map(|node| node.slots.clone()).unwrap_or_default();
-        slots.iter().for_each(|slot| self.assign(slot, None));
+        for slot in slots.iter() {
+            self.assign(slot, None);
+        }
     }
 
     /// The master whose slots this node serves: this node itself, or its master if that is known.

@@ -278,7 +278,9 @@ impl Cluster {
     /// The reply of CLUSTER NODES.
     pub fn nodes_text_for(&self, transport: ClientTransport) -> String {
         let mut text = String::new();
-        self.nodes.iter().for_each(|(key, _)| self.write_node(key, Some(transport), &mut text));
+        for (key, _) in self.nodes.iter() {
+            self.write_node(key, Some(transport), &mut text);
+        }
         text
     }
 

@@ -104,7 +104,9 @@ impl Cluster {
         assignments.retain(|slot, assignment| assignment.is_outbid && !self.importing.contains_key(slot));
         if !assignments.is_empty() && !self.has_in_sync_set() {
             self.accepted = assignments;
-            self.linked_nodes().into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+            for key in self.linked_nodes() {
+                self.send_heartbeat(key, Kind::Ping);
+            }
         }
     }
 
@@ -146,7 +148,9 @@ impl Cluster {
     }
 
     pub fn doubt_migrating_slots(&mut self) {
-        self.migrating.keys().copied().collect::<Vec<_>>().into_iter().for_each(|slot| self.doubt(slot));
+        for slot in self.migrating.keys().copied().collect::<Vec<_>>() {
+            self.doubt(slot);
+        }
     }
 
     /// Could a change to a key of this migrating slot be undone by an older copy at the target?
@@ -190,10 +194,14 @@ impl Cluster {
         }
         let heir = |key: &NodeKey| self.successor_of(*key).unwrap_or(*key);
         let mut migrating = self.migrating.clone();
-        migrating.values_mut().for_each(|to| *to = heir(to));
+        for to in migrating.values_mut() {
+            *to = heir(to);
+        }
         migrating.retain(|slot, to| self.nodes.is_in_own_shard(*slot) && Some(*to) != own);
         let mut importing = self.importing.clone();
-        importing.values_mut().for_each(|from| *from = heir(from));
+        for from in importing.values_mut() {
+            *from = heir(from);
+        }
         importing.retain(|slot, from| (own.is_none() || self.nodes.owner(*slot) != own) && Some(*from) != own);
         if migrating != self.migrating || importing != self.importing {
             self.migrating = migrating;

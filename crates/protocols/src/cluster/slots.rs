@@ -77,7 +77,9 @@ impl SlotSet {
     /// The slots that are in this set and not in `other`.
     pub fn without(&self, other: &SlotSet) -> SlotSet {
         let mut left = self.clone();
-        left.bits.iter_mut().zip(&other.bits).for_each(|(bits, others)| *bits &= !others);
+        for (bits, others) in left.bits.iter_mut().zip(&other.bits) {
+            *bits &= !others;
+        }
         left
     }
 }
@@ -100,7 +102,9 @@ fn ones(mut words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
 impl FromIterator<Slot> for SlotSet {
     fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> SlotSet {
         let mut set = SlotSet::default();
-        slots.into_iter().for_each(|slot| set.insert(slot));
+        for slot in slots {
+            set.insert(slot);
+        }
         set
     }
 }

@@ -78,7 +78,9 @@ impl Cluster {
         if confirmed.len() >= self.nodes.quorum() && !self.awaits_election(MYSELF) {
             self.state.minority_at = None;
         } else {
-            due.into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+            for key in due {
+                self.send_heartbeat(key, Kind::Ping);
+            }
         }
     }
 

@@ -39,7 +39,9 @@ impl AckLink {
     pub fn handle_opened(&mut self, greeting: &Greeting) -> Vec<u8> {
         let mut out = Vec::new();
         let login = login(greeting);
-        login.iter().for_each(|argv| write_request(&mut out, argv));
+        if let Some(argv) = &login {
+            write_request(&mut out, argv);
+        }
         let token = &greeting.introduction.stream_token;
         write_request(&mut out, &[b"REPLCONF", b"ack-for", token.as_bytes()]);
         self.replies_left = Some(1 + usize::from(login.is_some()));

@@ -230,7 +230,9 @@ impl Stream {
         self.bytes.drain(..done);
         self.args.drain(..args);
         self.commands.drain(..self.taken);
-        self.args.iter_mut().for_each(|range| *range = range.start - done..range.end - done);
+        for range in &mut self.args {
+            *range = range.start - done..range.end - done;
+        }
         for place in &mut self.commands {
             *place = CommandSpan { args: place.args.start - args..place.args.end - args, end: place.end - done };
         }

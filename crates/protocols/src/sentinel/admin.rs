@@ -92,7 +92,9 @@ impl Sentinel {
         let text = self.masters.get(&name).map(|master| master.text(&self.names)).unwrap_or_default();
         self.emit_event(&name, "-monitor", &text);
         let instances = self.masters.remove(&name).map(|master| master.instances()).unwrap_or_default();
-        instances.into_iter().for_each(|key| self.release_instance(key));
+        for key in instances {
+            self.release_instance(key);
+        }
         self.needs_save = true;
         self.finish_call();
         true
@@ -110,12 +112,16 @@ impl Sentinel {
             master.duplicates.clear();
             let address = master.address.clone();
             let ids = master.sentinels.keys().cloned().collect::<Vec<_>>();
-            ids.iter().for_each(|id| self.forget_sentinel(name, id));
+            for id in &ids {
+                self.forget_sentinel(name, id);
+            }
             self.reset_master(name, &address);
             // Delay the reconnection, so that a query right after the reset sees the empty state.
             let pause_until = self.now.mono.plus_us(RESET_PAUSE_US);
             let key = self.masters.get(name).map_or(0, |master| master.instance);
-            self.instances.get_mut(&key).into_iter().for_each(|instance| instance.delay_links(pause_until));
+            if let Some(instance) = self.instances.get_mut(&key) {
+                instance.delay_links(pause_until);
+            }
             let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
             self.emit_event(name, "+reset-master", &text);
             self.needs_save = true;

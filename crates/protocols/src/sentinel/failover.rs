@@ -299,7 +299,9 @@ impl Sentinel {
         self.emit_event(name, event, text);
         if let Some(master) = self.masters.get_mut(name) {
             master.failover = None;
-            master.replicas.values_mut().for_each(|replica| replica.reconf = Reconf::None);
+            for replica in master.replicas.values_mut() {
+                replica.reconf = Reconf::None;
+            }
         }
     }
 
@@ -420,7 +422,9 @@ impl Sentinel {
             .filter(|(address, replica)| is_left(address, replica) && replica.reconf == Reconf::None)
             .map(|(address, replica)| (address.clone(), replica.instance))
             .collect();
-        texts.iter().for_each(|text| self.emit_event(name, "-slave-reconf-sent-timeout", text));
+        for text in &texts {
+            self.emit_event(name, "-slave-reconf-sent-timeout", text);
+        }
         let mut sent = 0;
         for (address, key) in next {
             if sent == room {
@@ -510,7 +514,9 @@ impl Sentinel {
             witness.down_report = None;
         }
         self.release_instance(old);
-        replicas.values().for_each(|replica| self.release_instance(replica.instance));
+        for replica in replicas.values() {
+            self.release_instance(replica.instance);
+        }
         let instance = self.server_instance(name, to, Role::Master);
         if let Some(master) = self.masters.get_mut(name) {
             master.instance = instance;

@@ -97,7 +97,9 @@ impl Sentinel {
         self.reconnect(&moved);
         // Reopen the links now. If `maintain_links` found them closed, it would extend the rechecks forever for a
         // hostname with several addresses.
-        moved.into_iter().for_each(|key| self.open_links(key));
+        for key in moved {
+            self.open_links(key);
+        }
         self.finish_call();
     }
 }

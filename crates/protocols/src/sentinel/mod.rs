@@ -292,7 +292,9 @@ impl Sentinel {
 
     fn ask_replicas_for_info(&mut self, name: &str) {
         let replicas = self.masters.get(name).map(|master| master.replicas.clone()).unwrap_or_default();
-        replicas.values().for_each(|replica| self.ask_info(replica.instance));
+        for replica in replicas.values() {
+            self.ask_info(replica.instance);
+        }
     }
 
     /// Enters TILT mode after a stall of the process or machine, which makes healthy servers look silent. The sentinel

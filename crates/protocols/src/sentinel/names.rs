@@ -88,7 +88,9 @@ impl Sentinel {
             replace(&mut master.address);
             master.duplicates.clear();
             master.failover.iter_mut().filter_map(|failover| failover.promoted.as_mut()).for_each(replace);
-            master.sentinels.values_mut().for_each(|witness| replace(&mut witness.address));
+            for witness in master.sentinels.values_mut() {
+                replace(&mut witness.address);
+            }
             let replicas = std::mem::take(&mut master.replicas).into_iter();
             master.replicas = replicas
                 .map(|(mut address, replica)| {
@@ -97,7 +99,9 @@ impl Sentinel {
                 })
                 .collect();
         }
-        self.instances.values_mut().for_each(|instance| replace(&mut instance.address));
+        for instance in self.instances.values_mut() {
+            replace(&mut instance.address);
+        }
     }
 
     /// Adds back the replicas that were dropped as duplicates, if they no longer share an IP address with another

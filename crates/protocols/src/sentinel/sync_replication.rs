@@ -59,7 +59,9 @@ impl Sentinel {
     /// whether it must be replaced as master (`is_excluded`). The request proves that the server uses synchronous
     /// replication, regardless of its last INFO.
     pub fn note_request(&mut self, name: &str, instance: InstanceKey, members: usize, is_excluded: bool) {
-        self.instances.get_mut(&instance).into_iter().for_each(|server| server.info.is_sync_on = Some(true));
+        if let Some(server) = self.instances.get_mut(&instance) {
+            server.info.is_sync_on = Some(true);
+        }
         if let Some(master) = self.masters.get_mut(name).filter(|master| master.instance == instance) {
             master.excluded_at = is_excluded.then_some(self.now.mono);
             // Refresh INFO to discover missing members. An undiscovered member could neither be promoted nor request
@@ -91,7 +93,9 @@ impl Sentinel {
                 "Promoting {text} again: it has become a replica, and no other node of its in-sync set can be promoted"
             ));
             // Resetting `role_since` delays the next attempt.
-            self.instances.get_mut(&key).into_iter().for_each(|server| server.role_since = now);
+            if let Some(server) = self.instances.get_mut(&key) {
+                server.role_since = now;
+            }
         }
     }
 

@@ -88,8 +88,12 @@ pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
         checker.add(Warning, "pinned-databases", message, remedy);
     }
     checker.restore(is_restore_incomplete(client, survey).await);
-    survey.nodes.iter().for_each(|node| checker.node(node));
-    survey.masters().for_each(|master| checker.shard(master));
+    for node in &survey.nodes {
+        checker.node(node);
+    }
+    for master in survey.masters() {
+        checker.shard(master);
+    }
     if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
         let message =
             format!("configuration, users and the logins between nodes were not checked on every node: {error}");
@@ -142,7 +146,9 @@ pub async fn differences(client: &Client, reference: &Node, node: &Node) -> Resu
 /// Describes how `cluster-pinned-databases` differs between these nodes, if it does.
 pub fn pinning_conflict<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
     let mut groups: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
-    nodes.into_iter().for_each(|node| groups.entry(node.pinned_databases()).or_default().push(node));
+    for node in nodes {
+        groups.entry(node.pinned_databases()).or_default().push(node);
+    }
     let describe = |(value, nodes): (&&str, &Vec<&Node>)| match value.is_empty() {
         true => format!("unset or unsupported on {}", list(nodes)),
         false => format!("{value:?} on {}", list(nodes)),

@@ -102,7 +102,9 @@ impl View {
         let text = client.call(address, &["CLUSTER", "NODES"]).await?.text();
         let Some(view) = View::parse(&text) else { bail!("{address}: invalid reply to CLUSTER NODES") };
         for Member { address, hostname, .. } in &view.members {
-            hostname.iter().for_each(|hostname| client.connector.note_hostname(address, hostname));
+            if let Some(hostname) = hostname.as_ref() {
+                client.connector.note_hostname(address, hostname);
+            }
         }
         Ok(view)
     }
@@ -142,7 +144,9 @@ fn insert_range(slots: &mut SlotSet, range: &str) -> Option<()> {
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let first = parse_slot(first)?.index() as u64;
     let last = parse_slot(last)?.index() as u64;
-    (first..last + 1).for_each(|index| slots.insert(Slot::of_bits(index)));
+    for index in first..last + 1 {
+        slots.insert(Slot::of_bits(index));
+    }
     (first <= last).then_some(())
 }
 

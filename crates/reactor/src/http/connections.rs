@@ -51,7 +51,9 @@ impl Listeners {
     pub(super) fn replace(&self, listeners: Vec<std::net::TcpListener>) -> io::Result<()> {
         let mut sockets = lock(&self.0);
         sockets.listeners = listeners.into_iter().map(TcpListener::from_std).collect::<io::Result<_>>()?;
-        sockets.connections.drain(..).for_each(|(_, task)| task.abort());
+        for (_, task) in sockets.connections.drain(..) {
+            task.abort();
+        }
         sockets.acceptor.iter().for_each(Waker::wake_by_ref);
         Ok(())
     }

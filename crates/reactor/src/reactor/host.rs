@@ -292,7 +292,11 @@ impl Host for RealHost {
                 "crash-log-enabled" | "use-exit-on-panic" => crash::configure(config),
                 "loglevel" => logging::set_level(config),
                 "log-format" | "log-timestamp-format" => logging::set_format(config),
-                "proc-title-template" => self.title.iter().for_each(|title| title.show(config)),
+                "proc-title-template" => {
+                    if let Some(title) = &self.title {
+                        title.show(config);
+                    }
+                }
                 "bind-source-addr" => listener::warn_of_source_address(config),
                 "oom-score-adj" | "oom-score-adj-values" => set_oom_score(config, self.is_replica)?,
                 "jemalloc-bg-thread" => set_background_thread(config),

@@ -194,7 +194,9 @@ fn start(
     set_background_thread(&config);
     let config_file = config_file.map(|path| path.display().to_string()).unwrap_or_default();
     let title = title_area.filter(|_| config.set_proc_title).map(|area| Title::new(area, called, &config_file));
-    title.iter().for_each(|title| title.show(&config));
+    if let Some(title) = &title {
+        title.show(&config);
+    }
     let seed = random_seed();
     let identity = Identity {
         run_id: sha::sha1_hex(&seed)[..40].to_owned(),

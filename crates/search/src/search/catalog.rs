@@ -108,7 +108,9 @@ impl Catalog {
             warn(&schema.name, catalog.create(&schema.name, || Ok((schema.clone(), extension.clone()))));
         }
         for (Definition { schema, aliases }, _) in &definitions {
-            aliases.iter().for_each(|alias| warn(alias, catalog.set_alias(alias, &schema.name)));
+            for alias in aliases {
+                warn(alias, catalog.set_alias(alias, &schema.name));
+            }
         }
         catalog
     }

@@ -158,7 +158,9 @@ impl Dump {
             let (term, _) = split(word);
             reply.bulk(term);
             reply.array(partners(&self.words, term).inspect(|_| budget.spend(WRITE_NS)).count());
-            partners(&self.words, term).for_each(|group| reply.bulk(group));
+            for group in partners(&self.words, term) {
+                reply.bulk(group);
+            }
             *next = [term, b"\x01"].concat();
         }
         Progress::More

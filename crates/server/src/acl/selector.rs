@@ -96,7 +96,9 @@ impl Selector {
     fn set_with_subcommands(&mut self, catalog: &Catalog, number: u16, grant: Grant) {
         self.set_bit(number, grant);
         let subcommands = catalog.entry(number).map(|entry| entry.subcommands.as_slice()).unwrap_or_default();
-        subcommands.iter().for_each(|&sub| self.set_bit(sub, grant));
+        for &sub in subcommands {
+            self.set_bit(sub, grant);
+        }
         if grant == Grant::Deny {
             self.all_commands = false;
         }

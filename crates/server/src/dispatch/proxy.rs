@@ -47,7 +47,9 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
                 }
                 return Verdict::Queue;
             }
-            server.clients.at(index).into_iter().for_each(|client| client.multi = Some(Box::default()));
+            if let Some(client) = server.clients.at(index) {
+                client.multi = Some(Box::default());
+            }
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }
         route

@@ -93,7 +93,9 @@ pub(super) fn return_message(server: &Server, running: &mut Running, id: Command
     }
     let mut out = Reply::new(&mut running.before.out, Proto::Resp3);
     out.raw(if running.before.flags.has(ClientFlags::DENY_BLOCKING) { b"|1\r\n" } else { b">2\r\n" });
-    argv[1..].iter().for_each(|word| out.bulk(word));
+    for word in argv[1..].iter() {
+        out.bulk(word);
+    }
     Some(format!(":{}\r\n", server.pubsub.receiver_count(argv[1])).into_bytes())
 }
 

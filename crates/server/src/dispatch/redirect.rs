@@ -209,7 +209,9 @@ fn check_queued(
     exec: &[&[u8]],
 ) -> Option<Refusal> {
     let mut access = KeyAccess::new(cx, index);
-    crate::server::exec_conditions::keys(exec).for_each(|key| access.add_key(key));
+    for key in crate::server::exec_conditions::keys(exec) {
+        access.add_key(key);
+    }
     for queued in queue {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         let info = cx.commands.entry(queued.id).info();

@@ -384,7 +384,9 @@ fn flatten(stats: &mut Stats, mut out: Output) -> Vec<u8> {
         out.write_on();
         let before = bytes.len();
         let (slices, count) = out.slices::<8>(usize::MAX);
-        slices[..count].iter().for_each(|slice| bytes.extend_from_slice(slice));
+        for slice in slices[..count].iter() {
+            bytes.extend_from_slice(slice);
+        }
         out.advance(bytes.len() - before);
     }
     bytes

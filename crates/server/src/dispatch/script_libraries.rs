@@ -74,7 +74,9 @@ fn add_to(
     }
     let slots = engine.adopt(registered.len());
     if let Some(old) = libraries.insert(library_of(name, code, registered, slots)) {
-        old.functions.iter().for_each(|function| engine.forget(function.slot));
+        for function in &old.functions {
+            engine.forget(function.slot);
+        }
     }
     Ok(())
 }

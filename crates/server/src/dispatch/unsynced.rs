@@ -131,7 +131,9 @@ fn close_held(clients: &mut Clients, held: &mut Vec<ClientIndex>, actions: &mut 
         clients.close(actions, id, false);
         // If one of the client's commands is running, the call puts the output back afterwards. A hold that is never
         // released keeps that output from being sent.
-        clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, CommitEpoch::MAX)));
+        if let Some(client) = clients.get_mut(id) {
+            client.holds.push_front((0, CommitEpoch::MAX));
+        }
     }
     let closed: BTreeSet<ClientIndex> = ids.iter().filter_map(|&id| clients.index_of(id)).collect();
     held.retain(|index| !closed.contains(index));

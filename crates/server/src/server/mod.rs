@@ -225,7 +225,9 @@ impl Waiters {
         if let TimeoutReply::Synced { offset } = reply {
             self.fsync.remove(&(offset, id));
         }
-        self.slot_changes.iter_mut().for_each(|change| change.is_abandoned |= change.client == id);
+        for change in &mut self.slot_changes {
+            change.is_abandoned |= change.client == id;
+        }
     }
 }
 

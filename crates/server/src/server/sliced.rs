@@ -264,7 +264,9 @@ impl Task {
 
     /// Appends the whole reply of a finished task.
     pub(crate) fn append_to(&mut self, out: &mut Output) {
-        self.slices.drain(..).for_each(|mut slice| out.append(&mut slice));
+        for mut slice in self.slices.drain(..) {
+            out.append(&mut slice);
+        }
         self.buffered_bytes = 0;
         self.allocated_bytes = 0;
     }

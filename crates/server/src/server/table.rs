@@ -252,11 +252,15 @@ impl CommandTable {
 
     /// Removes the histograms of all commands.
     pub fn forget_histograms(&mut self) {
-        self.entries.iter_mut().for_each(|entry| entry.stats.histogram = None);
+        for entry in &mut self.entries {
+            entry.stats.histogram = None;
+        }
     }
 
     /// Resets the counters of all commands.
     pub fn reset_stats(&mut self) {
-        self.entries.iter_mut().for_each(|entry| entry.stats = CommandStats::default());
+        for entry in &mut self.entries {
+            entry.stats = CommandStats::default();
+        }
     }
 }

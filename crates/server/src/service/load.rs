@@ -93,7 +93,9 @@ fn read_manifest(cx: &mut PersistenceContext<'_>) -> bool {
             true
         }
         Err(bad) => {
-            bad.report().iter().for_each(|line| log::warning(line));
+            for line in bad.report().iter() {
+                log::warning(line);
+            }
             false
         }
     }
@@ -489,7 +491,9 @@ pub fn work(server: &mut Server) {
 /// Completes startup after loading: opens the AOF if it is enabled, and starts serving clients.
 fn finish_start(server: &mut Server, from: LoadedFrom) {
     server.persistence.has_started = true;
-    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
+    if let Some(sync) = &mut server.sync_replication {
+        sync.wake();
+    }
     if server.config.appendonly && server.persistence.aof.state == AofState::Off {
         let opened = match from {
             LoadedFrom::Aof => aof::open_at_start(server).map_err(|error| reason(&error)),

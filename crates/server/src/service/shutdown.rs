@@ -233,8 +233,12 @@ fn cancel_shutdown(server: &mut Server) {
     server.host.set_ending(false);
     server.host.accept_clients(&server.config);
     let now = server.now;
-    server.cluster.iter_mut().for_each(|cluster| cluster.keep_slots(now));
-    server.sync_replication.iter_mut().for_each(|sync| sync.timers.shutdown_failover_until = MonoTime(0));
+    if let Some(cluster) = &mut server.cluster {
+        cluster.keep_slots(now);
+    }
+    if let Some(sync) = &mut server.sync_replication {
+        sync.timers.shutdown_failover_until = MonoTime(0);
+    }
     server.end_pause_of(PauseCause::Shutdown);
     let waiting: Vec<ClientId> =
         server.clients.iter().filter(|client| client.awaits_exit()).map(|client| client.id).collect();

@@ -352,7 +352,9 @@ fn take_step(persistence: &mut Persistence, keyspace: &mut Keyspace) -> Snapshot
 fn send_pieces(persistence: &mut Persistence, keyspace: &mut Keyspace) {
     let Some(running) = &mut persistence.running else { return };
     running.copied_peak = running.copied_peak.max(keyspace.ledger().bytes_of(Account::Snapshots));
-    keyspace.take_snapshot_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
+    for piece in keyspace.take_snapshot_pieces() {
+        running.snapshot.send(piece);
+    }
 }
 
 /// Is there a snapshot to advance, and memory for more copies?

@@ -168,7 +168,9 @@ impl Sweep {
                 abandoned.remove(slot);
             }
         }
-        server.migrations.repairs.keys().for_each(|slot| abandoned.insert(*slot));
+        for slot in server.migrations.repairs.keys() {
+            abandoned.insert(*slot);
+        }
         // Another shard may already serve slots that were granted or offered to it.
         let granted = server.slot_moves.exports.values().filter(|export| export.about.state == MoveState::Granted);
         let frozen = server.sync_replication.as_ref().and_then(|sync| sync.admission.frozen.as_deref());

@@ -71,7 +71,9 @@ fn start(
     let breathe = (urgency == Urgency::Low).then(|| host.breathe());
     let after_task = Arc::new(move || {
         wake();
-        breathe.iter().for_each(|breathe| breathe());
+        if let Some(breathe) = &breathe {
+            breathe();
+        }
     });
     let (workers, mut jobs) = Workers::new(count, urgency, cpu_list, after_task);
     // A failure to spawn is ignored, because the job completes with any number of workers.

@@ -286,7 +286,9 @@ async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arg
     let mut writers = Vec::new();
     let mut writer_by_slot = vec![0; SLOTS];
     for master in survey.owners() {
-        master.member.slots.iter().for_each(|slot| writer_by_slot[slot.index()] = writers.len());
+        for slot in master.member.slots.iter() {
+            writer_by_slot[slot.index()] = writers.len();
+        }
         writers.push(Writer::open(session, master).await?);
     }
     let check_eviction =

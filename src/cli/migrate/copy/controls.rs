@@ -22,7 +22,9 @@ impl Controls {
         if rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp()) {
             let has_enter = self.has_enter.clone();
             tokio::task::spawn_blocking(move || {
-                io::stdin().lines().map_while(io::Result::ok).for_each(|_| has_enter.store(true, Ordering::Relaxed))
+                for _ in io::stdin().lines().map_while(io::Result::ok) {
+                    has_enter.store(true, Ordering::Relaxed);
+                }
             });
         }
     }

@@ -324,7 +324,9 @@ impl Copier<'_> {
     async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<String>> {
         let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
         let mut shares = vec![Vec::new(); self.lanes.len()];
-        keys.into_iter().for_each(|key| shares[Slot::of_key(&key).index() * self.lanes.len() / SLOTS].push(key));
+        for key in keys {
+            shares[Slot::of_key(&key).index() * self.lanes.len() / SLOTS].push(key);
+        }
         let runs = self.lanes.iter_mut().zip(shares).map(async |(lane, mut keys)| {
             // Remove duplicates. SCAN may repeat a key, and the second write would overwrite a pre-existing target key
             // that the first write had detected.

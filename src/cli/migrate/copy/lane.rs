@@ -138,7 +138,9 @@ impl<'a> Lane<'a> {
             return Ok(());
         }
         let owned: Vec<&Bytes> = keys.iter().filter(|key| self.owns(key)).collect();
-        owned.iter().for_each(|key| self.source.push("BLESS GET", key, &[]));
+        for key in &owned {
+            self.source.push("BLESS GET", key, &[]);
+        }
         for (key, flags) in owned.into_iter().zip(self.source.run_tolerating(ABSENT).await?) {
             let command = if flags.elements().is_empty() { "BLESS CLEAR" } else { "BLESS SET" };
             self.target.push(command, key, &[b"NO-EVICT"]);

@@ -127,7 +127,9 @@ async fn copy_groups(Lane { source, target, .. }: &mut Lane<'_>, key: &[u8], tem
         let name = group.name.clone();
         let entries_read = group.entries_read.as_deref().unwrap_or(b"-1");
         target.push("XGROUP CREATE", temporary, &[&name, &group.last_id, b"ENTRIESREAD", entries_read]);
-        group.consumers.iter().for_each(|consumer| target.push("XGROUP CREATECONSUMER", temporary, &[&name, consumer]));
+        for consumer in &group.consumers {
+            target.push("XGROUP CREATECONSUMER", temporary, &[&name, consumer]);
+        }
         target.run().await?;
         while let Some(entries) = group.pending(source, key).await? {
             for [id, consumer, idle, count] in &entries {

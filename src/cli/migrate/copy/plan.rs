@@ -33,7 +33,9 @@ pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Resul
         &files::inspect(&job.target.session, masters.target.iter().collect()).await?,
     )?;
     check_servers(job, masters, &mut findings).await?;
-    masters.source.iter().for_each(|node| capacity::check_source(node, &mut findings));
+    for node in &masters.source {
+        capacity::check_source(node, &mut findings);
+    }
     if findings.obstacles.is_empty() {
         check_filters(job, masters, &mut findings).await?;
         let owned = check_target_keys(job, masters, &mut findings).await?;
@@ -217,7 +219,9 @@ async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Find
             bar.inc(keys.len() as u64);
             let (own, mut others): (Vec<_>, Vec<_>) =
                 keys.into_iter().partition(|key| job.progress.borrow().owns(Name::key(to, key)));
-            own.iter().for_each(|key| owned[target.owner(key)] += 1);
+            for key in &own {
+                owned[target.owner(key)] += 1;
+            }
             foreign += others.len() as u64;
             others.retain(|key| used.contains(&from) && job.scope.has_key(key));
             for (key, _) in
@@ -359,7 +363,9 @@ async fn measure_source(job: &Job<'_>, masters: &Masters, checks_rules: bool) ->
                 *bytes = bytes.saturating_add(value.memory());
                 types.entry(value.kind).or_insert_with(|| describe(from, &value.key));
             }
-            series.iter().for_each(|key| source.push("TS.INFO", key, &[]));
+            for key in &series {
+                source.push("TS.INFO", key, &[]);
+            }
             for (key, info) in series.iter().zip(source.run_tolerating(&["ERR TSDB", "WRONGTYPE"]).await?) {
                 let origin = info.elements().as_chunks().0.iter().find(|[name, _]| name.bytes() == b"sourceKey");
                 if let Some([_, Frame::BulkString(origin)]) = origin

@@ -84,7 +84,9 @@ impl OldFile<'_> {
     /// lacks it. Removes the other occurrences. `pairs` are the existing occurrences.
     fn put(&mut self, name: &str, pairs: &[&Pair], lines: &[&[u8]]) -> Result<(), String> {
         if lines.is_empty() {
-            pairs.iter().for_each(|pair| self.remove(pair));
+            for pair in pairs {
+                self.remove(pair);
+            }
             return Ok(());
         }
         let value = value_of(name, lines).ok_or_else(|| format!("the value of {name} is not UTF-8"))?;
@@ -92,7 +94,9 @@ impl OldFile<'_> {
             [] => self.appended.push(format!("{name} = {value}\n")),
             [first, others @ ..] => {
                 self.edits.push((first.value_at.clone(), value));
-                others.iter().for_each(|pair| self.remove(pair));
+                for pair in others {
+                    self.remove(pair);
+                }
             }
         }
         Ok(())
@@ -129,7 +133,9 @@ impl OldFile<'_> {
             out.extend_from_slice(SIGNATURE);
             out.push(b'\n');
         }
-        self.appended.iter().for_each(|line| out.extend_from_slice(line.as_bytes()));
+        for line in &self.appended {
+            out.extend_from_slice(line.as_bytes());
+        }
         out
     }
 }

@@ -278,7 +278,9 @@ impl Array {
                 Slice::Sparse(items) => mover.relocate_vec(items),
                 Slice::Dense { cells, .. } => mover.relocate_vec(cells),
             }
-            slice.cells_mut().for_each(|cell| cell.relocate(mover));
+            for cell in slice.cells_mut() {
+                cell.relocate(mover);
+            }
         });
         place.after(next, 1)
     }

@@ -69,8 +69,12 @@ impl Dict {
     /// Prefetches what lookups of these fields read.
     pub(super) fn prefetch(&self, fields: &[&[u8]]) {
         let hashes = || fields.iter().map(|field| self.seed.hash(field));
-        hashes().for_each(|hash| self.directory.segment(hash).prefetch_tags());
-        hashes().for_each(|hash| self.directory.segment(hash).prefetch_entry(hash));
+        for hash in hashes() {
+            self.directory.segment(hash).prefetch_tags();
+        }
+        for hash in hashes() {
+            self.directory.segment(hash).prefetch_entry(hash);
+        }
     }
 
     /// Is there such a field?
@@ -194,7 +198,9 @@ impl Dict {
             let places = segment.iter().enumerate().map(|(i, e)| (self.seed.hash(e.field) >> POSITION_SHIFT, i));
             order.extend(places.filter(|place| place.0 >= position));
             let first_left = keep_least(&mut order, count - visited);
-            order.iter().for_each(|&(_, index)| visit(segment.entry(index)));
+            for &(_, index) in &order {
+                visit(segment.entry(index));
+            }
             visited += order.len();
             if let Some(position) = first_left {
                 return position;

@@ -200,7 +200,9 @@ impl Quicklist {
             match node.decompressed().content() {
                 NodeRef::Plain(text) => visit(Entry::Plain(text)),
                 NodeRef::Listpack(lp) => {
-                    iter::part(lp, offset, Order::Forward).take(here).for_each(|element| visit(Entry::Packed(element)))
+                    for element in iter::part(lp, offset, Order::Forward).take(here) {
+                        visit(Entry::Packed(element));
+                    }
                 }
             }
             index += here;
@@ -443,7 +445,9 @@ impl Quicklist {
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         if place == NodePlace::default() {
             let ends = [&mut self.head, &mut self.tail];
-            ends.into_iter().flatten().for_each(|node| spine::relocate_node(node, mover));
+            for node in ends.into_iter().flatten() {
+                spine::relocate_node(node, mover);
+            }
         }
         place.after(self.spine.move_nodes(place.path, mover), 1)
     }
@@ -500,7 +504,9 @@ impl Quicklist {
             let result = change(&mut slots, 0, index);
             let mut nodes = slots.into_iter().map(|slot| slot.node);
             self.head = nodes.next();
-            nodes.rev().for_each(|node| self.spine.push_front(node));
+            for node in nodes.rev() {
+                self.spine.push_front(node);
+            }
             return result;
         }
         let index = index - in_head;
@@ -518,7 +524,9 @@ impl Quicklist {
         let mut slots: Vec<Slot> = self.tail.take().map(Slot::new).into_iter().collect();
         let result = change(&mut slots, 0, index - self.spine.elements());
         self.tail = slots.pop().map(|slot| slot.node);
-        slots.into_iter().for_each(|slot| self.spine.push_back(slot.node));
+        for slot in slots {
+            self.spine.push_back(slot.node);
+        }
         result
     }
 

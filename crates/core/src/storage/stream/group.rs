@@ -272,7 +272,9 @@ impl ConsumerGroup {
         }
         let owned = self.pending.iter().filter(|(_, pending)| pending.consumer.is_some()).count();
         assert_eq!(self.consumers().map(|(_, consumer)| consumer.pending.len()).sum::<usize>(), owned);
-        self.consumers().for_each(|(_, consumer)| consumer.pending.check_invariants());
+        for (_, consumer) in self.consumers() {
+            consumer.pending.check_invariants();
+        }
     }
 }
 

@@ -280,7 +280,9 @@ impl Stream {
             return 0;
         }
         if trim.references == References::Delete {
-            doomed.into_iter().for_each(|id| self.forget_references(id));
+            for id in doomed {
+                self.forget_references(id);
+            }
         }
         self.delete_at_offsets(first, &places);
         places.len() as u64
@@ -373,8 +375,12 @@ impl Stream {
         }
         assert_eq!(len, self.len);
         assert!(last <= self.last_id);
-        self.groups().for_each(|(_, group)| group.check_invariants());
-        self.additions.iter().for_each(|additions| additions.check_invariants());
+        for (_, group) in self.groups() {
+            group.check_invariants();
+        }
+        if let Some(additions) = &self.additions {
+            additions.check_invariants();
+        }
     }
 }
 

@@ -61,7 +61,9 @@ impl Table {
             due.clear();
             self.expiries.pop_due(now, BATCH.min(keys_left), &mut due);
             let hashes = || due.iter().map(|&(_, prefix)| prefix << (64 - DEPTH_MAX));
-            hashes().for_each(|hash| prefetch(self.directories.find(hash).0.header().as_ptr().cast()));
+            for hash in hashes() {
+                prefetch(self.directories.find(hash).0.header().as_ptr().cast());
+            }
             for hash in hashes() {
                 let (segment, _) = self.directories.find(hash);
                 let mut bounds = self.header(segment).bounds.all();
@@ -142,7 +144,9 @@ impl Table {
         let buckets = usize::from(segment.buckets());
         let first = stripe * buckets / STRIPES;
         let last = ((stripe + 1) * buckets - 1) / STRIPES;
-        (first..=last).for_each(|index| prefetch(segment.bucket(index).cast()));
+        for index in first..=last {
+            prefetch(segment.bucket(index).cast());
+        }
         let mut entries = SmallVec::<[RawEntry; 64]>::new();
         for index in first..first + buckets {
             // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.

@@ -99,7 +99,9 @@ impl Table {
         for index in 0..buckets {
             // SAFETY: the segment is live, and the caller holds the table exclusively.
             let bucket = unsafe { &*old.bucket(index) };
-            bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
+            for entry in bucket.slots.iter().flatten() {
+                prefetch(entry.as_ptr());
+            }
         }
         for index in 0..buckets {
             // SAFETY: as above.
@@ -141,7 +143,9 @@ impl Table {
         }
         let halves = counts.map(|count| SegmentPtr::allocate(size_for(count), depth + 1));
         let parity = self.rehash_into(hash, old, |hash| halves[(hash >> bit) as usize & 1]);
-        halves.into_iter().for_each(|half| mark_parity(half, parity));
+        for half in halves {
+            mark_parity(half, parity);
+        }
         for (half, value) in [(0, 0), (1, 1u64 << bit)] {
             self.directories.replace(hash & !(1 << bit) | value, depth + 1, halves[half]);
             self.list(halves[half], hash & !(1 << bit) | value);

@@ -64,7 +64,9 @@ impl Table {
             if index < buckets {
                 // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.
                 let bucket = unsafe { &*segment.bucket(index) };
-                bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
+                for entry in bucket.slots.iter().flatten() {
+                    prefetch(entry.as_ptr());
+                }
             }
             let Some(behind) = index.checked_sub(AHEAD) else { continue };
             // SAFETY: as above.

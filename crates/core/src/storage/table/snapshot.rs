@@ -136,7 +136,9 @@ impl Table {
                     if index < buckets {
                         // SAFETY: as in walk_bucket.
                         let bucket = unsafe { &*segment.bucket(index) };
-                        bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
+                        for entry in bucket.slots.iter().flatten() {
+                            prefetch(entry.as_ptr());
+                        }
                     }
                     if let Some(next) = index.checked_sub(AHEAD - 1).filter(|&next| has_long_entries && next < buckets)
                     {

@@ -48,7 +48,9 @@ impl Table {
             }
         }
         let entries = &entries[..count];
-        entries.iter().take(AHEAD).flatten().for_each(|raw| prefetch(raw.as_ptr()));
+        for raw in entries.iter().take(AHEAD).flatten() {
+            prefetch(raw.as_ptr());
+        }
         for (index, raw) in entries.iter().flatten().enumerate() {
             if let Some(Some(ahead)) = entries.get(index + AHEAD) {
                 prefetch(ahead.as_ptr());
@@ -161,7 +163,9 @@ impl Table {
         let (segment, home) = self.home_of(place);
         // SAFETY: buckets of a directory's segment are live; this only reads.
         let bucket = unsafe { &*segment.bucket(home) };
-        bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
+        for entry in bucket.slots.iter().flatten() {
+            prefetch(entry.as_ptr());
+        }
     }
 
     /// Visits about `count` entries, starting at the bucket of the hash `place`. The last bucket is visited whole, so
@@ -228,7 +232,9 @@ impl Table {
             }
         }
         // SAFETY: entries in slots are live.
-        entries.iter().for_each(|&(near, raw)| visit(near, unsafe { EntryRef::from_raw(raw) }));
+        for &(near, raw) in &entries {
+            visit(near, unsafe { EntryRef::from_raw(raw) });
+        }
     }
 
     /// The first hash of the segment after the one of `hash`. The first segment follows the last.

@@ -171,7 +171,9 @@ impl VectorSet {
                 fetch(if farthest.is_some() { &other[..other.len() / 2] } else { other });
             }
             if let Some(Reverse(after)) = to_expand.peek() {
-                self.links(after.id(), level).chunks(16).take(4).for_each(|line| prefetch(line.as_ptr().cast()));
+                for line in self.links(after.id(), level).chunks(16).take(4) {
+                    prefetch(line.as_ptr().cast());
+                }
             }
             if let Some(farthest) = farthest {
                 self.drop_farther(vector, farthest.distance(), &mut batch);
@@ -202,7 +204,9 @@ impl VectorSet {
         for level in (level + 1..=self.level(entry)).rev() {
             let next = |from: Near| {
                 let neighbours = self.neighbours(from.id(), level);
-                neighbours.iter().for_each(|&id| fetch(self.vectors.get(id)));
+                for &id in neighbours {
+                    fetch(self.vectors.get(id));
+                }
                 neighbours.iter().map(|&id| near(id)).min()
             };
             while let Some(nearer) = next(nearest).filter(|next| *next < nearest) {
@@ -377,7 +381,9 @@ impl VectorSet {
         }
         for level in (0..=self.level(id)).rev() {
             let orphans = self.neighbours(id, level).to_vec();
-            orphans.iter().for_each(|&orphan| self.unlink(id, orphan, level));
+            for &orphan in &orphans {
+                self.unlink(id, orphan, level);
+            }
             for (at, &orphan) in orphans.iter().enumerate() {
                 let vector = self.vectors.get(orphan);
                 let others = orphans.iter().cycle().skip(at + 1).take(REPAIR_CHOICES.min(orphans.len() - 1));
@@ -411,5 +417,7 @@ impl VectorSet {
 /// Prefetches the beginning of a vector.
 #[inline]
 fn fetch(vector: &[u8]) {
-    vector[..vector.len().min(FETCHED_BYTES)].chunks(64).for_each(|line| prefetch(line.as_ptr()));
+    for line in vector[..vector.len().min(FETCHED_BYTES)].chunks(64) {
+        prefetch(line.as_ptr());
+    }
 }

@@ -49,10 +49,9 @@ impl Loader {
         for (level, neighbours) in neighbours.iter().enumerate() {
             let links = self.set.links_mut(id, level);
             // Redis lets an element exceed its link limit temporarily. The surplus links are dropped.
-            links
-                .iter_mut()
-                .zip(neighbours.iter().filter_map(|&other| short(other)))
-                .for_each(|(link, other)| *link = other);
+            for (link, other) in links.iter_mut().zip(neighbours.iter().filter_map(|&other| short(other))) {
+                *link = other;
+            }
         }
         true
     }
@@ -91,7 +90,9 @@ impl Loader {
                 links.retain(|&other| other != id && set.level(other) >= level);
                 links.sort_unstable();
                 links.dedup();
-                links.iter().for_each(|&other| pairs ^= mix(salt, id.min(other), id.max(other), level));
+                for &other in &links {
+                    pairs ^= mix(salt, id.min(other), id.max(other), level);
+                }
                 let mut kept = links.into_iter();
                 set.links_mut(id, level).fill_with(|| kept.next().unwrap_or(NONE));
             }
@@ -145,7 +146,9 @@ impl Shape {
                 }
             }
             Quantization::Int8 => {
-                bytes.iter_mut().filter(|byte| **byte == 0x80).for_each(|byte| *byte = 0x81);
+                for byte in bytes.iter_mut().filter(|byte| **byte == 0x80) {
+                    *byte = 0x81;
+                }
                 let greatest = if (0.0..=2.0).contains(&greatest) { greatest } else { 0.0 };
                 bytes.extend_from_slice(&greatest.to_le_bytes());
             }

@@ -109,7 +109,11 @@ impl UnnamedSet {
     pub fn swap_remove(&mut self, id: u32) {
         match &mut self.elements {
             Elements::Graph { set, .. } => set.remove_records(id),
-            Elements::Flat { uppers, lowers } => [uppers, lowers].into_iter().for_each(|half| half.swap_remove(id)),
+            Elements::Flat { uppers, lowers } => {
+                for half in [uppers, lowers] {
+                    half.swap_remove(id);
+                }
+            }
         }
     }
 
@@ -139,7 +143,9 @@ impl UnnamedSet {
         let groups = rows.as_chunks::<GROUP>().0;
         let mut farther = 0;
         for (index, group) in groups.iter().enumerate() {
-            groups.get(index + 1).into_iter().flatten().for_each(|row| prefetch_all(row));
+            for row in groups.get(index + 1).into_iter().flatten() {
+                prefetch_all(row);
+            }
             if present >> (index * GROUP) & ((1 << GROUP) - 1) != 0 {
                 farther |= self.measure.are_farther(vector, group, limit) << (index * GROUP);
             }
@@ -234,5 +240,7 @@ impl UnnamedSet {
 
 #[inline]
 fn prefetch_all(halves: &[Half]) {
-    halves.as_flattened().iter().step_by(64).for_each(|byte| prefetch(byte));
+    for byte in halves.as_flattened().iter().step_by(64) {
+        prefetch(byte);
+    }
 }

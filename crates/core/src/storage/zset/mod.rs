@@ -78,7 +78,9 @@ impl Zset {
 
     /// Prefetches what lookups of these members read.
     pub(super) fn prefetch(&self, members: &[&[u8]]) {
-        members.iter().for_each(|member| self.index.prefetch(self.seed.hash(member)));
+        for member in members {
+            self.index.prefetch(self.seed.hash(member));
+        }
         for member in members {
             if let Some(score) = self.index.candidates(self.seed.hash(member)).next() {
                 self.tree.prefetch(score, member);

@@ -426,7 +426,9 @@ impl Node {
             mover.relocate_vec(&mut inner.counts);
             mover.relocate_vec(&mut inner.scores);
             mover.relocate_vec(&mut inner.members);
-            inner.members.iter_mut().for_each(|member| mover.relocate_slice(member));
+            for member in &mut inner.members {
+                mover.relocate_slice(member);
+            }
             inner
         } else {
             shared.get_mut()?

@@ -50,7 +50,9 @@ impl Passages {
     }
 
     fn add(&mut self, text: &[u8]) {
-        hashes(text).for_each(|hash| self.0[hash / 8] |= 1 << (hash % 8));
+        for hash in hashes(text) {
+            self.0[hash / 8] |= 1 << (hash % 8);
+        }
     }
 
     fn contains(&self, hash: usize) -> bool {

@@ -159,7 +159,9 @@ impl Document {
                 *self = self.edited(position, edit_next);
             }
         }
-        own.iter().for_each(|(_, number)| change(self, *number, parent));
+        for (_, number) in own {
+            change(self, *number, parent);
+        }
     }
 
     /// Returns a copy of a packed container with `change` applied to its items, starting at `position`.

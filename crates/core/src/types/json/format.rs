@@ -118,7 +118,9 @@ impl<'a> Formatter<'a> {
         if self.whitespace_left.is_none() {
             self.style = None;
         } else if !bytes.is_empty() {
-            (0..count).for_each(|_| self.out.extend_from_slice(bytes));
+            for _ in 0..count {
+                self.out.extend_from_slice(bytes);
+            }
         }
     }
 }

@@ -279,7 +279,9 @@ impl Layer {
     #[inline]
     fn prefetch(&self, hash: ItemHash) {
         if self.bitmap.wants_prefetch() {
-            self.probes(hash).for_each(|(offset, _)| self.bitmap.prefetch(offset));
+            for (offset, _) in self.probes(hash) {
+                self.bitmap.prefetch(offset);
+            }
         }
     }
 
@@ -411,6 +413,8 @@ impl Sketch for Bloom {
     }
 
     fn defragment(&mut self, mover: &mut Mover) {
-        self.layers_mut().take(DEFRAGMENTED_LAYERS_MAX).for_each(|bitmap| bitmap.defragment(mover));
+        for bitmap in self.layers_mut().take(DEFRAGMENTED_LAYERS_MAX) {
+            bitmap.defragment(mover);
+        }
     }
 }

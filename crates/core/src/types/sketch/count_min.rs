@@ -234,7 +234,9 @@ impl Sketch for CountMin {
     }
 
     fn save(self, out: &mut dyn FieldWriter) {
-        [self.width, self.depth.into(), self.total].into_iter().for_each(|number| out.number(number));
+        for number in [self.width, self.depth.into(), self.total] {
+            out.number(number);
+        }
         if self.cell_size() != CELL_SIZE {
             out.number(self.cell_size());
         }

@@ -309,7 +309,9 @@ impl Layer {
                 return true;
             }
         }
-        evicted.into_iter().rev().for_each(|(slot, fingerprint)| self.slots.set(slot, [fingerprint]));
+        for (slot, fingerprint) in evicted.into_iter().rev() {
+            self.slots.set(slot, [fingerprint]);
+        }
         false
     }
 
@@ -408,7 +410,9 @@ impl Sketch for Cuckoo {
         let CuckooParameters { buckets, bucket_size, max_iterations, expansion } = self.parameters;
         let counts = [self.layers.len() as u64, buckets, self.items, self.deletes];
         let parameters = [bucket_size.into(), max_iterations.into(), expansion.into()];
-        counts.into_iter().chain(parameters).for_each(|number| out.number(number));
+        for number in counts.into_iter().chain(parameters) {
+            out.number(number);
+        }
         for layer in self.layers {
             out.number(layer.mask + 1);
             out.paged(layer.slots);
@@ -420,7 +424,9 @@ impl Sketch for Cuckoo {
     }
 
     fn defragment(&mut self, mover: &mut Mover) {
-        self.layers_mut().take(DEFRAGMENTED_LAYERS_MAX).for_each(|slots| slots.defragment(mover));
+        for slots in self.layers_mut().take(DEFRAGMENTED_LAYERS_MAX) {
+            slots.defragment(mover);
+        }
     }
 }
 

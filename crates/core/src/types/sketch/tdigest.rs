@@ -85,7 +85,9 @@ impl TDigest {
     /// If there would be too many observations. The digest is unchanged then.
     pub fn add(&mut self, values: &[f64]) -> Result<(), WeightOverflow> {
         self.check_weight(values.len() as f64)?;
-        values.iter().for_each(|&mean| self.push(Centroid { mean, weight: 1.0 }));
+        for &mean in values {
+            self.push(Centroid { mean, weight: 1.0 });
+        }
         Ok(())
     }
 
@@ -98,7 +100,9 @@ impl TDigest {
         if self.nodes.len() > self.merged_nodes {
             self.merge();
         }
-        other.centroids().iter().for_each(|&centroid| self.push(centroid));
+        for &centroid in other.centroids().iter() {
+            self.push(centroid);
+        }
         self.min = self.min.min(other.min);
         self.max = self.max.max(other.max);
         Ok(())
@@ -257,8 +261,12 @@ impl TDigest {
     }
 
     fn write(&self, out: &mut dyn FieldWriter, nodes: &[Centroid], merges: u64) {
-        [self.compression.into(), self.min, self.max].into_iter().for_each(|value| out.double(value));
-        [self.capacity() as u64, nodes.len() as u64, 0, merges].into_iter().for_each(|number| out.number(number));
+        for value in [self.compression.into(), self.min, self.max] {
+            out.double(value);
+        }
+        for number in [self.capacity() as u64, nodes.len() as u64, 0, merges] {
+            out.number(number);
+        }
         let means = nodes.iter().map(|node| node.mean);
         let weights = nodes.iter().map(|node| node.weight);
         for value in [self.weight(), 0.0].into_iter().chain(means).chain(weights) {

@@ -262,7 +262,9 @@ impl Sketch for TopK {
 
     fn save(self, out: &mut dyn FieldWriter) {
         let TopKParameters { k, width, depth, decay } = self.parameters;
-        [k, width, depth].into_iter().for_each(|number| out.number(number.into()));
+        for number in [k, width, depth] {
+            out.number(number.into());
+        }
         out.double(decay);
         out.paged(self.cells);
         let mut buffer = Vec::with_capacity(self.heap.len() * HEAP_ENTRY_BYTES);

@@ -57,7 +57,9 @@ pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {
         let greatest = greatest.unwrap_or(0.0).to_bits();
         parameters.push(u64::from(stored.length().to_bits()) | u64::from(greatest) << 32);
         out.number(parameters.len() as u64);
-        parameters.iter().for_each(|&parameter| out.number(parameter));
+        for &parameter in &parameters {
+            out.number(parameter);
+        }
         out.end_element();
     }
 }

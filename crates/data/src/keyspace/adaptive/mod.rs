@@ -169,7 +169,9 @@ impl Keyspace {
             });
             if let Some(ticks) = ticks {
                 let waited_ticks = ticks * db.evictable(false) as f64 / observed.len() as f64;
-                observed.iter().for_each(|&bits| model.observe(bits, waited_ticks));
+                for &bits in &observed {
+                    model.observe(bits, waited_ticks);
+                }
             }
         }
     }

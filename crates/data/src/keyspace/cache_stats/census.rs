@@ -40,7 +40,9 @@ fn sample<'a>(tables: impl Iterator<Item = &'a Table>, total: usize, count: &mut
         keys += table.len();
         places.resize_with((keys * BUCKETS + total / 2) / total, || (table, table.random_place(&mut rng)));
     }
-    places.iter().for_each(|(table, place)| table.prefetch_place(*place));
+    for (table, place) in &places {
+        table.prefetch_place(*place);
+    }
     for (index, (table, place)) in places.into_iter().enumerate() {
         // Give every sampled bucket the same total weight, because the buckets of small slots hold fewer keys than
         // others.

@@ -334,7 +334,9 @@ impl CacheStats {
 
     /// Counts the events since the last samples, and begins a new second and period if they are due.
     fn advance(&mut self, now: UnixMillis) {
-        self.countdowns.iter_mut().for_each(|countdown| countdown.settle(&mut self.prefixes));
+        for countdown in &mut self.countdowns {
+            countdown.settle(&mut self.prefixes);
+        }
         let last = self.second;
         let second = now.seconds();
         if second == last {

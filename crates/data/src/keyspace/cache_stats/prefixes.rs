@@ -143,7 +143,9 @@ impl Prefixes {
 
     pub(super) fn reset(&mut self) {
         self.rows.truncate(self.first_automatic);
-        self.rows.iter_mut().for_each(|row| *row = Row::new(row.name()));
+        for row in &mut self.rows {
+            *row = Row::new(row.name());
+        }
     }
 
     /// The figures of the configured prefixes, and of the automatically detected prefixes that have recent events.

@@ -104,7 +104,9 @@ impl Report {
             sum.reads = sum.reads.saturating_add(curve.reads);
             let rate = if curve.reads == 0 { 0.0 } else { (reads as f64 + 1.0) / report.seconds.max(1) as f64 };
             sum.maxmemory = sum.maxmemory.saturating_add(curve.maxmemory);
-            sum.hit_ratios.iter_mut().zip(curve.hit_ratios).for_each(|(sum, ratio)| *sum += ratio * rate);
+            for (sum, ratio) in sum.hit_ratios.iter_mut().zip(curve.hit_ratios) {
+                *sum += ratio * rate;
+            }
             sum.is_reliable &= curve.is_reliable || (reads == 0 && curve.reads == 0);
             total_rate += rate;
         }
@@ -116,7 +118,9 @@ impl Report {
 
     pub fn total(&self) -> Figures {
         let mut total = Figures::default();
-        self.rows.values().for_each(|figures| total.merge(figures));
+        for figures in self.rows.values() {
+            total.merge(figures);
+        }
         total
     }
 
@@ -171,7 +175,9 @@ impl Figures {
     }
 
     pub(super) fn add_counts(&mut self, other: &Figures) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, count)| *sum = sum.saturating_add(count));
+        for (sum, count) in self.0.iter_mut().zip(other.0) {
+            *sum = sum.saturating_add(count);
+        }
     }
 
     fn merge(&mut self, other: &Figures) {

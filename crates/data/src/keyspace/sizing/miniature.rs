@@ -188,14 +188,17 @@ impl Miniature {
             VictimOrder::Adaptive => {
                 let model = self.model.as_mut()?;
                 if let Some(ticks) = model.begin_observation() {
-                    run.iter().for_each(|key| model.observe(key.bits, ticks * keys as f64 / run.len() as f64));
+                    for key in run {
+                        model.observe(key.bits, ticks * keys as f64 / run.len() as f64);
+                    }
                 }
                 let victim = eligible.max_by_key(|(_, key)| model.score(key.bits, key.bytes as usize));
                 victim.inspect(|(_, key)| model.evicted(cx.sample[key.record].id, key.bits))
             }
             VictimOrder::Queues => {
-                eligible
-                    .for_each(|(_, key)| self.queues.add_candidate(key.bits, DbIndex(0), || cx.sample[key.record].id));
+                for (_, key) in eligible {
+                    self.queues.add_candidate(key.bits, DbIndex(0), || cx.sample[key.record].id);
+                }
                 return self.choose_from_queues(&cx.sample, attempt);
             }
         };

@@ -345,8 +345,12 @@ impl Simulation {
         }
         // Write to all simulated caches before evicting, because an eviction may free the record.
         let numbers = (0..FACTORS.len()).filter(|&number| !skipped[number]);
-        numbers.clone().for_each(|number| self.miniatures[number].write(&mut self.cx, key));
-        numbers.for_each(|number| self.miniatures[number].reclaim(&mut self.cx));
+        for number in numbers.clone() {
+            self.miniatures[number].write(&mut self.cx, key);
+        }
+        for number in numbers {
+            self.miniatures[number].reclaim(&mut self.cx);
+        }
         while self.cx.sample.is_full() || self.miniatures.iter().any(Miniature::is_full) {
             self.set_rate(self.rate() * 0.875);
         }

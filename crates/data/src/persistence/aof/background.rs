@@ -327,7 +327,9 @@ impl BackgroundJob {
 
     fn remove(&self, paths: &[PathBuf]) {
         // An obsolete file that is missing or cannot be removed is harmless.
-        paths.iter().filter_map(|path| self.disk.unlink(path).ok()).for_each(|content| self.free(content));
+        for content in paths.iter().filter_map(|path| self.disk.unlink(path).ok()) {
+            self.free(content);
+        }
     }
 
     fn free(&self, content: Unlinked) {

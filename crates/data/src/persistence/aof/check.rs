@@ -95,7 +95,9 @@ impl<'a> Check<'a> {
         self.console.show("Start checking Multi Part AOF\n");
         let text = crate::base::disk::read_all(self.disk, path).map_err(|_| End(1))?;
         let manifest = Manifest::parse(&text).map_err(|bad| {
-            bad.report().iter().for_each(|line| self.console.show(&format!("{line}\n")));
+            for line in bad.report().iter() {
+                self.console.show(&format!("{line}\n"));
+            }
             End(1)
         })?;
         let place = |name: &[u8]| -> PathBuf { path.with_file_name(path_of(name)) };

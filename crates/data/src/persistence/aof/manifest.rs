@@ -209,7 +209,9 @@ impl Manifest {
     pub fn emit(&self) -> Vec<u8> {
         let mut text = Vec::new();
         let files = self.base.iter().chain(&self.history).chain(&self.incremental);
-        files.for_each(|file| file.emit(&mut text, self.shows_offsets));
+        for file in files {
+            file.emit(&mut text, self.shows_offsets);
+        }
         text
     }
 

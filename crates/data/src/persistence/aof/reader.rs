@@ -106,7 +106,9 @@ impl CommandBatch {
         let len_min = LONG_BYTES.max(self.bytes.len() / 2);
         let Some(index) = self.args.iter().position(|&(_, len)| len >= len_min) else { return };
         let (start, len) = std::mem::take(&mut self.args[index]);
-        self.args[index + 1..].iter_mut().for_each(|(later, _)| *later -= len);
+        for (later, _) in self.args[index + 1..].iter_mut() {
+            *later -= len;
+        }
         let others = [&self.bytes[..start], &self.bytes[start + len..]].concat();
         let mut long = std::mem::replace(&mut self.bytes, others);
         long.truncate(start + len);

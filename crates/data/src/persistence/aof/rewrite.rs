@@ -161,7 +161,9 @@ impl CommandSink {
         }
         for words in std::mem::take(&mut self.definitions) {
             self.head(words.len());
-            words.iter().for_each(|word| self.arg(word));
+            for word in &words {
+                self.arg(word);
+            }
         }
     }
 
@@ -305,7 +307,9 @@ impl CommandSink {
 impl CommandSink {
     fn command(&mut self, argv: &[&[u8]]) {
         self.head(argv.len());
-        argv.iter().for_each(|arg| self.arg(arg));
+        for arg in argv {
+            self.arg(arg);
+        }
     }
 
     fn array(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {

@@ -127,9 +127,9 @@ impl Decoder {
                     head,
                     nodes,
                     |reader, building, _| {
-                        ziplist(reader, "Quicklist ziplist integrity check failed")?
-                            .iter()
-                            .for_each(|element| building.push(element));
+                        for element in ziplist(reader, "Quicklist ziplist integrity check failed")?.iter() {
+                            building.push(element);
+                        }
                         Ok(())
                     },
                     reader,
@@ -139,9 +139,9 @@ impl Decoder {
                 head,
                 1,
                 |reader, building, _| {
-                    ziplist(reader, "List ziplist integrity check failed")?
-                        .iter()
-                        .for_each(|element| building.push(element));
+                    for element in ziplist(reader, "List ziplist integrity check failed")?.iter() {
+                        building.push(element);
+                    }
                     Ok(())
                 },
                 reader,
@@ -212,7 +212,9 @@ impl Decoder {
                 let all = legacy::zipmap(&self.blob)
                     .filter(|all| !all.is_empty())
                     .ok_or_else(|| reader.bad("Zipmap integrity check failed"))?;
-                all.iter().for_each(|element| self.elements.push(element));
+                for element in &all {
+                    self.elements.push(element);
+                }
                 self.hash_of_pairs(reader, head)
             }
             code::HASH_LISTPACK_EX => {
@@ -388,7 +390,9 @@ impl Decoder {
     }
 
     fn read_ziplist(&mut self, reader: &mut Reader<'_>, broken: &'static str) -> Result<(), BadFormat> {
-        ziplist(reader, broken)?.iter().for_each(|element| self.elements.push(element));
+        for element in ziplist(reader, broken)?.iter() {
+            self.elements.push(element);
+        }
         Ok(())
     }
 

@@ -423,12 +423,16 @@ impl<O: Out> Writer<'_, O> {
             Some(SetRef::Packed(bytes)) if kind == code::SET_LISTPACK => self.blob(&listpack_of_packed(bytes)),
             Some(SetRef::Packed(bytes)) => {
                 self.len(packed::iter(bytes).filter_map(|item| item.element()).count() as u64);
-                packed::iter(bytes).filter_map(|item| item.element()).for_each(|member| self.element(member));
+                for member in packed::iter(bytes).filter_map(|item| item.element()) {
+                    self.element(member);
+                }
             }
             Some(SetRef::Dict(dict)) => {
                 let soonest = dict.next_expiry().unwrap_or(0);
                 self.elements_head(kind, soonest, dict.len());
-                dict.iter().for_each(|member| self.member(member, kind, soonest));
+                for member in dict.iter() {
+                    self.member(member, kind, soonest);
+                }
             }
             None => self.len(0),
         }
@@ -439,7 +443,9 @@ impl<O: Out> Writer<'_, O> {
         if kind == code::ZSET_2 {
             self.len(zset.len() as u64);
             // Write in descending order, as Redis does, so that a reader always inserts at the head of its list.
-            zset.range(0..zset.len(), Direction::Backward).for_each(|(member, score)| self.scored(member, score));
+            for (member, score) in zset.range(0..zset.len(), Direction::Backward) {
+                self.scored(member, score);
+            }
             return;
         }
         let pairs: Vec<_> =
@@ -468,7 +474,9 @@ impl<O: Out> Writer<'_, O> {
             }
             _ => {
                 self.elements_head(kind, soonest, hash.len());
-                hash.iter().for_each(|field| self.field(field, kind, soonest));
+                for field in hash.iter() {
+                    self.field(field, kind, soonest);
+                }
             }
         }
     }

@@ -16,7 +16,9 @@ pub fn write(out: &mut impl Out, code: &[u8]) {
 /// The payload of FUNCTION DUMP.
 pub fn dump<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
-    codes.for_each(|code| write(&mut out, code));
+    for code in codes {
+        write(&mut out, code);
+    }
     out.extend_from_slice(&VERSION_OLDEST.to_le_bytes());
     let checksum = crc::crc64(0, &out);
     out.extend_from_slice(&checksum.to_le_bytes());

@@ -118,7 +118,9 @@ pub(crate) fn read_payload(payload: &[u8], version: u64) -> Catalog {
 fn load(fields: &mut AuxFields, version: u64) -> Result<Catalog, &'static str> {
     let mut warnings = Vec::new();
     let definitions = load_indexes(fields, version, &mut warnings);
-    warnings.iter().for_each(|warning| log::warning(warning));
+    for warning in &warnings {
+        log::warning(warning);
+    }
     definitions
 }
 

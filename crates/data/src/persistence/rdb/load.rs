@@ -593,7 +593,9 @@ impl<'a> RdbLoader<'a> {
         let id = self.reader.number()?;
         if indexes::is_known(id) {
             self.catalog = indexes::read(&mut self.reader, id, self.catalog.version)?;
-            self.vector_options.drain(..).for_each(|record| self.catalog.restore_vector_options(&record));
+            for record in self.vector_options.drain(..) {
+                self.catalog.restore_vector_options(&record);
+            }
             return Ok(Some(self.catalog.clone()));
         }
         if indexes::is_dictionaries(id) {

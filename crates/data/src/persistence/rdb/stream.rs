@@ -128,7 +128,9 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
     }
     // Insert in the order of delivery, which fills the nodes of the group's indexes as the original deliveries did.
     owned.sort_unstable_by_key(|&(id, _, time, _)| (time, id));
-    owned.into_iter().for_each(|(id, owner, time, deliveries)| group.assign(id, owner, time, deliveries));
+    for (id, owner, time, deliveries) in owned {
+        group.assign(id, owner, time, deliveries);
+    }
     if kind == code::STREAM_5 {
         for _ in 0..reader.count(16)? {
             let id = StreamId::from_bytes(reader.array()?);

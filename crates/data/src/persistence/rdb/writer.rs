@@ -313,7 +313,9 @@ impl RdbWriter {
             // The compressor's buffers are about as large as the output.
             charge.add(2 * bytes);
             let mut out = Encoded { bytes: Vec::with_capacity(bytes), lzf: lzf::Compressor::default() };
-            piece.iter_mut().for_each(|(_, mut copy)| options.write(&mut out, &mut copy));
+            for (_, mut copy) in piece.iter_mut() {
+                options.write(&mut out, &mut copy);
+            }
             drop(out.lzf);
             charge.set(out.bytes.capacity());
             (db, out.bytes, charge)
@@ -378,7 +380,9 @@ impl PieceSink for RdbWriter {
         let options = KeyOptions::of(&self.options);
         let keys = piece.len();
         if self.submit(piece, options) {
-            (0..keys).for_each(|_| after_key());
+            for _ in 0..keys {
+                after_key();
+            }
             return self.write_pending(self.workers.as_ref().map_or(0, |(workers, _)| workers.pending_max()));
         }
         self.write_pending(0)?;

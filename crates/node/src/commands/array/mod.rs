@@ -231,9 +231,9 @@ fn arinsert(cx: &mut DataContext<'_>) -> CommandResult {
         let (Some(first), Some(last)) = (first, last.filter(|last| *last <= INDEX_MAX)) else {
             return Err(CommandError::err("insert index overflow"));
         };
-        (first..=last).zip(values).for_each(|(index, value)| {
+        for (index, value) in (first..=last).zip(values) {
             array.set(index, value, limits);
-        });
+        }
         array.cursor = Some(last);
         Ok(last)
     })?;

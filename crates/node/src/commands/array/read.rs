@@ -231,13 +231,17 @@ fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
         array.visit(indexes, order, |index, item| {
             // The indexes between the previous element of the reply and this one are empty.
             let behind = index.abs_diff(end);
-            (behind + 1..left).for_each(|_| reply.null());
+            for _ in behind + 1..left {
+                reply.null();
+            }
             reply_item(reply, item);
             left = behind;
             ControlFlow::Continue(())
         });
     }
-    (0..left).for_each(|_| reply.null());
+    for _ in 0..left {
+        reply.null();
+    }
     Ok(Outcome::Done)
 }
 
@@ -251,13 +255,17 @@ fn argetrange_sliced(cx: &DataContext<'_>, start: u64, end: u64) -> Outcome {
         let until = total.min(done + 4 * SLICED_ELEMENTS_MIN as u64);
         let (indexes, order) = range(nth(done), nth(until - 1));
         array::read(entry)?.visit(indexes, order, |index, item| {
-            (done..index.abs_diff(start)).for_each(|_| reply.null());
+            for _ in done..index.abs_diff(start) {
+                reply.null();
+            }
             reply_item(reply, item);
             done = index.abs_diff(start) + 1;
             if reply.is_slice_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         if !reply.is_slice_full() {
-            (done..until).for_each(|_| reply.null());
+            for _ in done..until {
+                reply.null();
+            }
             done = until;
         }
         Some(Step::after(done as usize, total as usize))

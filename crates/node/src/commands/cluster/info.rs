@@ -246,7 +246,9 @@ fn replicas(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let lines = cluster.replica_lines(master, transport);
     cx.reply.array(lines.len());
-    lines.iter().for_each(|line| cx.reply.bulk(line.as_bytes()));
+    for line in &lines {
+        cx.reply.bulk(line.as_bytes());
+    }
     Ok(Outcome::Done)
 }
 
@@ -310,7 +312,9 @@ fn shards(cx: &mut ServerContext<'_>) -> CommandResult {
         let replicas = masters.iter().flat_map(|(key, _)| replicas_by_id(cluster, *key));
         let members: Vec<(NodeKey, &Node)> = masters.iter().copied().chain(replicas).collect();
         reply.array(members.len());
-        members.into_iter().for_each(|(key, node)| write_member(reply, cluster, key, node, transport));
+        for (key, node) in members {
+            write_member(reply, cluster, key, node, transport);
+        }
     }
     Ok(Outcome::Done)
 }
@@ -412,7 +416,9 @@ fn slots(cx: &mut ServerContext<'_>) -> CommandResult {
         reply.array(2 + nodes.len());
         reply.int(first as i64);
         reply.int(last as i64);
-        nodes.into_iter().for_each(|node| write_server(reply, cluster, node, transport));
+        for node in nodes {
+            write_server(reply, cluster, node, transport);
+        }
     }
     Ok(Outcome::Done)
 }

@@ -260,7 +260,9 @@ fn getkeysinslot(cx: &mut ServerContext<'_>) -> CommandResult {
     cx.server.keyspace.unsynced.see_all();
     let keys = cx.server.keyspace.keys_in_slot(db, slot, most);
     cx.reply.array(keys.len());
-    keys.iter().for_each(|key| cx.reply.bulk(key));
+    for key in &keys {
+        cx.reply.bulk(key);
+    }
     Ok(Outcome::Done)
 }
 

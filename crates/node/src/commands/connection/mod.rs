@@ -46,7 +46,9 @@ const AUTH: Command = Command {
     handler: Handler::Server(auth),
 };
 fn auth(cx: &mut ServerContext<'_>) -> CommandResult {
-    (1..cx.argv.len()).for_each(|index| cx.redact(index));
+    for index in 1..cx.argv.len() {
+        cx.redact(index);
+    }
     let (user, password) = match *cx.argv {
         [_, password] => {
             if cx.server.acl.default_user().no_password {
@@ -146,7 +148,9 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     while let Some(option) = args.next() {
         if option.eq_ignore_ascii_case(b"auth") && args.left() >= 2 {
             let at = args.position();
-            (at..at + 2).for_each(|index| cx.redact(index));
+            for index in at..at + 2 {
+                cx.redact(index);
+            }
             credentials = Some((args.required()?, args.required()?));
         } else if option.eq_ignore_ascii_case(b"setname") && args.left() >= 1 {
             let given = args.required()?;
@@ -290,7 +294,9 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     if let Some(index) = cx.server.clients.index_of(id) {
         transaction::discard(cx.server, index);
         if cx.server.clients.ext(index).is_some() {
-            cx.server.clients.ext_mut(index).into_iter().for_each(|ext| ext.is_import_source = false);
+            if let Some(ext) = cx.server.clients.ext_mut(index) {
+                ext.is_import_source = false;
+            }
         }
     }
     cx.server.monitors.retain(|&monitor| monitor != id);

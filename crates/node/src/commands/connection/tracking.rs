@@ -218,13 +218,17 @@ fn client_trackinginfo(cx: &mut ServerContext<'_>) -> CommandResult {
     cx.reply.map(3);
     cx.reply.bulk(b"flags");
     cx.reply.set(flags.len());
-    flags.iter().for_each(|flag| cx.reply.bulk(flag.as_bytes()));
+    for flag in &flags {
+        cx.reply.bulk(flag.as_bytes());
+    }
     cx.reply.bulk(b"redirect");
     cx.reply.int(redirect_number(options.as_deref()));
     cx.reply.bulk(b"prefixes");
     let prefixes = options.map(|options| options.prefixes).unwrap_or_default();
     cx.reply.array(prefixes.len());
-    prefixes.iter().for_each(|prefix| cx.reply.bulk(prefix));
+    for prefix in &prefixes {
+        cx.reply.bulk(prefix);
+    }
     Ok(Outcome::Done)
 }
 

@@ -95,7 +95,9 @@ fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>) -> Outcome {
     SlicedReply::outcome(None, move |keyspace, reply| {
         let scan = scan.get_or_insert_with(|| keyspace.begin_key_scan(db, std::mem::take(&mut pattern)));
         let Some(names) = scan.next_batch(keyspace) else { return Step::Done(Header::Array(count)) };
-        names.iter().for_each(|name| reply.bulk(name));
+        for name in names.iter() {
+            reply.bulk(name);
+        }
         count += names.len();
         Step::Counting { memory_bytes: scan.memory_bytes() }
     })

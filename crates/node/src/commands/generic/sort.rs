@@ -162,10 +162,14 @@ fn elements_of(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(Option<Type>, Te
     if let Some(list) = ListRef::of(entry) {
         list.for_range(0, list.len(), |element| elements.push(element.as_bytes(&mut digits)));
     } else if let Some(set) = SetRef::of(entry) {
-        set.iter().for_each(|member| elements.push(member.as_bytes(&mut digits)));
+        for member in set.iter() {
+            elements.push(member.as_bytes(&mut digits));
+        }
     } else {
         let zset = ZsetRef::of(entry).ok_or(CommandError::WrongType)?;
-        zset.iter().for_each(|(member, _)| elements.push(member.as_bytes(&mut digits)));
+        for (member, _) in zset.iter() {
+            elements.push(member.as_bytes(&mut digits));
+        }
     }
     Ok((Some(entry.value_type()), elements))
 }
@@ -210,7 +214,9 @@ fn sort_elements(
             } else {
                 rows.sort_by(|a, b| directed(a.0.cmp(&b.0)));
             }
-            elements.iter_mut().zip(rows).for_each(|(element, row)| *element = row.1);
+            for (element, row) in elements.iter_mut().zip(rows) {
+                *element = row.1;
+            }
         }
         (false, by) => {
             let mut rows = Vec::with_capacity(elements.len());
@@ -224,7 +230,9 @@ fn sort_elements(
                 rows.select_nth_unstable_by(wanted.end, order);
             }
             rows[..wanted.end].sort_unstable_by(order);
-            elements.iter_mut().zip(rows).for_each(|(element, row)| *element = row.1);
+            for (element, row) in elements.iter_mut().zip(rows) {
+                *element = row.1;
+            }
         }
     }
     Ok(())
@@ -317,7 +325,9 @@ fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Cow<'
         let lru = lru::initial(&cx.db.keyspace().policy, cx.now);
         let head = Head { key: destination, expire: None, lru };
         let mut list = Building::start(&limits, head, Type::List, count, b"");
-        results.iter().for_each(|element| list.push(element.as_deref().unwrap_or_default()));
+        for element in &results {
+            list.push(element.as_deref().unwrap_or_default());
+        }
         list.finish().into_value(|value| cx.db.set_key(destination, Type::List, value, KeepTtl::Clear));
         cx.db.modified_times(destination, count as u64);
         cx.db.notify(Notify::LIST, "sortstore", destination);

@@ -552,7 +552,9 @@ fn take_values<'n>(cx: &mut DataContext<'_>, key: &[u8], names: &[&'n [u8]]) -> 
         }
     });
     if found.is_none() {
-        names.iter().for_each(|_| reply.null());
+        for _ in names {
+            reply.null();
+        }
     }
     removed
 }

@@ -152,7 +152,9 @@ fn json_resp(cx: &mut DataContext<'_>) -> CommandResult {
     } else if results.is_empty() {
         return Err(no_path(&Path::normalize(text), ""));
     }
-    results.iter().for_each(|item| reply::tagged(&mut cx.reply, item.value()));
+    for item in &results {
+        reply::tagged(&mut cx.reply, item.value());
+    }
     Ok(Outcome::Done)
 }
 

@@ -107,7 +107,9 @@ fn json_objkeys(cx: &mut DataContext<'_>) -> CommandResult {
     let path = path_at(cx.argv, 2);
     let write_names = |reply: &mut Reply<'_>, object: Container<'_>| {
         reply.array(object.len());
-        object.items().for_each(|(name, _)| reply.bulk(name));
+        for (name, _) in object.items() {
+            reply.bulk(name);
+        }
     };
     let replied = read_matches(cx, 1, path, |reply, values, budget| {
         for object in values.iter().filter_map(|value| value.as_object()) {

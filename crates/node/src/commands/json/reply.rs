@@ -40,7 +40,9 @@ impl Format {
             (_, Value::String(bytes)) => reply.bulk(bytes),
             (_, Value::Array(array)) => {
                 reply.array(array.len());
-                array.values().for_each(|element| self.write(reply, element));
+                for element in array.values() {
+                    self.write(reply, element);
+                }
             }
             (_, Value::Object(object)) => {
                 reply.map(object.len());
@@ -60,7 +62,9 @@ pub(super) fn tagged(reply: &mut Reply<'_>, value: Value<'_>) {
         Value::Array(array) => {
             reply.array(1 + array.len());
             reply.simple("[");
-            array.values().for_each(|element| tagged(reply, element));
+            for element in array.values() {
+                tagged(reply, element);
+            }
         }
         Value::Object(object) => {
             reply.array(1 + 2 * object.len());

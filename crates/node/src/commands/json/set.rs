@@ -165,7 +165,9 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     // These keys are unchanged.
-    staged.into_keys().for_each(|key| finish(cx, key, None, &budget));
+    for key in staged.into_keys() {
+        finish(cx, key, None, &budget);
+    }
     Ok(Outcome::Done)
 }
 

@@ -600,7 +600,9 @@ fn lpos(cx: &mut DataContext<'_>) -> CommandResult {
         None if found.is_empty() => cx.reply.null(),
         None => {}
     }
-    found.into_iter().for_each(|number| cx.reply.int(number as i64));
+    for number in found {
+        cx.reply.int(number as i64);
+    }
     Ok(Outcome::Done)
 }
 

@@ -379,7 +379,9 @@ fn move_many(
     };
     let moved = transfer(cx, route, count, push_order)?;
     cx.reply.array(moved.len());
-    moved.iter().for_each(|element| cx.reply.bulk(element));
+    for element in &moved {
+        cx.reply.bulk(element);
+    }
     if route.source == route.destination {
         cx.db.notify(Notify::LIST, pop_event(route.from), route.source);
         cx.db.notify(Notify::LIST, push_event(route.to), route.destination);

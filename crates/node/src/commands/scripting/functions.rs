@@ -119,7 +119,9 @@ fn delete(cx: &mut ServerContext<'_>) -> CommandResult {
 
 fn unregister_functions(cx: &mut ServerContext<'_>, library: &Library) {
     if let Some(engine) = &mut cx.server.scripting.functions {
-        library.functions.iter().for_each(|function| engine.forget(function.slot));
+        for function in &library.functions {
+            engine.forget(function.slot);
+        }
     }
 }
 
@@ -275,7 +277,9 @@ fn write_library(reply: &mut Reply<'_>, library: &Library, with_code: bool) {
         }
         reply.bulk(b"flags");
         reply.set(function.flags.names().count());
-        function.flags.names().for_each(|name| reply.simple(name));
+        for name in function.flags.names() {
+            reply.simple(name);
+        }
     }
     if with_code {
         reply.bulk(b"library_code");
@@ -376,7 +380,9 @@ fn stats(cx: &mut ServerContext<'_>) -> CommandResult {
             cx.reply.bulk(b"command");
             let argv = running.call.as_ref().map(|call| call.argv.as_slice()).unwrap_or_default();
             cx.reply.array(argv.len());
-            argv.iter().for_each(|arg| cx.reply.bulk(arg));
+            for arg in argv {
+                cx.reply.bulk(arg);
+            }
             cx.reply.bulk(b"duration_ms");
             cx.reply.int((now.saturating_sub(running.started_us) / 1000) as i64);
         }

@@ -188,7 +188,9 @@ const FT_EXPLAINCLI: Command = Command {
         let text = explain(cx)?;
         let lines = text.split(|byte| *byte == b'\n');
         cx.reply.array(lines.clone().count());
-        lines.for_each(|line| cx.reply.bulk(line));
+        for line in lines {
+            cx.reply.bulk(line);
+        }
         Ok(Outcome::Done)
     }),
 };

@@ -45,7 +45,9 @@ fn command(cx: &mut ServerContext<'_>) -> CommandResult {
         let mut out = Output::default();
         let mut reply = Reply::new(&mut out, cx.reply.proto());
         reply.array(ids.len());
-        ids.into_iter().for_each(|id| write_info(&mut reply, &cx.server.commands, id));
+        for id in ids {
+            write_info(&mut reply, &cx.server.commands, id);
+        }
         let bytes = out.to_vec();
         let charge = cx.server.keyspace.ledger().charge_to(Account::Connections, bytes.capacity());
         (Shared::new(bytes), charge)
@@ -98,7 +100,9 @@ fn command_docs(cx: &mut ServerContext<'_>) -> CommandResult {
         top_level(table).collect()
     };
     cx.reply.map(ids.len());
-    ids.into_iter().for_each(|id| write_docs(&mut cx.reply, table, id));
+    for id in ids {
+        write_docs(&mut cx.reply, table, id);
+    }
     Ok(Outcome::Done)
 }
 
@@ -120,7 +124,9 @@ const COMMAND_GETKEYS: Command = Command {
 fn command_getkeys(cx: &mut ServerContext<'_>) -> CommandResult {
     let keys = keys_of(cx)?;
     cx.reply.array(keys.len());
-    keys.iter().for_each(|(at, _)| cx.reply.bulk(cx.argv[2 + at]));
+    for (at, _) in &keys {
+        cx.reply.bulk(cx.argv[2 + at]);
+    }
     Ok(Outcome::Done)
 }
 
@@ -321,7 +327,9 @@ fn top_level(table: &CommandTable) -> impl Iterator<Item = CommandId> {
 /// A set of simple strings.
 fn write_names(reply: &mut Reply<'_>, names: Vec<String>) {
     reply.set(names.len());
-    names.iter().for_each(|name| reply.simple(name));
+    for name in &names {
+        reply.simple(name);
+    }
 }
 
 fn write_info(reply: &mut Reply<'_>, table: &CommandTable, id: CommandId) {
@@ -337,9 +345,13 @@ fn write_info(reply: &mut Reply<'_>, table: &CommandTable, id: CommandId) {
     reply.int(step);
     write_names(reply, info.all_categories().names().map(|name| format!("@{name}")).collect());
     reply.set(info.tips.len());
-    info.tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
+    for tip in info.tips {
+        reply.bulk(tip.as_bytes());
+    }
     reply.set(info.keys.len());
-    info.keys.iter().for_each(|spec| write_key_spec(reply, spec));
+    for spec in info.keys {
+        write_key_spec(reply, spec);
+    }
     let subcommands: Vec<CommandId> = table.children(id);
     // Redis replies with an empty set if there are no subcommands, and otherwise with an array.
     if subcommands.is_empty() {
@@ -347,7 +359,9 @@ fn write_info(reply: &mut Reply<'_>, table: &CommandTable, id: CommandId) {
     } else {
         reply.array(subcommands.len());
     }
-    subcommands.into_iter().for_each(|sub| write_info(reply, table, sub));
+    for sub in subcommands {
+        write_info(reply, table, sub);
+    }
 }
 
 fn write_key_spec(reply: &mut Reply<'_>, spec: &KeySpec) {
@@ -450,7 +464,9 @@ fn write_docs(reply: &mut Reply<'_>, table: &CommandTable, id: CommandId) {
     if !subcommands.is_empty() {
         let reply = fields.name("subcommands");
         reply.map(subcommands.len());
-        subcommands.into_iter().for_each(|sub| write_docs(reply, table, sub));
+        for sub in subcommands {
+            write_docs(reply, table, sub);
+        }
     }
     fields.end();
 }

@@ -419,7 +419,11 @@ fn populate(cx: &mut ServerContext<'_>, count: &[u8], rest: &[&[u8]]) -> Result<
 
 fn protocol(cx: &mut ServerContext<'_>, kind: &[u8]) -> Result<(), CommandError> {
     let reply = &mut cx.reply;
-    let numbers = |reply: &mut Reply<'_>| (0..3).for_each(|number| reply.int(number));
+    let numbers = |reply: &mut Reply<'_>| {
+        for number in 0..3 {
+            reply.int(number);
+        }
+    };
     match kind.to_ascii_lowercase().as_slice() {
         b"string" => reply.bulk(b"Hello World"),
         b"integer" => reply.int(12345),

@@ -291,7 +291,9 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
     for (first, last) in ranges {
         let ends = if first == last { &[first][..] } else { &[first, last] };
         reply.array(ends.len());
-        ends.iter().for_each(|slot| reply.int(*slot as i64));
+        for slot in ends {
+            reply.int(*slot as i64);
+        }
     }
     for (name, number) in numbers {
         reply.bulk(name.as_bytes());

@@ -310,9 +310,9 @@ fn latency_reset(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.len() == 2 {
         events.clear();
     }
-    cx.argv[2..].iter().for_each(|name| {
+    for name in cx.argv[2..].iter() {
         events.remove(String::from_utf8_lossy(name).as_ref());
-    });
+    }
     cx.reply.int((before - events.len()) as i64);
     Ok(Outcome::Done)
 }

@@ -257,7 +257,9 @@ fn write_entries(cx: &mut ServerContext<'_>, kind: LogKind, count: Option<&[u8]>
         cx.reply.int(entry.time);
         cx.reply.int(entry.value as i64);
         cx.reply.array(entry.argv.len());
-        entry.argv.iter().for_each(|arg| cx.reply.bulk(arg));
+        for arg in &entry.argv {
+            cx.reply.bulk(arg);
+        }
         cx.reply.bulk(entry.client_addr.as_bytes());
         cx.reply.bulk(&entry.client_name);
     }

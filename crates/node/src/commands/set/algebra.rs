@@ -320,7 +320,9 @@ fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResu
     combine(operation, &sets, &mut result);
     let result = result.view();
     cx.reply.set(result.len());
-    result.iter().for_each(|member| reply_element(&mut cx.reply, member));
+    for member in result.iter() {
+        reply_element(&mut cx.reply, member);
+    }
     Ok(Outcome::Done)
 }
 

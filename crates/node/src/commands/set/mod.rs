@@ -352,7 +352,9 @@ fn smove(cx: &mut DataContext<'_>) -> CommandResult {
     let source = cx.argv[1];
     let destination = cx.argv[2];
     let member = cx.argv[3];
-    [source, destination].into_iter().for_each(|key| expire_members(&mut cx.db, key, &[member]));
+    for key in [source, destination] {
+        expire_members(&mut cx.db, key, &[member]);
+    }
     let Some(is_member) = lookup_before_write(&mut cx.db, source)?.map(|set| set.contains(member)) else {
         cx.reply.int(0);
         return Ok(Outcome::Done);
@@ -416,7 +418,9 @@ fn smembers(cx: &mut DataContext<'_>) -> CommandResult {
     if count >= SLICED_ELEMENTS_MIN && matches!(set, SetRef::Dict(_)) {
         return Ok(smembers_sliced(cx));
     }
-    set.iter().for_each(|member| reply_element(&mut cx.reply, member));
+    for member in set.iter() {
+        reply_element(&mut cx.reply, member);
+    }
     Ok(Outcome::Done)
 }
 
@@ -486,7 +490,9 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
 /// Returns all members and deletes the set.
 fn pop_all(cx: &mut DataContext<'_>, key: &[u8], size: usize) -> Result<(), CommandError> {
     if let Some(set) = lookup(&mut cx.db, key)? {
-        set.iter().for_each(|member| reply_element(&mut cx.reply, member));
+        for member in set.iter() {
+            reply_element(&mut cx.reply, member);
+        }
     }
     cx.db.notify(Notify::SET, "spop", key);
     cx.db.delete(key);
@@ -575,7 +581,9 @@ fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
             }
         }),
         _ => {
-            set.iter().for_each(|member| visit(member.as_bytes(&mut itoa::Buffer::new())));
+            for member in set.iter() {
+                visit(member.as_bytes(&mut itoa::Buffer::new()));
+            }
             0
         }
     };

@@ -213,7 +213,9 @@ const BF_MEXISTS: Command = Command {
 fn bf_mexists(cx: &mut DataContext<'_>) -> CommandResult {
     let bloom = cx.db.lookup_read(cx.argv[1]).and_then(sketch::read::<Bloom>);
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.bool(bloom.is_some_and(|bloom| bloom.contains(item))));
+    for item in cx.argv[2..].iter() {
+        cx.reply.bool(bloom.is_some_and(|bloom| bloom.contains(item)));
+    }
     Ok(Outcome::Done)
 }
 
@@ -314,7 +316,9 @@ fn bf_debug(cx: &mut DataContext<'_>) -> CommandResult {
     let bloom = lookup::<Bloom>(&mut cx.db, cx.argv[1])?.ok_or(error(NOT_FOUND))?;
     cx.reply.array(1 + bloom.layers().count());
     cx.reply.bulk(format!("size:{}", bloom.items()).as_bytes());
-    bloom.describe_layers().for_each(|line| cx.reply.bulk(line.as_bytes()));
+    for line in bloom.describe_layers() {
+        cx.reply.bulk(line.as_bytes());
+    }
     Ok(Outcome::Done)
 }
 

@@ -126,7 +126,9 @@ const CMS_QUERY: Command = Command {
 fn cms_query(cx: &mut DataContext<'_>) -> CommandResult {
     let sketch = lookup::<CountMin>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.int(sketch.estimate(item) as i64));
+    for item in cx.argv[2..].iter() {
+        cx.reply.int(sketch.estimate(item) as i64);
+    }
     Ok(Outcome::Done)
 }
 

@@ -209,7 +209,9 @@ const CF_MEXISTS: Command = Command {
 fn cf_mexists(cx: &mut DataContext<'_>) -> CommandResult {
     let cuckoo = cx.db.lookup_read(cx.argv[1]).and_then(sketch::read::<Cuckoo>);
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.bool(cuckoo.is_some_and(|cuckoo| cuckoo.contains(item))));
+    for item in cx.argv[2..].iter() {
+        cx.reply.bool(cuckoo.is_some_and(|cuckoo| cuckoo.contains(item)));
+    }
     Ok(Outcome::Done)
 }
 

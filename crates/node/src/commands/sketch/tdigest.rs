@@ -416,7 +416,9 @@ fn query<T>(
     let questions = cx.argv[2..].iter().map(|arg| parse(arg)).collect::<Result<Values<T>, _>>()?;
     let distribution = digest.distribution();
     cx.reply.array(questions.len());
-    questions.into_iter().for_each(|question| answer(&mut cx.reply, digest, &distribution, question));
+    for question in questions {
+        answer(&mut cx.reply, digest, &distribution, question);
+    }
     Ok(Outcome::Done)
 }
 

@@ -86,7 +86,9 @@ const TOPK_ADD: Command = Command {
 fn topk_add(cx: &mut DataContext<'_>) -> CommandResult {
     let add_all = |topk: &mut TopK| {
         cx.reply.array(cx.argv.len() - 2);
-        cx.argv[2..].iter().for_each(|item| reply_expelled(&mut cx.reply, topk.add(item, 1).as_deref()));
+        for item in cx.argv[2..].iter() {
+            reply_expelled(&mut cx.reply, topk.add(item, 1).as_deref());
+        }
     };
     update(&mut cx.db, cx.argv[1], add_all)?.ok_or(error(NO_KEY))?;
     cx.db.modified(cx.argv[1]);
@@ -149,7 +151,9 @@ const TOPK_QUERY: Command = Command {
 fn topk_query(cx: &mut DataContext<'_>) -> CommandResult {
     let topk = lookup::<TopK>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.bool(topk.contains(item)));
+    for item in cx.argv[2..].iter() {
+        cx.reply.bool(topk.contains(item));
+    }
     Ok(Outcome::Done)
 }
 
@@ -169,7 +173,9 @@ const TOPK_COUNT: Command = Command {
 fn topk_count(cx: &mut DataContext<'_>) -> CommandResult {
     let topk = lookup::<TopK>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
     cx.reply.array(cx.argv.len() - 2);
-    cx.argv[2..].iter().for_each(|item| cx.reply.int(topk.count(item).into()));
+    for item in cx.argv[2..].iter() {
+        cx.reply.int(topk.count(item).into());
+    }
     Ok(Outcome::Done)
 }
 

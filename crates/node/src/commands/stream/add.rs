@@ -421,7 +421,9 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
             return false;
         }
         (stream.idmp_duration, stream.idmp_maxsize) = new;
-        stream.additions.iter_mut().for_each(|additions| additions.forget());
+        if let Some(additions) = &mut stream.additions {
+            additions.forget();
+        }
         true
     })?;
     if is_changed == Some(true) {

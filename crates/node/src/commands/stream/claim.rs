@@ -343,7 +343,9 @@ fn xautoclaim(cx: &mut DataContext<'_>) -> CommandResult {
     reply_claimed(cx, key, &results.claimed, just_id);
     let dropped = || results.claimed.iter().filter(|claimed| claimed.dropped_from.is_some());
     cx.reply.array(dropped().count());
-    dropped().for_each(|claimed| reply_id(&mut cx.reply, claimed.id));
+    for claimed in dropped() {
+        reply_id(&mut cx.reply, claimed.id);
+    }
     if results.created_consumer {
         notify_consumer_created(cx, key);
     }

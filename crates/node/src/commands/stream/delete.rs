@@ -168,7 +168,9 @@ fn xdelex(cx: &mut DataContext<'_>) -> CommandResult {
     let options = IdsOptions::parse(cx.argv, 2)?;
     if !is_there {
         cx.reply.array(options.ids.len());
-        options.ids.iter().for_each(|_| cx.reply.int(-1));
+        for _ in options.ids {
+            cx.reply.int(-1);
+        }
         return Ok(Outcome::Done);
     }
     let ids = ids(options.ids)?;
@@ -189,7 +191,9 @@ fn xdelex(cx: &mut DataContext<'_>) -> CommandResult {
         propagate_last_ids(cx, 2);
     }
     cx.reply.array(outcomes.len());
-    outcomes.into_iter().for_each(|outcome| cx.reply.int(code(outcome)));
+    for outcome in outcomes {
+        cx.reply.int(code(outcome));
+    }
     Ok(Outcome::Done)
 }
 

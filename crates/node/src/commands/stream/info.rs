@@ -152,7 +152,9 @@ fn xinfo_stream(cx: &mut DataContext<'_>) -> CommandResult {
             reply_entries(reply, stream.range(StreamId::MIN, StreamId::MAX).take(count));
             name(reply, "groups");
             reply.array(stream.group_count());
-            stream.groups().for_each(|(name, group)| write_group(reply, stream, name.bytes(), group, count));
+            for (name, group) in stream.groups() {
+                write_group(reply, stream, name.bytes(), group, count);
+            }
         }
     }
     Ok(Outcome::Done)

@@ -141,7 +141,9 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
     let options = IdsOptions::parse(cx.argv, 3)?;
     if !is_there {
         cx.reply.array(options.ids.len());
-        options.ids.iter().for_each(|_| cx.reply.int(-1));
+        for _ in options.ids {
+            cx.reply.int(-1);
+        }
         return Ok(Outcome::Done);
     }
     let ids = ids(options.ids)?;
@@ -168,7 +170,9 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
         super::delete::propagate_last_ids(cx, 3);
     }
     cx.reply.array(outcomes.len());
-    outcomes.into_iter().for_each(|outcome| cx.reply.int(outcome));
+    for outcome in outcomes {
+        cx.reply.int(outcome);
+    }
     Ok(Outcome::Done)
 }
 

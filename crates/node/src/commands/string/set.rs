@@ -586,7 +586,9 @@ fn msetnx(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let any = cx.argv[1..].chunks(2).any(|pair| cx.db.lookup_write(pair[0]).is_some());
     if any {
-        cx.argv[1..].iter().step_by(2).for_each(|key| cx.db.invalidate_missing(key));
+        for key in cx.argv[1..].iter().step_by(2) {
+            cx.db.invalidate_missing(key);
+        }
     } else {
         set_pairs(cx, "msetnx")?;
     }
@@ -642,7 +644,9 @@ fn msetex(cx: &mut DataContext<'_>) -> CommandResult {
             cx.propagate_as(&argv);
         }
     } else {
-        cx.argv[2..end].iter().step_by(2).for_each(|key| cx.db.invalidate_missing(key));
+        for key in cx.argv[2..end].iter().step_by(2) {
+            cx.db.invalidate_missing(key);
+        }
     }
     cx.reply.int(i64::from(holds));
     Ok(Outcome::Done)

@@ -65,12 +65,16 @@ pub(super) fn reply_range(cx: &mut DataContext<'_>, query: Query) -> Result<Outc
     let mut count = 0;
     if range.run(series, &mut rows, &mut { STEP_BUDGET }) {
         cx.reply.array(rows.len());
-        rows.iter().for_each(|(time, values)| write_row(&mut cx.reply, time, values));
+        for (time, values) in rows.iter() {
+            write_row(&mut cx.reply, time, values);
+        }
         return Ok(Outcome::Done);
     }
     Ok(SlicedReply::of_key(&cx.db, key, move |entry, reply| {
         let is_done = range.run(read_series(entry)?, &mut rows, &mut (STEP_BUDGET / 2));
-        rows.iter().for_each(|(time, values)| write_row(reply, time, values));
+        for (time, values) in rows.iter() {
+            write_row(reply, time, values);
+        }
         count += rows.len();
         rows.clear();
         Some(if is_done { Step::Done(Header::Array(count)) } else { Step::Counting { memory_bytes: 0 } })
@@ -148,7 +152,9 @@ fn joined_range<const IS_REVERSE: bool>(cx: &mut DataContext<'_>) -> Result<Outc
             reply.array(2);
             reply.int(time as i64);
             reply.array(values.len());
-            values.iter().for_each(|value| write_value(reply, *value));
+            for value in &values {
+                write_value(reply, *value);
+            }
             count = count + 1;
             budget = budget.saturating_sub(values.len() * Rows::VALUE_COST);
         }

@@ -101,10 +101,9 @@ pub(crate) fn follow_rename(db: &mut Db<'_>, entry: &mut OwnedEntry, to: &[u8]) 
             let is_fed = series.feeds(other);
             let is_feeding = other.feeds(series);
             let destinations = other.rules.iter_mut().map(|rule| &mut rule.destination).filter(|_| is_feeding);
-            destinations
-                .chain(other.source.as_mut().filter(|_| is_fed))
-                .filter(|key| **key == old)
-                .for_each(|key| *key = new.clone());
+            for key in destinations.chain(other.source.as_mut().filter(|_| is_fed)).filter(|key| **key == old) {
+                *key = new.clone();
+            }
         };
         if update(db, partner, relink).is_ok() {
             db.modified_times(partner, 0);

@@ -293,7 +293,9 @@ fn vemb(cx: &mut DataContext<'_>) -> CommandResult {
     if !is_raw {
         let components = shape.components(&stored);
         cx.reply.array(components.len());
-        components.iter().for_each(|&component| reply_double(&mut cx.reply, f64::from(component)));
+        for &component in &components {
+            reply_double(&mut cx.reply, f64::from(component));
+        }
         return Ok(Outcome::Done);
     }
     let (raw, greatest) = stored.raw(shape.quantization);

@@ -593,7 +593,9 @@ fn zscan(cx: &mut DataContext<'_>) -> CommandResult {
         }
         ZsetRef::Packed(_) => {
             let mut digits = itoa::Buffer::new();
-            zset.iter().for_each(|(member, score)| visit(member.as_bytes(&mut digits), number::format_f64(score)));
+            for (member, score) in zset.iter() {
+                visit(member.as_bytes(&mut digits), number::format_f64(score));
+            }
             0
         }
     };

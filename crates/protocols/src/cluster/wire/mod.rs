@@ -263,8 +263,12 @@ impl Packet {
         }
         match &self.body {
             Body::Heartbeat { gossip, extensions, .. } => {
-                gossip.iter().for_each(|entry| entry.emit(&mut out));
-                extensions.iter().for_each(|extension| extension.emit(&mut out));
+                for entry in gossip {
+                    entry.emit(&mut out);
+                }
+                for extension in extensions {
+                    extension.emit(&mut out);
+                }
             }
             Body::Fail(node) => out.extend_from_slice(node.as_bytes()),
             Body::Publish { channel, message, .. } => {

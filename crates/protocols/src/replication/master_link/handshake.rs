@@ -371,7 +371,9 @@ pub(crate) fn login(greeting: &Greeting) -> Option<Vec<&[u8]>> {
 fn second_handshake_requests(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let login = login(greeting);
-    login.iter().for_each(|argv| write_request(&mut out, argv));
+    if let Some(argv) = &login {
+        write_request(&mut out, argv);
+    }
     let port = greeting.port.to_string();
     let stream = if let Way::Redis(client) = way { client } else { 0 }.to_string();
     let mut words: Vec<&[u8]> =

@@ -189,10 +189,10 @@ impl Members {
     /// Restarts the replicas' timeouts after this master itself was blocked, because the replicas did not cause that
     /// delay.
     pub fn excuse(&mut self, now: MonoTime) {
-        self.peers.values_mut().for_each(|peer| {
+        for peer in self.peers.values_mut() {
             peer.heard_at = now;
             peer.waited_since = now;
-        });
+        }
     }
 
     /// Resets the replicas' state at the start of a term. The uncommitted writes are kept.

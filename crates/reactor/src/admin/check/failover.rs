@@ -15,7 +15,9 @@ const OBSTACLES_SHOWN_MAX: usize = 6;
 impl Checker<'_> {
     pub(super) fn failover(&mut self, all: &[&Settings<'_>]) {
         self.quorum();
-        self.survey.owners().for_each(|master| self.candidates(master, all));
+        for master in self.survey.owners() {
+            self.candidates(master, all);
+        }
         for obstacle in peer_access::obstacles(all).into_iter().take(OBSTACLES_SHOWN_MAX) {
             let remedy = "Existing links work only until they reconnect. Correct this with `russet cluster set-config`, \
                           `set-user` or `rotate-password`.";
@@ -33,7 +35,9 @@ impl Checker<'_> {
         let total = self.survey.owners().count();
         let crowded = |domain_of: fn(&Node) -> &str| {
             let mut counts = BTreeMap::<&str, usize>::new();
-            survey.owners().for_each(|master| *counts.entry(domain_of(master)).or_default() += 1);
+            for master in survey.owners() {
+                *counts.entry(domain_of(master)).or_default() += 1;
+            }
             counts.into_iter().filter(|(name, count)| !name.is_empty() && total >= 3 && 2 * count >= total)
         };
         let remedy = "Spread the masters over at least three hosts or zones, with `russet cluster spread ADDR`.";

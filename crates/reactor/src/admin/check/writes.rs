@@ -23,7 +23,9 @@ impl Checker<'_> {
             }
             self.clients(node, number("maxclients"));
         }
-        all.iter().for_each(|settings| self.min_replicas(settings));
+        for settings in all {
+            self.min_replicas(settings);
+        }
     }
 
     fn memory(&mut self, Node { address, info, .. }: &Node, maxmemory: u64) {

@@ -124,7 +124,9 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     let response_charge = Charge::new(&session.budget);
     // Encode on a blocking thread, because on the HTTP thread a large reply would delay the health probes.
     let encoded = tokio::task::spawn_blocking(move || {
-        commands.iter().zip(&mut replies).for_each(|(words, reply)| redact(&user, batch.db, words, reply));
+        for (words, reply) in commands.iter().zip(&mut replies) {
+            redact(&user, batch.db, words, reply);
+        }
         let body = encode(&Frame::Array(replies), response_charge);
         drop(charge);
         body

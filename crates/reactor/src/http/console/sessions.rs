@@ -93,10 +93,9 @@ impl Sessions {
     }
 
     pub(super) fn close_idle_links(&self, now: Instant, idle_min: Duration) {
-        self.0
-            .values()
-            .filter(|(_, used)| now - *used >= idle_min)
-            .for_each(|(session, _)| session.client.close_idle());
+        for (session, _) in self.0.values().filter(|(_, used)| now - *used >= idle_min) {
+            session.client.close_idle();
+        }
     }
 }
 

@@ -42,7 +42,9 @@ pub(super) fn write(out: &mut Exposition, report: &Report, lifetime: &[Figures])
         }
     };
     out.family("russet_prefix_misses_per_second", Gauge, "Recent misses of a prefix, by cause.");
-    rows.iter().for_each(|(prefix, figures)| write_causes(out, &[("prefix", prefix)], figures));
+    for (prefix, figures) in &rows {
+        write_causes(out, &[("prefix", prefix)], figures);
+    }
     out.family("russet_misses_per_second", Gauge, "Recent misses, by cause.");
     write_causes(out, &[], &total);
 

@@ -69,7 +69,9 @@ impl MainLoop {
         }
         self.node.server.stats.cluster_bus_unauthenticated_links = unauthenticated.len() as u64;
         if has_changed {
-            unauthenticated.into_iter().for_each(|index| self.close_broken_link(index, LinkEnd::Lost));
+            for index in unauthenticated {
+                self.close_broken_link(index, LinkEnd::Lost);
+            }
         }
     }
 

@@ -270,7 +270,9 @@ impl MainLoop {
             let Some(client_index) = self.node.server.clients.index_of(id) else { continue };
             if let Some(at) = pending.iter().rposition(|other| *other == client_index) {
                 pending.swap_remove(at);
-                self.node.server.clients.at(client_index).into_iter().for_each(|client| client.pending_write = false);
+                if let Some(client) = self.node.server.clients.at(client_index) {
+                    client.pending_write = false;
+                }
                 self.write(client_index);
             }
             if let Some(Some(connection)) = self.connections.get_mut(client_index.as_usize()) {

@@ -51,7 +51,9 @@ impl MainLoop {
         if server.config.http_port != 0 && (endpoint.is_publish_due(server.now.mono) || !clients.is_empty()) {
             endpoint.publish(server, Tls { server: self.tls_http.clone(), client: self.tls_client.clone() });
         }
-        clients.into_iter().for_each(|client| self.accept_console_client(client));
+        for client in clients {
+            self.accept_console_client(client);
+        }
     }
 
     fn accept_console_client(&mut self, PendingClient { stream, addr, laddr, admission }: PendingClient) {

@@ -164,7 +164,9 @@ impl Line {
         }
         // Queue no more pongs for a peer that is not reading.
         if pings > 0 && self.queued <= AHEAD_MAX {
-            (0..pings).for_each(|_| self.push(answer.to_vec()));
+            for _ in 0..pings {
+                self.push(answer.to_vec());
+            }
             self.sent_by_responder = self.write().0;
         }
     }

@@ -176,7 +176,9 @@ impl<'a> Arrangement<'a> {
             match (word.strip_prefix(b"@"), &keyword(word)[..]) {
                 (Some(name), _) => keys.push((name, false)),
                 (None, direction @ (b"ASC" | b"DESC")) => {
-                    keys.last_mut().into_iter().for_each(|key| key.1 = direction == b"DESC");
+                    if let Some(key) = keys.last_mut() {
+                        key.1 = direction == b"DESC";
+                    }
                 }
                 _ => return Err(error(format!("MISSING ASC or DESC after sort field ({})", excerpt(word)))),
             }

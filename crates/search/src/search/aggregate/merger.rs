@@ -317,5 +317,7 @@ pub(super) fn write_properties(
         reply.bulk(&column.name);
         write_value(column, value, reply);
     }
-    fields.into_iter().flatten().for_each(|value| value.write(reply));
+    for value in fields.into_iter().flatten() {
+        value.write(reply);
+    }
 }

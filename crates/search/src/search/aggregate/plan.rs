@@ -105,7 +105,9 @@ impl Plan {
         (slot::DOC..slot::EXPLANATION).try_for_each(|_| planner.add_slot().map(drop))?;
         if !arguments.loads_all && !arguments.clauses.iter().any(|clause| matches!(clause, Clause::Load { .. })) {
             let shown = if aliases[2].is_some() { 1 } else { 2 };
-            hidden[..shown].iter().for_each(|(name, slot)| planner.set_column(name, *slot));
+            for (name, slot) in hidden[..shown].iter() {
+                planner.set_column(name, *slot);
+            }
         }
         for (alias, slot) in aliases.into_iter().zip(slot::SCORES).filter_map(|(alias, slot)| Some((alias?, slot))) {
             if schema.field(alias).is_some() || planner.column(alias).is_some() {
@@ -119,7 +121,9 @@ impl Plan {
 
     /// Turns a plan of `of_fusion` into one that yields the whole rows of the `count` best documents of one search.
     pub fn into_ranking(mut self, source: Source, key: SortKey, count: usize) -> Plan {
-        self.loads.iter_mut().for_each(|load| load.is_read = load.slot == slot::DOC);
+        for load in &mut self.loads {
+            load.is_read = load.slot == slot::DOC;
+        }
         self.loads.push(Load { slot: key.slot, source, is_read: true });
         let columns = (0..self.width).map(|slot| Column { name: Vec::new(), slot }).collect();
         Plan { steps: vec![ranking(key, count)], columns, all_fields: None, counted_step: None, ..self }

@@ -139,7 +139,9 @@ impl Value {
         let start = out.len();
         self.encode(out)?;
         if is_descending && !matches!(self, Value::Missing) {
-            out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+            for byte in out[start..].iter_mut() {
+                *byte = !*byte;
+            }
         }
         Ok(())
     }
@@ -149,11 +151,15 @@ impl Value {
             Value::Missing | Value::Null => reply.null(),
             Value::List(values) => {
                 reply.array(values.len());
-                values.iter().for_each(|value| value.write(reply));
+                for value in values.iter() {
+                    value.write(reply);
+                }
             }
             Value::Map(values) => {
                 reply.map(values.len() / 2);
-                values.iter().for_each(|value| value.write(reply));
+                for value in values.iter() {
+                    value.write(reply);
+                }
             }
             _ => reply.bulk(&self.to_text()),
         }

@@ -164,7 +164,9 @@ impl Postings {
                 }
                 Err(_) => {
                     let mut list = Postings::List(Box::default());
-                    items.iter().chain([&posting]).for_each(|item| list.insert(*item));
+                    for item in items.iter().chain([&posting]) {
+                        list.insert(*item);
+                    }
                     *self = list;
                 }
             },
@@ -183,7 +185,9 @@ impl Postings {
                 list.remove(by_doc(doc));
                 if list.len() < INLINE_POSTINGS_MAX {
                     let mut inline = Postings::VACANT;
-                    self.runs_from(0).flatten().for_each(|item| inline.insert(*item));
+                    for item in self.runs_from(0).flatten() {
+                        inline.insert(*item);
+                    }
                     *self = inline;
                 }
             }

@@ -222,7 +222,9 @@ impl Node {
         visitor(self);
         match self {
             Node::And(children) | Node::Near(_, children) | Node::Or(children) => {
-                children.iter().for_each(|child| child.visit(visitor));
+                for child in children {
+                    child.visit(visitor);
+                }
             }
             Node::Not(child) | Node::Optional(child) | Node::Weighted(_, child) => child.visit(visitor),
             _ => {}

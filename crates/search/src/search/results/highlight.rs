@@ -203,7 +203,9 @@ fn write_marked(
             let marked = run[0].bytes.start..run[run.len() - 1].bytes.end;
             push(out, &text[bytes.start..marked.start]);
             bytes.start = marked.end;
-            [open, &text[marked], close].into_iter().for_each(|part| out.extend_from_slice(part));
+            for part in [open, &text[marked], close] {
+                out.extend_from_slice(part);
+            }
             check_bytes(out.len())?;
         }
     }

@@ -90,7 +90,9 @@ impl Request {
             }
         }
         let mut query = Query::parse(text, schema, &clauses.options)?;
-        clauses.filters.drain(..).for_each(|filter| query.restrict(filter));
+        for filter in clauses.filters.drain(..) {
+            query.restrict(filter);
+        }
         let aliases = query.distance_aliases();
         let (order, is_descending) = match clauses.sort_by {
             Some(name) => (sort_order(schema, &aliases, name)?, clauses.is_descending),

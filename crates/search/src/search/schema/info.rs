@@ -213,7 +213,9 @@ impl Item<'_> {
             Item::Number(number) => reply.double_text(format_f64(*number).as_bytes()),
             Item::List(items) => {
                 reply.array(items.len());
-                items.iter().for_each(|item| item.write(reply));
+                for item in items {
+                    item.write(reply);
+                }
             }
             Item::Map(pairs) => {
                 reply.map(pairs.len());
@@ -229,7 +231,9 @@ impl Item<'_> {
                     reply.array(2 * pairs.len() + flags.len());
                     write_pairs(pairs, reply);
                 }
-                flags.iter().for_each(|flag| reply.simple(flag));
+                for flag in flags {
+                    reply.simple(flag);
+                }
             }
         }
     }

@@ -103,7 +103,9 @@ struct Loader<'a> {
 /// Writes the body of the module AUX record, which follows the record's "when" integer.
 pub fn save(definitions: &[Definition], out: &mut dyn FieldWriter) {
     out.number(definitions.len() as u64);
-    definitions.iter().for_each(|definition| save_index(definition, &Extension::default(), out));
+    for definition in definitions {
+        save_index(definition, &Extension::default(), out);
+    }
 }
 
 /// Like `save`, with the extensions. Vector options are not part of the record.
@@ -200,7 +202,9 @@ fn save_index(definition: &Definition, extension: &Extension, out: &mut dyn Fiel
     out.number(schema.language as u64);
     if let Some(stop_words) = &schema.stop_words {
         out.number(stop_words.len() as u64);
-        stop_words.iter().for_each(|word| out.string(word));
+        for word in stop_words {
+            out.string(word);
+        }
     }
     if synonyms.len() > 0 {
         out.number(synonyms.term_count() as u64);
@@ -224,7 +228,9 @@ fn save_vector(spec: &VectorSpec, is_multi_value: bool, out: &mut dyn FieldWrite
         }
     };
     out.number((spec.dim * spec.element.size()) as u64);
-    numbers.into_iter().for_each(|number| out.number(number));
+    for number in numbers {
+        out.number(number);
+    }
 }
 
 /// Does a JSON path have a wildcard, a descent, a slice, a union or a filter? A false positive is harmless.
@@ -279,12 +285,16 @@ fn bits(flags: &[(u64, bool)]) -> u64 {
 
 fn save_list(texts: &[Vec<u8>], out: &mut dyn FieldWriter) {
     out.number(texts.len() as u64);
-    texts.iter().for_each(|text| save_text(text, out));
+    for text in texts {
+        save_text(text, out);
+    }
 }
 
 fn save_optional(text: Option<&Vec<u8>>, out: &mut dyn FieldWriter) {
     out.number(text.is_some().into());
-    text.into_iter().for_each(|text| save_text(text, out));
+    if let Some(text) = text {
+        save_text(text, out);
+    }
 }
 
 pub(crate) fn save_text(text: &[u8], out: &mut dyn FieldWriter) {

@@ -115,7 +115,9 @@ fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
     encoded.lend(Vec::with_capacity(4 + elements.iter().map(|element| element.len() + 16).sum::<usize>()));
     let mut reply = Reply::new(&mut encoded, proto);
     reply.push(elements.len());
-    elements.iter().for_each(|element| reply.bulk(element));
+    for element in elements {
+        reply.bulk(element);
+    }
     Shared::new(encoded.into_vec())
 }
 

@@ -513,10 +513,14 @@ impl Clients {
 
     pub(crate) fn check_invariants(&self) {
         let mut sum = ClientUsage::default();
-        self.iter().for_each(|client| sum.replace(&ClientUsage::default(), &client.usage));
+        for client in self.iter() {
+            sum.replace(&ClientUsage::default(), &client.usage);
+        }
         assert_eq!(sum, self.usage, "the accounts are the sum of the clients' usage");
         let running = self.iter().filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED));
-        running.for_each(|client| sum.replace(&client.usage, &ClientUsage::default()));
+        for client in running {
+            sum.replace(&client.usage, &ClientUsage::default());
+        }
         assert_eq!(sum, self.paused_usage, "the paused clients' sum follows their flag");
         assert_eq!(self.by_id.len() + self.free.len(), self.by_index.len(), "every index is used or free");
     }

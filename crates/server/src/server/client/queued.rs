@@ -76,7 +76,9 @@ impl Client {
                 Some(&partial.buf[partial.done..]).filter(|rest| is_plain && rest.len() <= EXAMINED_BYTES_MAX)?,
             );
         }
-        self.queued.iter().flat_map(|queued| &queued.reads).for_each(|read| input.extend_from_slice(&read.bytes));
+        for read in self.queued.iter().flat_map(|queued| &queued.reads) {
+            input.extend_from_slice(&read.bytes);
+        }
         Some(input)
     }
 }

@@ -39,7 +39,9 @@ impl Clients {
 
     /// Discards what `watch_readers` has recorded.
     pub(crate) fn forget_readers(&mut self) {
-        self.exts.iter_mut().flatten().for_each(|ext| ext.read_progress = None);
+        for ext in self.exts.iter_mut().flatten() {
+            ext.read_progress = None;
+        }
     }
 
     pub(crate) fn is_stalled(&self, id: ClientId) -> bool {

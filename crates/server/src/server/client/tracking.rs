@@ -73,7 +73,9 @@ pub fn disable(server: &mut Server, id: ClientId) {
     let gone = ClientFlags::TRACKING.or(ClientFlags::TRACKING_BCAST).or(ClientFlags::TRACKING_BROKEN);
     client.flags = client.flags.without(gone);
     server.tracking.clients -= 1;
-    options.prefixes.iter().for_each(|prefix| server.tracking.remove_prefix(prefix, id.0));
+    for prefix in &options.prefixes {
+        server.tracking.remove_prefix(prefix, id.0);
+    }
     follow(server);
 }
 
@@ -132,7 +134,9 @@ pub fn forget_beyond_limit(server: &mut Server) {
     };
     for _ in 0..FORGET_MAX {
         let Some((key, readers)) = server.tracking.take_any_beyond(max, &mut server.rng) else { return };
-        readers.iter().for_each(|&reader| send_invalidation(server, ClientId(reader), Some(&[&key])));
+        for &reader in &readers {
+            send_invalidation(server, ClientId(reader), Some(&[&key]));
+        }
     }
 }
 
@@ -218,7 +222,9 @@ fn send_invalidation(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) 
         match keys {
             Some(keys) => {
                 reply.array(keys.len());
-                keys.iter().for_each(|key| reply.bulk(key));
+                for key in keys {
+                    reply.bulk(key);
+                }
             }
             // Redis writes a null bulk string here, also in RESP2.
             None => reply.null(),

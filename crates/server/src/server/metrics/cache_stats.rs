@@ -56,7 +56,9 @@ pub fn emit(reply: &mut Reply<'_>, report: &Report) {
     emit_count(reply, "reads", curve.reads);
     reply.bulk(b"hit_ratios");
     reply.array(curve.hit_ratios.len());
-    curve.hit_ratios.iter().for_each(|ratio| reply.double_text(format!("{ratio:.4}").as_bytes()));
+    for ratio in &curve.hit_ratios {
+        reply.double_text(format!("{ratio:.4}").as_bytes());
+    }
 }
 
 /// The inverse of `emit`. Unknown fields are ignored and missing ones are zero, so that versions can differ.
@@ -75,11 +77,15 @@ pub fn parse<P: ReplyPart>(reply: P) -> Report {
 
 fn emit_figures(reply: &mut Reply<'_>, figures: &Figures, total: &Figures) {
     emit_count(reply, "reads", figures.reads());
-    Figure::ALL.iter().for_each(|&figure| emit_count(reply, figure.name(), figures[figure]));
+    for &figure in Figure::ALL.iter() {
+        emit_count(reply, figure.name(), figures[figure]);
+    }
     let uncertain = figures.uncertain(total);
     reply.bulk(b"uncertain");
     reply.array(uncertain.len());
-    uncertain.iter().for_each(|group| reply.bulk(group.as_bytes()));
+    for group in &uncertain {
+        reply.bulk(group.as_bytes());
+    }
 }
 
 fn emit_count(reply: &mut Reply<'_>, name: &str, count: u64) {

@@ -148,9 +148,9 @@ impl Totals {
         // Only commands with keys are included. On a quiet server, the console's own requests would otherwise dominate
         // the percentiles.
         let with_keys = server.commands.iter().filter(|(_, entry)| entry.key_place != KeyPlace::Nowhere);
-        with_keys
-            .filter_map(|(_, entry)| entry.stats.histogram.as_deref())
-            .for_each(|histogram| latency.merge(histogram));
+        for histogram in with_keys.filter_map(|(_, entry)| entry.stats.histogram.as_deref()) {
+            latency.merge(histogram);
+        }
         let counters = [
             server.stats.total_commands_processed,
             keys.keyspace_hits,

@@ -159,7 +159,11 @@ impl Session {
     }
 
     fn note(&mut self, pinned: PinnedDatabases, keys: &[(u64, DbIndex, &[u8])], cost: Cost) {
-        let add = |sum: &mut Cost| sum.iter_mut().zip(cost).for_each(|(sum, more)| *sum += more);
+        let add = |sum: &mut Cost| {
+            for (sum, more) in sum.iter_mut().zip(cost) {
+                *sum += more;
+            }
+        };
         add(&mut self.all);
         let slots = &self.options.slots;
         let is_selected =
@@ -325,7 +329,9 @@ pub(crate) fn write(metrics: &mut Metrics, config: &Config, now: MonoTime, out: 
     hotkeys.rotate_periods(now);
     let mut all = Sketch::default();
     if is_tracking {
-        hotkeys.periods.iter().for_each(|period| all.merge(period));
+        for period in &hotkeys.periods {
+            all.merge(period);
+        }
     }
     let seconds = if all.keys.is_empty() { 0 } else { now.since(hotkeys.shown_since).div_ceil(1_000_000) };
     // Writing to a string cannot fail.

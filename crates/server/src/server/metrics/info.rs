@@ -222,9 +222,9 @@ fn write_server(server: &Server, out: &mut String) {
             continue;
         }
         let _ = write!(out, "listener{listeners}:name={name}");
-        config.bind.0.iter().for_each(|address| {
+        for address in &config.bind.0 {
             let _ = write!(out, ",bind={}", address.display());
-        });
+        }
         let _ = write!(out, ",port={port}\r\n");
         listeners += 1;
     }

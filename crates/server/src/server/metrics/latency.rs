@@ -39,7 +39,9 @@ impl Histogram {
     }
 
     pub(crate) fn merge(&mut self, other: &Histogram) {
-        self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, other)| *own += other);
+        for (own, other) in self.buckets.iter_mut().zip(&other.buckets) {
+            *own += other;
+        }
         self.count += other.count;
     }
 

@@ -291,7 +291,9 @@ impl Link {
         }
         if let Some(long) = &part.long {
             self.backlog.push(std::mem::take(&mut self.output));
-            long.request.chunks().for_each(|chunk| self.backlog.push_shared(chunk.clone()));
+            for chunk in long.request.chunks() {
+                self.backlog.push_shared(chunk.clone());
+            }
         }
         self.output.extend_from_slice(&part.bytes);
         let embeds_messages = part.options.as_ref().is_some_and(|options| options.embeds_messages);

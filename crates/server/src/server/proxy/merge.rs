@@ -103,7 +103,9 @@ impl Merge {
             Merge::Union => {
                 let names = distinct();
                 out.array(names.len());
-                names.iter().for_each(|name| out.raw(name));
+                for name in &names {
+                    out.raw(name);
+                }
             }
             Merge::UnionSize => {
                 let counts = replies.iter().filter(|reply| reply.starts_with(b":")).map(|reply| integer(reply));
@@ -129,7 +131,9 @@ impl Merge {
             Merge::Aggregate(aggregate) => aggregate.write(out, rng, replies),
             Merge::Interleave(parts) => {
                 out.array(parts.len());
-                parts.iter().for_each(|&part| out.raw(next(part)));
+                for &part in parts {
+                    out.raw(next(part));
+                }
             }
             Merge::Transaction(commands) => {
                 out.array(commands.len());
@@ -159,7 +163,9 @@ impl Aggregate {
             }
             Aggregate::Concatenation => {
                 out.array(all().flat_map(elements).count());
-                all().flat_map(elements).for_each(|element| out.raw(element));
+                for element in all().flat_map(elements) {
+                    out.raw(element);
+                }
             }
             Aggregate::Random => {
                 out.raw(all().filter(|reply| !is_null(reply)).max_by_key(|_| rng.next_u64()).unwrap_or(first))

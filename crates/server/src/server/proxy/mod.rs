@@ -237,7 +237,9 @@ impl Proxy {
             .get_mut(index.as_usize())
             .and_then(|session| session.take_if(|session| session.client == id))
         {
-            session.own_links().for_each(|link| drop(self.backend.pool.close(link)));
+            for link in session.own_links() {
+                drop(self.backend.pool.close(link));
+            }
             self.backend.outbox.handle_departure(id, session.shared_parts_in_flight());
             self.backend.stats.unknown_outcomes += u64::from(session.is_broken);
             if session.has_long_parts() {
@@ -394,7 +396,9 @@ impl Proxy {
     /// Ends all relayed subscriptions of a client.
     pub fn end_relay(&mut self, index: ClientIndex) {
         if let Some(relay) = self.sessions.at(index).and_then(|session| session.relay.take()) {
-            relay.links().for_each(|link| drop(self.backend.pool.close(link)));
+            for link in relay.links() {
+                drop(self.backend.pool.close(link));
+            }
         }
     }
 
@@ -503,7 +507,9 @@ impl Proxy {
             self.sessions.wake(index);
         }
         let index = self.sessions.ready.pop()?;
-        self.sessions.at(index).into_iter().for_each(|session| session.is_ready = false);
+        if let Some(session) = self.sessions.at(index) {
+            session.is_ready = false;
+        }
         Some(index)
     }
 
@@ -572,7 +578,9 @@ impl Proxy {
         });
         let (bytes, index, id, link) =
             sessions.chain(links).max().filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)?;
-        link.into_iter().for_each(|number| self.fail_link(view, number, Failure::Lost));
+        if let Some(number) = link {
+            self.fail_link(view, number, Failure::Lost);
+        }
         Some((bytes, index, id))
     }
 

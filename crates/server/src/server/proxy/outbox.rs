@@ -84,7 +84,9 @@ impl Outbox {
     /// Handles a client's disconnection: keeps only the messages of requests that have parts in flight.
     pub fn handle_departure(&mut self, client: ClientId, in_flight: impl Iterator<Item = u64>) {
         for part in in_flight {
-            self.batch_of(client, part).into_iter().for_each(|(_, batch)| batch.orphaned_parts += 1);
+            if let Some((_, batch)) = self.batch_of(client, part) {
+                batch.orphaned_parts += 1;
+            }
         }
         self.release(client, u64::MAX);
     }

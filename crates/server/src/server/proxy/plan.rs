@@ -158,7 +158,9 @@ impl Planner<'_> {
             let long = queued.argv.iter_mut().enumerate().filter(|(_, arg)| arg.len() >= CHUNK_BYTES);
             let bigs: Vec<BigArg> = long.map(|(at, arg)| (at, Shared::new(std::mem::take(arg)))).collect();
             let mut argv: Vec<_> = queued.argv.iter().map(Vec::as_slice).collect();
-            bigs.iter().for_each(|(at, big)| argv[*at] = big);
+            for (at, big) in &bigs {
+                argv[*at] = big;
+            }
             let entry = commands.entry(queued.id);
             let (mut shares, mut merge) = self.queued(entry, &argv)?;
             if entry.full_name == "publish" {
@@ -202,7 +204,9 @@ impl Planner<'_> {
                  without WATCH and scripts, proxy-split-transactions",
             ));
         }
-        parts.iter_mut().for_each(|part| part.push(&[&[&b"EXEC"[..]], &exec[1..]].concat()));
+        for part in &mut parts {
+            part.push(&[&[&b"EXEC"[..]], &exec[1..]].concat());
+        }
         if watched.is_some() || parts.len() == 1 && (count > SHARED_ELEMENTS_MAX || is_too_long_to_share(&parts[0])) {
             parts[0].lane = Lane::Exclusive;
             let aborted = if self.session.identity.proto == Proto::Resp3 { "_\r\n" } else { "*-1\r\n" };
@@ -373,7 +377,9 @@ pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
     let skips_failed = model.options.as_ref().is_some_and(|options| options.skips_failed);
     let parts = view.masters().filter(|(_, node)| !(skips_failed && node.is_suspect())).filter_map(|(key, node)| {
         let mut part = Part { slot: node.slots.iter().next()?, ..model.clone() };
-        part.options().node.iter_mut().for_each(|master| *master = key);
+        if let Some(master) = part.options().node.as_mut() {
+            *master = key;
+        }
         Some(part.with_condition(Condition::of_shard(node)))
     });
     Some(parts.collect::<Vec<_>>()).filter(|parts| !parts.is_empty()).unwrap_or_else(|| vec![model.clone()])

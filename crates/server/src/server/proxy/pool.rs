@@ -191,7 +191,9 @@ impl Pool {
                 dead.push(number);
             }
         }
-        unused.into_iter().for_each(|number| drop(self.close(number)));
+        for number in unused {
+            drop(self.close(number));
+        }
         dead
     }
 }

@@ -69,7 +69,9 @@ impl Relay {
     pub fn set_user(&mut self, pool: &mut Pool, view: View<'_>, user: &[u8]) {
         if self.identity.user != user {
             self.identity = Rc::new(Identity { proto: Proto::Resp3, user: user.to_vec(), ..Identity::default() });
-            self.links().for_each(|link| drop(pool.close(link)));
+            for link in self.links() {
+                drop(pool.close(link));
+            }
             self.repair(pool, view);
         }
     }
@@ -123,7 +125,9 @@ impl Relay {
             pool.get(feed.link).is_some()
         });
         let topics = std::mem::take(&mut self.topics);
-        topics.iter().for_each(|topic| self.request(pool, view, topic));
+        for topic in &topics {
+            self.request(pool, view, topic);
+        }
         self.topics = topics;
     }
 
@@ -161,7 +165,9 @@ impl Relay {
             if !self.feeds.contains_key(&master)
                 && let Some(link) = pool.acquire(view, master, &self.identity, Lane::Exclusive)
             {
-                pool.get(link).into_iter().for_each(|link| link.subscriber = Some(self.index));
+                if let Some(link) = pool.get(link) {
+                    link.subscriber = Some(self.index);
+                }
                 self.feeds.insert(master, Feed { link, topics: BTreeSet::new() });
             }
             match self.feeds.get_mut(&master) {

@@ -437,7 +437,9 @@ pub fn cron(server: &mut Server) {
     if is_synced_ahead(server) && rewrite::poll_automatic(&mut server.persistence.aof, growth, server.now) {
         // `begin` logs any failure.
         let _ = rewrite::begin(server);
-        server.persistence.aof.rewrite.iter_mut().for_each(|rewrite| rewrite.is_automatic = true);
+        if let Some(rewrite) = &mut server.persistence.aof.rewrite {
+            rewrite.is_automatic = true;
+        }
     }
 }
 

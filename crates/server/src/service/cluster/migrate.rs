@@ -177,7 +177,9 @@ pub fn end_rest(server: &mut Server) {
     if server.migrations.is_resting && !server.migrations.in_flight.has_any() {
         server.migrations.is_resting = false;
         let numbers: Vec<u64> = server.migrations.ways.keys().copied().collect();
-        numbers.into_iter().for_each(|number| resume(server, number));
+        for number in numbers {
+            resume(server, number);
+        }
     }
 }
 
@@ -366,7 +368,9 @@ fn fail_transfers(server: &mut Server, number: u64, error: &str) {
 /// target's copy must not undo a later deletion.
 fn mark_in_doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
     if sync.is_some_and(SyncReplication::has_in_sync_set) {
-        cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));
+        if let Some(cluster) = &mut cluster {
+            cluster.doubt(Slot::of_key(key));
+        }
     }
 }
 

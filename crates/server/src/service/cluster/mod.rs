@@ -90,8 +90,12 @@ pub fn handle_event(server: &mut Server, event: &Event) {
                 setslot::revoke_lost(sync_replication.as_deref(), replication, cluster, propagation, slots);
             }
             export::slots_lost(server, slots, *delete_keys);
-            slots.iter().for_each(|slot| server.metrics.slot_stats.forget(slot));
-            slots.iter().for_each(|slot| server.keyspace.leases.invalidate_slot(slot));
+            for slot in slots.iter() {
+                server.metrics.slot_stats.forget(slot);
+            }
+            for slot in slots.iter() {
+                server.keyspace.leases.invalidate_slot(slot);
+            }
             import::follow_owners(&mut MigrationContext::of(server));
             end_shard_subscriptions(server, slots);
             redirect_blocked(server);

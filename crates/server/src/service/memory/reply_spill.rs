@@ -66,7 +66,9 @@ pub(super) fn cron(server: &mut Server) {
     if now < server.memory.retries_save_until {
         snapshot::retry_failed(server);
     }
-    server.memory.spill.release_unused().into_iter().for_each(|file| server.keyspace.garbage.push_other(file, 0));
+    for file in server.memory.spill.release_unused() {
+        server.keyspace.garbage.push_other(file, 0);
+    }
 }
 
 fn close_spilled(server: &mut Server, reason: &str) {

@@ -65,7 +65,9 @@ pub fn cron(server: &mut Server) {
 /// Handles `REPLCONF access-ack` on the acknowledgement link `link`.
 pub fn handle_ack(server: &mut Server, link: ClientId) {
     let feeds = server.ext_mut().access_feeds.values_mut();
-    feeds.filter(|feed| feed.link == Some(link.0)).for_each(|feed| feed.awaits_ack = false);
+    for feed in feeds.filter(|feed| feed.link == Some(link.0)) {
+        feed.awaits_ack = false;
+    }
 }
 
 /// Has the replica with this client ID received the access bits of all keys, if it is to get any?

@@ -361,7 +361,9 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.forget_second();
     server.replication.log = Log::at(incoming.offset);
     server.propagation.slot_changes.clear();
-    server.cluster.iter_mut().for_each(|cluster| cluster.note_full_sync());
+    if let Some(cluster) = &mut server.cluster {
+        cluster.note_full_sync();
+    }
     server.replication.has_history = true;
     server.replication.is_incomplete = false;
     server.replication.began_empty = false;

@@ -462,7 +462,9 @@ pub fn acknowledge(
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
     let now = server.now.mono;
     let asks = server.replication.master.is_none();
-    server.clients.get_mut(client).into_iter().for_each(|client| client.last_interaction = now);
+    if let Some(client) = server.clients.get_mut(client) {
+        client.last_interaction = now;
+    }
     let replica = server.replication.replicas.get_mut(client.0)?;
     replica.ack_at = now;
     replica.acknowledge(offset, asks);

@@ -22,7 +22,9 @@ pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: Rep
          member {host}:{port}"
     ));
     replica::follow(server, host, port);
-    server.replication.master.iter_mut().for_each(|source| source.recovers_until = Some(offset));
+    if let Some(source) = &mut server.replication.master {
+        source.recovers_until = Some(offset);
+    }
     replica::connect_if_due(server);
 }
 

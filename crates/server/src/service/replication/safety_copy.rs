@@ -28,7 +28,9 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
         return true;
     }
     server.persistence.last_run = LastRun::Stopped;
-    server.replication.master.iter_mut().for_each(|master| master.needs_safety_copy = false);
+    if let Some(master) = &mut server.replication.master {
+        master.needs_safety_copy = false;
+    }
     if !super::full_sync::has_keys(&mut server.keyspace) {
         return false;
     }

@@ -174,7 +174,9 @@ impl Listing {
             let definition = &catalog.definitions()[catalog.position(name).ok_or_else(|| not_found(name))?];
             self.caller.check(&server.acl, &server.commands, &definition.schema, access::READ)?;
             reply.set(definition.aliases.len());
-            definition.aliases.iter().for_each(|alias| reply.bulk(alias));
+            for alias in &definition.aliases {
+                reply.bulk(alias);
+            }
             return Ok(());
         }
         let schemas = catalog.definitions().iter().map(|definition| &definition.schema);

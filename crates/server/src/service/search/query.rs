@@ -103,7 +103,9 @@ impl QueryTask {
         let definition = catalog.find(args[0])?.clone();
         self.caller.check(acl, commands, &definition.schema, access::READ)?;
         let plan = Plan::parse(self.caller.command(), self.kind, catalog, &definition.schema, &args[1..])?;
-        plan.timeout_ms().into_iter().for_each(|ms| self.attempts.set_timeout(ms));
+        if let Some(ms) = plan.timeout_ms() {
+            self.attempts.set_timeout(ms);
+        }
         Ok(Parsed { index_id: keyspace.indexes.id_of(&definition.schema.name), definition, plan })
     }
 

@@ -259,7 +259,9 @@ impl ShardQuery {
                 );
             }
         }
-        by_target.values_mut().for_each(|moved| moved.except.sort_unstable());
+        for moved in by_target.values_mut() {
+            moved.except.sort_unstable();
+        }
         Ok(by_target.into_values().collect())
     }
 }

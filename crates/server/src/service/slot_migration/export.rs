@@ -72,9 +72,13 @@ pub(crate) fn greet(
     requests: &[&[&[u8]]],
 ) -> usize {
     let mut bytes = Vec::new();
-    login.iter().for_each(|[user, password]| write_request(&mut bytes, &[b"AUTH", user, password]));
+    if let Some([user, password]) = &login {
+        write_request(&mut bytes, &[b"AUTH", user, password]);
+    }
     let replies = usize::from(login.is_some() || peer::write_auth(config, &mut bytes)) + requests.len();
-    requests.iter().for_each(|request| write_request(&mut bytes, request));
+    for request in requests {
+        write_request(&mut bytes, request);
+    }
     actions.push(Action::Send { link: link(number), bytes });
     replies
 }
@@ -352,7 +356,9 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     assert!(next != MoveState::Granted || export.paused_at.is_some(), "writes are paused before slots are granted");
     if next == MoveState::Granted && is_recorded {
         export.is_offered = true;
-        server.sync_replication.iter_mut().for_each(|sync| sync.wake());
+        if let Some(sync) = &mut server.sync_replication {
+            sync.wake();
+        }
     } else if next == MoveState::Granted {
         export.granted_at = Some(server.now.mono);
         send(&mut MigrationContext::of(server), number, &[b"FAILOVER-GRANTED"]);
@@ -531,7 +537,9 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(),
             continue;
         };
         let (step, pieces) = cx.keyspace.slot_walk_step();
-        pieces.into_iter().for_each(|piece| encoder.send_piece(piece));
+        for piece in pieces {
+            encoder.send_piece(piece);
+        }
         if step == SnapshotStep::Done {
             export.walking = None;
             export.walked.insert(slot);
@@ -687,12 +695,16 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
             finish(server, number, state, message);
         }
     }
-    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
+    if let Some(sync) = &mut server.sync_replication {
+        sync.wake();
+    }
     if delete_keys {
         // Skip slots that are being imported: the import replaces their keys itself, and may finish before the deletion
         // does.
         let trimmed = slots.iter().filter(|slot| server.keyspace.arrival_of(*slot).is_none());
-        trimmed.for_each(|slot| server.slot_moves.leftovers.insert(slot));
+        for slot in trimmed {
+            server.slot_moves.leftovers.insert(slot);
+        }
         begin_trim(&mut server.slot_moves, &server.keyspace);
         delete_leftovers(server, SLICE_US);
     }
@@ -800,7 +812,9 @@ pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
     if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
         let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
-        numbers.into_iter().for_each(|number| abort(server, number, FLUSHED));
+        for number in numbers {
+            abort(server, number, FLUSHED);
+        }
         import::abort_all(&mut MigrationContext::of(server), FLUSHED);
     }
 }

@@ -112,7 +112,9 @@ pub fn read_ranges(argv: &[&[u8]], at: &mut usize) -> Result<SlotSet, CommandErr
             return Err(CommandError::err(text));
         }
         ranges.push((first, last));
-        (first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)).for_each(|slot| slots.insert(slot));
+        for slot in (first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)) {
+            slots.insert(slot);
+        }
         *at += 2;
     }
     if slots.is_empty() { Err(CommandError::err("No slot ranges specified")) } else { Ok(slots) }
@@ -531,7 +533,9 @@ pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), 
 
 pub(crate) fn begin_replicated(cx: &mut MigrationContext<'_>, proposal: Proposal) {
     let taken: Vec<u64> = proposal.slots.iter().filter_map(|slot| cx.keyspace.arrival_of(slot)).collect();
-    taken.into_iter().for_each(|number| finish_locally(cx, number, MoveState::Failed, "Another one has begun"));
+    for number in taken {
+        finish_locally(cx, number, MoveState::Failed, "Another one has begun");
+    }
     begin(cx, proposal, None);
 }
 
@@ -646,7 +650,9 @@ pub(crate) fn abort(cx: &mut MigrationContext<'_>, number: u64, message: &str) {
 pub(crate) fn abort_all(cx: &mut MigrationContext<'_>, message: &str) {
     let own = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
     let numbers: Vec<u64> = own.map(|(number, _)| *number).collect();
-    numbers.into_iter().for_each(|number| abort(cx, number, message));
+    for number in numbers {
+        abort(cx, number, message);
+    }
 }
 
 /// Handles the disconnection of a client, which may be a source or a pulling target.

@@ -124,8 +124,12 @@ pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
     let imports: Vec<u64> = imports.map(|(number, _)| *number).collect();
     let pulls = cx.slot_moves.pulls.iter().filter(|(_, pull)| is_meant(&pull.about));
     let pulls: Vec<u64> = pulls.map(|(number, _)| *number).collect();
-    imports.iter().for_each(|number| import::finish(cx, *number, MoveState::Cancelled, ""));
-    pulls.iter().for_each(|number| end_pull(cx, *number, MoveState::Cancelled, ""));
+    for number in &imports {
+        import::finish(cx, *number, MoveState::Cancelled, "");
+    }
+    for number in &pulls {
+        end_pull(cx, *number, MoveState::Cancelled, "");
+    }
     let mut count = imports.len() + pulls.len();
     for about in cx.slot_moves.ended.iter_mut().filter(|about| about.is_failed_task() && is_meant(about)) {
         about.state = MoveState::Cancelled;

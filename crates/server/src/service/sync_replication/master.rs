@@ -163,7 +163,9 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     }
     // Mark the migrating slots as in doubt, because a former master may have migrated keys without committing their
     // deletion.
-    server.cluster.iter_mut().for_each(|cluster| cluster.doubt_migrating_slots());
+    if let Some(cluster) = &mut server.cluster {
+        cluster.doubt_migrating_slots();
+    }
     export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
 
@@ -340,7 +342,9 @@ pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
         }
     }
     *cx.sync_replication = Some(sync);
-    cx.replication.replicas.get_mut(client).into_iter().for_each(|replica| replica.acknowledged_copy = Some(ack.copy));
+    if let Some(replica) = cx.replication.replicas.get_mut(client) {
+        replica.acknowledged_copy = Some(ack.copy);
+    }
     if is_superseded {
         voting::merge_own(cx.sync_replication.as_deref_mut(), &Register { promised: ack.promised, record: None });
     }

@@ -75,7 +75,9 @@ fn is_needed(cx: &SyncContext<'_>, now: MonoTime) -> bool {
 }
 
 fn postpone(mut sync: Option<&mut SyncReplication>, until: MonoTime) {
-    sync.iter_mut().for_each(|sync| sync.timers.recovery_at = sync.timers.recovery_at.max(until));
+    if let Some(sync) = &mut sync {
+        sync.timers.recovery_at = sync.timers.recovery_at.max(until);
+    }
 }
 
 /// The sponsor: an in-sync member that has recently shown that this master has all its data. Called in each step of a

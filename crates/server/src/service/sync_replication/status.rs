@@ -65,7 +65,9 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     if state == State::Down {
         unsynced::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
     }
-    server.sync_replication.iter_mut().for_each(|sync| sync.admission.refusal.clone_from(&refusal));
+    if let Some(sync) = &mut server.sync_replication {
+        sync.admission.refusal.clone_from(&refusal);
+    }
     set(server.sync_replication.as_deref_mut(), Status { state, reason });
 }
 

@@ -220,7 +220,9 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
             .nodes()
             .iter()
             .filter(|(key, node)| *key != MYSELF && node.is_voter() && node.shard_id == myself.shard_id);
-        former.flat_map(|(_, node)| node.slots.iter()).for_each(|slot| missing.insert(slot));
+        for slot in former.flat_map(|(_, node)| node.slots.iter()) {
+            missing.insert(slot);
+        }
     }
     if !missing.is_empty() {
         cluster.claim_slots(now, &missing);

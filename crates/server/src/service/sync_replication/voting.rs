@@ -175,10 +175,9 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
     {
         let nodes = match to {
             Recipient::Instance(instance) => {
-                server
-                    .sentinel
-                    .iter_mut()
-                    .for_each(|sentinel| sentinel.send_sync_replication_reply(instance, &message.emit()));
+                if let Some(sentinel) = &mut server.sentinel {
+                    sentinel.send_sync_replication_reply(instance, &message.emit());
+                }
                 continue;
             }
             _ if server.cluster.is_none() => {
@@ -419,7 +418,9 @@ pub(super) fn report_to_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
         is_excluded: is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug),
         has_taken_slots: slot_transfer::taken_slots(cx.sync_replication.as_deref()).is_some(),
     };
-    cx.cluster.iter_mut().for_each(|cluster| cluster.set_in_sync_facts(cx.now, facts.clone()));
+    if let Some(cluster) = &mut cx.cluster {
+        cluster.set_in_sync_facts(cx.now, facts.clone());
+    }
 }
 
 /// Reports to the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.

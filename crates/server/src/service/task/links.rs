@@ -113,7 +113,9 @@ pub(crate) fn close_unused(cx: &mut SearchContext<'_>) {
     };
     let unused: Vec<u64> =
         cx.search.links.iter().filter(|(_, link)| is_unused(link)).map(|(number, _)| *number).collect();
-    unused.into_iter().for_each(|number| close(cx.search, cx.actions, number, "the connection was closed"));
+    for number in unused {
+        close(cx.search, cx.actions, number, "the connection was closed");
+    }
 }
 
 fn connect(cx: &mut SearchContext<'_>, node: NodeId) -> Option<u64> {

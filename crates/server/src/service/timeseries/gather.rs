@@ -152,7 +152,9 @@ impl Gather {
             return Err(shards::unexpected());
         }
         self.found.append(&mut partial.found);
-        self.slots.iter_mut().for_each(|slots| slots.append(&mut partial.slots));
+        if let Some(slots) = &mut self.slots {
+            slots.append(&mut partial.slots);
+        }
         self.targets.extend(partial.targets);
         Ok(())
     }

@@ -12,7 +12,9 @@ use crate::resp::Reply;
 pub fn write_row(reply: &mut Reply<'_>, time: u64, values: &[f64]) {
     reply.array(1 + values.len());
     reply.int(time as i64);
-    values.iter().for_each(|value| write_value(reply, *value));
+    for value in values {
+        write_value(reply, *value);
+    }
 }
 
 /// A sample, or an empty array.

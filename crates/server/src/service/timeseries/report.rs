@@ -132,6 +132,8 @@ fn write_names(reply: &mut Reply<'_>, title: &str, names: &[impl AsRef<[u8]>]) {
         reply.map(1);
         reply.bulk(title.as_bytes());
         reply.array(names.len());
-        names.iter().for_each(|name| reply.bulk(name.as_ref()));
+        for name in names {
+            reply.bulk(name.as_ref());
+        }
     }
 }

@@ -191,7 +191,9 @@ impl MainLoop {
                 self.apply_progress(thread, &mut outbound.progress);
                 outbound.charges.clear();
                 let output = &mut outbound.output;
-                output.chunks.drain(..).filter_map(Chunk::into_buffer).for_each(|buffer| self.keep_buffer(buffer));
+                for buffer in output.chunks.drain(..).filter_map(Chunk::into_buffer) {
+                    self.keep_buffer(buffer);
+                }
                 output.copied.clear();
                 output.copied.shrink_to(COPIED_BYTES_KEPT);
                 output.chunks.shrink_to(INSTRUCTIONS_KEPT);
@@ -212,7 +214,9 @@ impl MainLoop {
 
     fn submit_instructions(&mut self) {
         self.resume_reading();
-        self.io.threads.iter_mut().for_each(|thread| thread.submit(&mut self.node.server.pooled_bytes));
+        for thread in &mut self.io.threads {
+            thread.submit(&mut self.node.server.pooled_bytes);
+        }
     }
 
     /// Called before the process exits. Waits until the threads have written as much of the replies as the sockets

@@ -283,7 +283,9 @@ impl MainLoop {
         let thread = usize::from(self.io.remote(address)?.thread);
         self.io.remotes[address.index.as_usize()] = None;
         self.node.server.stats.io_threads[thread].clients -= 1;
-        self.node.server.clients.at(address.index).into_iter().for_each(|client| client.io_thread = 0);
+        if let Some(client) = self.node.server.clients.at(address.index) {
+            client.io_thread = 0;
+        }
         Some(thread)
     }
 }

@@ -179,7 +179,9 @@ impl Worker {
 
     fn recycle(&mut self, mut inbound: Box<Inbound>) {
         let addresses = inbound.batch.reads.iter().map(|read| Address { index: read.index, client: read.client });
-        addresses.filter(|address| !inbound.paused.contains(address)).for_each(|address| self.resume(address, None));
+        for address in addresses.filter(|address| !inbound.paused.contains(address)) {
+            self.resume(address, None);
+        }
         inbound.batch.clear();
         inbound.paused.clear();
         inbound.ready_since = None;
@@ -200,7 +202,9 @@ impl Worker {
             match instruction {
                 Instruction::Write(chunks) => self.write(address, output, chunks),
                 Instruction::Flush => {
-                    find(&mut self.sockets, address).into_iter().for_each(|owned| owned.unsent.request_report());
+                    if let Some(owned) = find(&mut self.sockets, address) {
+                        owned.unsent.request_report();
+                    }
                     self.note_written(address);
                 }
                 Instruction::Resume(argument) => self.resume(address, argument),
@@ -210,7 +214,9 @@ impl Worker {
                     self.reports.extend(returned.map(|report| (address, report)));
                 }
                 Instruction::Reset => {
-                    self.remove(address).iter_mut().for_each(|removed| removed.set_reset_on_close(true))
+                    if let Some(removed) = self.remove(address).as_mut() {
+                        removed.set_reset_on_close(true);
+                    }
                 }
                 Instruction::Close => self.remove(address).iter_mut().for_each(Connection::send_close_notify),
             }
@@ -229,8 +235,12 @@ impl Worker {
     /// Writes as much as the sockets still accept. The sockets stay open until the process exits, like those of the
     /// main thread.
     fn finish(&mut self, outbound: Box<Outbound>) -> ! {
-        (0..SHUTDOWN_WRITES_MAX).for_each(|_| self.write_unsent());
-        self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.send_close_notify());
+        for _ in 0..SHUTDOWN_WRITES_MAX {
+            self.write_unsent();
+        }
+        for owned in self.sockets.iter_mut().flatten() {
+            owned.connection.send_close_notify();
+        }
         self.send(Message::Outbound(outbound));
         loop {
             std::thread::park();

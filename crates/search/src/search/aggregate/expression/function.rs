@@ -195,7 +195,9 @@ fn format(call: &mut Call<'_>) -> Result<Value, CommandError> {
 fn split(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let set = |bytes: &[u8]| {
         let mut set = [false; 256];
-        bytes.iter().for_each(|&byte| set[usize::from(byte)] = true);
+        for &byte in bytes {
+            set[usize::from(byte)] = true;
+        }
         set
     };
     let separators = set(call.text_or(1, b",")?);

@@ -396,7 +396,11 @@ impl Operator {
     /// Appends the positions of the document's words that match the operator.
     pub fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
         match &mut self.kind {
-            Kind::And(children) | Kind::Or(children) => children.iter_mut().for_each(|c| c.positions(visit, out)),
+            Kind::And(children) | Kind::Or(children) => {
+                for c in children.iter_mut() {
+                    c.positions(visit, out);
+                }
+            }
             Kind::Optional(child) | Kind::Phrase(_, child) | Kind::Near(_, child) => child.positions(visit, out),
             Kind::Terms(scan) => scan.positions(visit, out),
             _ => {}

@@ -99,7 +99,9 @@ impl RangeScan {
                 }
                 budget.spend(run.len() * if is_numeric { 4 } else { DISTANCE_NS });
                 let matching = run.iter().filter(|entry| is_numeric || self.condition.accepts(number_of(entry.key)));
-                matching.for_each(|entry| docs.insert(entry.id));
+                for entry in matching {
+                    docs.insert(entry.id);
+                }
             }
             if budget.is_spent() && !self.spans.is_empty() {
                 return None;

@@ -85,7 +85,9 @@ impl Session {
     /// Discards the replies of all requests. If a reply is being streamed over a dedicated link, aborts that reply and
     /// returns the link.
     pub(in crate::server::proxy) fn discard_replies(&mut self) -> Option<u64> {
-        self.requests.iter_mut().for_each(|request| request.is_muted = true);
+        for request in &mut self.requests {
+            request.is_muted = true;
+        }
         let first = self.parts.front().filter(|_| self.is_relaying())?;
         let (State::Sent(link), Lane::Exclusive) = (first.state, first.lane) else { return None };
         (self.parts[0].state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);

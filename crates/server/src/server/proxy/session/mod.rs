@@ -267,7 +267,9 @@ impl Session {
         }
         let Some(request) = self.requests.pop_front() else { return false };
         let mut reply = (!is_verbatim && written == 0).then(|| {
-            (0..count).for_each(|at| self.join_chunks(at));
+            for at in 0..count {
+                self.join_chunks(at);
+            }
             let replies: Vec<_> = self.parts.range(..count).map(|part| &part.bytes[..]).collect();
             let mut merged = Output::default();
             merged.lend(Vec::with_capacity(32 + replies.iter().map(|reply| reply.len()).sum::<usize>()));

@@ -75,7 +75,9 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
 /// Handles a link to the master that was closed or could not be established.
 pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let now = server.now.mono;
-    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
+    if let Some(sync) = &mut server.sync_replication {
+        sync.wake();
+    }
     if let Some(acks) = ack_link_of(&mut server.replication, link) {
         return acks.handle_closed(now);
     }
@@ -158,7 +160,9 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
             acks.handle_closed(now);
             return server.actions.push(Action::CloseLink { link, flush: false });
         };
-        acks.take_access_hints().iter().for_each(|batch| access_hints::receive(server, link, batch));
+        for batch in acks.take_access_hints().iter() {
+            access_hints::receive(server, link, batch);
+        }
         return heartbeats.into_iter().for_each(|heartbeat| {
             sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat)
         });
@@ -172,13 +176,17 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
         && master.early.link == Some(link)
     {
         master.handle_stream(now, bytes, &mut steps);
-        steps.into_iter().for_each(|step| apply_step(server, link, step));
+        for step in steps {
+            apply_step(server, link, step);
+        }
         return note_full(&mut server.replication, &server.config);
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
     if master.has_pinning_conflict() {
-        server.cluster.as_deref_mut().into_iter().for_each(|cluster| cluster.note_pinning_conflict());
+        if let Some(cluster) = server.cluster.as_deref_mut() {
+            cluster.note_pinning_conflict();
+        }
     }
     for step in steps {
         if master_of(&mut server.replication, link).is_none() {
@@ -288,7 +296,9 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
         (client.laddr, client.fd) = master.socket.clone();
     }
     let is_member = sync_replication::is_member(cx.sync_replication, cx.debug);
-    cx.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
+    if let Some(cluster) = &mut cx.cluster {
+        cluster.note_master_link_up(is_member);
+    }
     cx.replication.note_applied(cx.propagation.offset());
     acknowledge(cx);
     connect_ack_link_if_due(cx);
@@ -363,6 +373,8 @@ pub(super) fn repair_if_needed(server: &mut Server) {
     {
         log::warning("Requesting a full sync, because a command from the MASTER has failed on this replica");
         disconnect(server);
-        server.replication.master.iter_mut().for_each(|master| master.schedule_repair(server.now.mono));
+        if let Some(master) = &mut server.replication.master {
+            master.schedule_repair(server.now.mono);
+        }
     }
 }

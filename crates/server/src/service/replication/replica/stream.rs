@@ -187,7 +187,9 @@ fn prefetch(cx: &ReplicationContext<'_>, index: ClientIndex, stream: &Stream) {
     let count = STEP_COMMANDS.min(cx.config.prefetch_batch_max_size as usize);
     let hashes: SmallVec<[_; STEP_COMMANDS]> =
         stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
-    hashes.into_iter().for_each(|hash| keyspace.prefetch_entry(db, hash));
+    for hash in hashes {
+        keyspace.prefetch_entry(db, hash);
+    }
 }
 
 /// The persistence failure that forbids applying the master's writes, if there is one.
