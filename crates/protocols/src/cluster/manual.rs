@@ -9,28 +9,18 @@
 //! A master that aborts the failover after it has reported its offset cannot know whether the replica has won. If the
 //! replica and all voters support it, an `arbitration` decides before writes resume. Such a failover is *revocable*.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-
 use super::arbitration::{Dispute, Party};
-use super::failback::KEEP;
-use super::failure::can_take_over;
-use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::wire::{Body, Durability, Header, Kind, RunId, Status, StatusFlags};
+use super::node::{MYSELF, NodeId, NodeKey};
+use super::shutdown_failover::ShutdownFailover;
+use super::wire::{Body, Header, Kind, RunId, StatusFlags};
 use super::{Cluster, Event, SaveNeed};
 use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::time::MonoTime;
 
 /// The module ID of the message by which a replica tells its master that it will not win its manual failover.
 pub(super) const GAVE_UP: [u8; 8] = *b"russetGU";
 /// The polling interval while waiting for the server to pause writes.
-const POLL_US: u64 = 1000;
-/// How long a replica has to start the requested failover before the master asks the next replica.
-const ANSWER_US: u64 = 1_000_000;
-/// How long a master that shuts down keeps serving before it fails over. If all nodes are being stopped, the others
-/// stop within this time, and every node keeps its role.
-pub const JOINT_STOP_US: u64 = 500_000;
-
+pub(super) const POLL_US: u64 = 1000;
 /// The mode of CLUSTER FAILOVER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
@@ -88,27 +78,13 @@ struct DeferredRequest {
     until: MonoTime,
 }
 
-/// The state of a master that is shutting down and looking for a replica to fail over to.
-#[derive(Clone, Debug)]
-struct ShutdownFailover {
-    /// Replicas that were already asked, or are ineligible.
-    asked: BTreeSet<NodeKey>,
-    /// The replica that was asked last. None during the initial wait of `JOINT_STOP_US`.
-    last: Option<NodeKey>,
-    /// The deadline for the last replica asked to start its failover.
-    until: MonoTime,
-    began: MonoTime,
-    /// Does the successor keep its role when this node returns?
-    is_final: bool,
-}
-
 /// This node's side of a manual failover.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ManualFailover {
     as_replica: Option<Replica>,
     as_master: Option<Master>,
     deferred_request: Option<DeferredRequest>,
-    shutdown_failover: Option<ShutdownFailover>,
+    pub(super) shutdown_failover: Option<ShutdownFailover>,
     /// The former master, if this node had its complete replication stream when it was last promoted.
     pub(super) predecessor: Option<NodeId>,
 }
@@ -186,126 +162,10 @@ impl Cluster {
         }
     }
 
-    /// Asks this master's best replica to take over, since this node is shutting down. Returns false if no replica can
-    /// take over.
-    pub fn hand_over(&mut self, now: Now) -> bool {
-        self.hand_over_keeping(now, Durability::None)
-    }
-
-    /// Like `hand_over`, but skips replicas that report a persistence level below `durability`. A replica that reports
-    /// no level remains eligible.
-    pub fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
-        self.now = now;
-        let is_weaker = |status: Status| status.run.is_some() && status.flags.durability() < durability;
-        let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));
-        let asked: BTreeSet<NodeKey> = weaker.map(|(key, _)| key).collect();
-        if self.nodes.myself().is_voter() && self.has_linked_majority() && self.best_successor(&asked).is_some() {
-            let began = now.mono;
-            let until = now.mono.plus_us(JOINT_STOP_US);
-            self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: None, until, began, is_final: false });
-            // An open link does not show that its node still runs.
-            let voters: Vec<NodeKey> =
-                self.nodes.iter().filter(|(_, node)| node.is_voter()).map(|(key, _)| key).collect();
-            for key in voters {
-                self.send_heartbeat(key, Kind::Ping);
-            }
-            self.wake_at(now.mono);
-        }
-        self.is_handing_over()
-    }
-
-    /// Makes the failover that `hand_over` has started permanent: no failback follows.
-    pub(crate) fn forgo_failback(&mut self) {
-        if let Some(failover) = &mut self.manual.shutdown_failover {
-            failover.is_final = true;
-        }
-    }
-
     /// Is this master paused for a failover? Its slots must not change meanwhile, because the replica claims the slots
     /// that it knows of.
     pub fn is_failing_over(&self) -> bool {
         self.manual.is_master_paused() || self.arbitration.is_some()
-    }
-
-    /// Is a replica about to take over from this node?
-    pub fn is_handing_over(&self) -> bool {
-        // A master that exits with an open dispute would have to settle it at its next start, which takes longer.
-        let is_settling = self.arbitration.is_some() && !self.is_arbitration_overdue() && self.has_linked_majority();
-        self.manual.shutdown_failover.is_some() || is_settling
-    }
-
-    /// Cancels the graceful failover because the shutdown was aborted.
-    pub fn keep_slots(&mut self, now: Now) {
-        self.now = now;
-        if self.manual.shutdown_failover.take().is_some() {
-            self.abort_pause();
-        }
-    }
-
-    /// Among the replicas that have not been asked to take over yet, the former master if it is in sync, or else the one
-    /// with the highest replication offset.
-    fn best_successor(&self, asked: &BTreeSet<NodeKey>) -> Option<(NodeKey, &Node)> {
-        let replicas = self.nodes.replicas_of(MYSELF);
-        let candidates =
-            replicas.filter(|(key, node)| can_take_over(node) && !asked.contains(key) && self.is_available(*key, node));
-        candidates.max_by_key(|(key, node)| {
-            (self.is_failback_target(*key) && node.process.is_in_sync, node.repl_offset, Reverse(node.id))
-        })
-    }
-
-    fn is_available(&self, key: NodeKey, node: &Node) -> bool {
-        self.open_link_to(key).is_some() && !node.process.status.has(StatusFlags::SHUTTING_DOWN)
-    }
-
-    fn ask_successor(&mut self, mut failover: ShutdownFailover) -> bool {
-        let Some((key, node)) = self.best_successor(&failover.asked) else { return false };
-        log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_at()));
-        if failover.is_final || self.is_failback_target(key) {
-            self.send_signal(key, KEEP);
-        }
-        failover.asked.insert(key);
-        let until = self.now.mono.plus_us(ANSWER_US);
-        self.manual.shutdown_failover = Some(ShutdownFailover { last: Some(key), until, ..failover });
-        self.send_to(key, Body::MfStart);
-        self.wake_at(self.now.mono);
-        true
-    }
-
-    /// Can this node reach enough masters for an election?
-    pub(super) fn has_linked_majority(&self) -> bool {
-        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
-        voters.filter(|(key, node)| *key == MYSELF || self.is_available(*key, node)).count() >= self.nodes.quorum()
-    }
-
-    /// Advances the graceful failover of a master that is shutting down, which asks one replica after another to take
-    /// over.
-    fn shutdown_failover_step(&mut self) {
-        let Some(shutdown_failover) = self.manual.shutdown_failover.take() else { return };
-        if self.nodes.myself().is_replica() {
-            return log::notice("Graceful failover completed.");
-        }
-        let began = shutdown_failover.began;
-        let has_answers = self.has_majority_answered(began);
-        if !self.has_linked_majority() || !has_answers && self.now.mono.since(began) >= ANSWER_US {
-            log::notice("Graceful failover aborted: a majority of masters is not reachable.");
-            self.abort_pause();
-            return;
-        }
-        let is_there = shutdown_failover.last.is_none_or(|last| self.open_link_to(last).is_some());
-        if !has_answers || is_there && (self.manual.as_master.is_some() || self.now.mono < shutdown_failover.until) {
-            self.wake_at(shutdown_failover.until.max(self.now.mono.plus_us(POLL_US)));
-            self.manual.shutdown_failover = Some(shutdown_failover);
-            return;
-        }
-        self.abort_pause();
-        if self.arbitration.is_some() {
-            // The next replica is asked once it is certain that the last one has not taken over.
-            self.manual.shutdown_failover = Some(shutdown_failover);
-            return;
-        }
-        if !self.ask_successor(shutdown_failover) {
-            log::notice("Graceful failover failed: no replica was promoted.");
-        }
     }
 
     /// Handles a request to take over from this replica's master, which is shutting down or failing back.
@@ -329,7 +189,7 @@ impl Cluster {
             return self.handle_takeover_request(sender);
         }
         let Some(node) = self.nodes.get(sender) else { return };
-        if !self.nodes.myself().is_master() || node.master != Some(super::MYSELF) {
+        if !self.nodes.myself().is_master() || node.master != Some(MYSELF) {
             return;
         }
         let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
@@ -457,7 +317,7 @@ impl Cluster {
 
     /// Stops waiting for this master's replica to take over. If the replica may have won, writes stay paused for an
     /// arbitration.
-    fn abort_pause(&mut self) {
+    pub(super) fn abort_pause(&mut self) {
         let dispute = self.manual.dispute();
         let Some(master) = self.manual.as_master.take() else { return };
         match dispute {

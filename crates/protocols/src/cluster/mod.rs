@@ -21,10 +21,12 @@ mod manual;
 pub mod node;
 mod nodes_conf;
 mod open_slots;
+mod ownership;
 mod process;
 mod replica_migration;
 mod replies;
 mod settings;
+mod shutdown_failover;
 pub mod slots;
 mod state;
 mod sync_replication;
@@ -33,10 +35,10 @@ pub mod wire;
 
 pub use admin::SlotAction;
 pub use manual::Failover;
-pub use manual::JOINT_STOP_US;
 pub use nodes_conf::CorruptNodesConf;
 pub use replies::{ClientTransport, Endpoint, LinkInfo};
 pub use settings::{BUS_PORT_DISTANCE, Settings};
+pub use shutdown_failover::JOINT_STOP_US;
 pub use sync_replication::InSyncFacts;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,0 +1,231 @@
+//! Applies what other nodes report about their roles and slots.
+//!
+//! A master's header is a **claim** to its slots, and its `configEpoch` the claim's version: the higher one wins. A
+//! node that sees a claim that is out of date answers with an UPDATE about the present owner.
+
+use super::failure::forget_failure;
+use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
+use super::slots::SlotSet;
+use super::wire::{Body, Header, StatusFlags};
+use super::{Cluster, SaveNeed};
+use crate::base::log;
+use crate::base::slot::Slot;
+
+impl Cluster {
+    /// Whether this header was sent by a replica before its promotion. Messages on a node's two links are not ordered,
+    /// so such a header can arrive after the node's claim.
+    pub(super) fn predates_promotion(&self, sender: NodeKey, header: &Header) -> bool {
+        let Some(node) = self.nodes.get(sender).filter(|node| node.is_voter() && header.master.is_some()) else {
+            return false;
+        };
+        // A candidate's header already carries the epoch in which it will win. Redis and Valkey do not flag their
+        // elections, so use the time of their promotion instead.
+        let may_be_candidate = match header.status.run {
+            Some(_) => header.status.has(StatusFlags::ELECTING),
+            None => node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us()),
+        };
+        header.current_epoch < node.config_epoch || header.current_epoch == node.config_epoch && may_be_candidate
+    }
+
+    /// Records that a node has become a master, a replica, or the replica of another master.
+    pub(super) fn update_role(&mut self, sender: NodeKey, header: &Header) {
+        let Some(node) = self.nodes.get(sender) else { return };
+        let Some(master_id) = header.master else {
+            if node.is_replica() {
+                self.set_master(sender);
+            }
+            return;
+        };
+        let master = self.nodes.find(&master_id).filter(|master| *master != sender);
+        if node.is_replica() && node.master == master {
+            // A delayed header from the new master may have made this replica follow the former master again, so
+            // correct that.
+            if self.nodes.myself().master == Some(sender)
+                && master.and_then(|key| self.nodes.get(key)).is_some_and(Node::is_voter)
+            {
+                self.leave_chain();
+            }
+            return;
+        }
+        if node.is_master() {
+            log::notice(&format!("Node {} is now a replica of node {master_id}", node.shown_at()));
+            // The demoted node's slots pass directly to its new master, so that no request finds them unassigned.
+            if let Some(master) = master.filter(|master| *master != MYSELF) {
+                self.apply_newer_claim(master, header.config_epoch, &header.slots);
+            }
+            self.nodes.disown(sender);
+        }
+        let shard_id = master.and_then(|master| self.nodes.get(master)).map(|master| master.shard_id);
+        let Some(node) = self.nodes.get_mut(sender) else { return };
+        node.flags = node.flags.without(NodeFlags::MASTER.or(NodeFlags::MIGRATE_TO)).or(NodeFlags::REPLICA);
+        node.master = master;
+        node.shard_id = shard_id.unwrap_or(node.shard_id);
+        if let Some(master) = master.and_then(|master| self.nodes.get_mut(master)) {
+            master.flags = master.flags.or(NodeFlags::MIGRATE_TO);
+        }
+        self.touch(SaveNeed::Lazy);
+        self.leave_chain();
+    }
+
+    /// Notes that another node is a master.
+    fn set_master(&mut self, key: NodeKey) {
+        let Some(node) = self.nodes.get_mut(key) else { return };
+        // A promoted replica may have no replica of its own yet, but its shard has had one.
+        let migrate_to = if node.master.is_some() { NodeFlags::MIGRATE_TO } else { NodeFlags::default() };
+        node.flags = node.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(migrate_to);
+        node.master = None;
+        node.promoted_at = Some(self.now.mono);
+        log::notice(&format!("Node {} is now a master", node.shown_at()));
+        self.touch(SaveNeed::Lazy);
+    }
+
+    /// If this node's master has become a replica, switches to replicating that node's master.
+    fn leave_chain(&mut self) {
+        let myself = self.nodes.myself();
+        let master = myself.master.and_then(|master| self.nodes.get(master));
+        if let Some(next) = master.and_then(|master| master.master).filter(|next| *next != MYSELF) {
+            log::notice("I'm a sub-replica! My master is now a replica: following its master");
+            self.replicate_node(next);
+        }
+    }
+
+    /// Applies the claim in a master's header, and corrects the sender if the claim is stale.
+    pub(super) fn update_claim(&mut self, sender: NodeKey, header: &Header) {
+        let Some(node) = self.nodes.get_mut(sender) else { return };
+        let is_master = header.master.is_none();
+        if is_master {
+            node.note_claim(header.config_epoch, &header.slots);
+        }
+        if is_master && header.config_epoch > node.config_epoch {
+            node.config_epoch = header.config_epoch;
+            self.touch(SaveNeed::Lazy);
+        }
+        if is_master {
+            self.offer_released(sender, header);
+            self.mark_outbid_assignments(sender, header.config_epoch, &header.slots);
+        }
+        let claimer = if is_master { Some(sender) } else { self.nodes.get(sender).and_then(|node| node.master) };
+        let known = claimer.and_then(|claimer| self.nodes.get(claimer));
+        if known.is_some_and(|known| known.slots == header.slots) {
+            return;
+        }
+        if is_master {
+            self.apply_claim(sender, header.config_epoch, &header.slots);
+        }
+        let newer = header.slots.iter().find_map(|slot| {
+            let is_newer = |owner: &Node| owner.config_epoch > header.config_epoch && owner.claims(slot);
+            self.nodes
+                .owner(slot)
+                .filter(|owner| Some(*owner) != claimer && self.nodes.get(*owner).is_some_and(is_newer))
+        });
+        if let Some(owner) = newer {
+            log::verbose(&format!("Node {} has old slots configuration, sending an UPDATE", header.sender));
+            self.send_update(sender, owner);
+        }
+    }
+
+    /// Sends a node an UPDATE with the slots and epoch of `owner`.
+    pub(super) fn send_update(&mut self, to: NodeKey, owner: NodeKey) {
+        if let Some(owner) = self.nodes.get(owner) {
+            let slots = Box::new(owner.claimed_slots());
+            self.send_to(to, Body::Update { node: owner.id, config_epoch: owner.config_epoch, slots });
+        }
+    }
+
+    pub(super) fn handle_update(&mut self, id: &NodeId, config_epoch: u64, slots: &SlotSet) {
+        if let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) {
+            self.apply_newer_claim(key, config_epoch, slots);
+        }
+    }
+
+    /// Records `epoch` as the configuration epoch of `master` and applies its claim with `apply_claim`. Does nothing
+    /// unless `epoch` is higher than the epoch known for that master.
+    fn apply_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
+        let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
+        node.config_epoch = epoch;
+        node.note_claim(epoch, slots);
+        if node.is_replica() {
+            self.set_master(master);
+        }
+        self.apply_claim(master, epoch, slots);
+        self.touch(SaveNeed::Synced);
+    }
+
+    /// Assigns to a master the slots that it claims, except those whose current owner has an equal or higher epoch.
+    fn apply_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
+        let my_master = self.nodes.my_master();
+        let is_older = |slot: Slot, owner: Option<NodeKey>| {
+            owner
+                .and_then(|owner| self.nodes.get(owner))
+                .is_none_or(|owner| owner.config_epoch < epoch || !owner.claims(slot))
+        };
+        let claiming_shard = self.nodes.get(claimer).map(|node| node.shard_id);
+        let taken: Vec<Slot> = slots
+            .iter()
+            .filter(|slot| {
+                let owner = self.nodes.owner(*slot);
+                owner != Some(claimer) && is_older(*slot, owner)
+            })
+            .collect();
+        if taken.is_empty() {
+            return;
+        }
+        let is_mine = taken.iter().any(|slot| my_master.is_some() && self.nodes.owner(*slot) == my_master);
+        // A node that receives its first slots is evidently alive, so earlier failure flags must not trigger its
+        // failover.
+        if let Some(node) = self.nodes.get_mut(claimer).filter(|node| node.slot_count == 0) {
+            forget_failure(node);
+        }
+        let is_failover = claiming_shard == Some(self.nodes.myself().shard_id);
+        for slot in taken {
+            self.nodes.assign(slot, Some(claimer));
+            if !is_failover {
+                self.migrating.remove(&slot);
+            }
+        }
+        // If this master has lost slots, fsync nodes.conf, so that it does not serve them again after a restart.
+        self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Gathered });
+        // Prefer to follow a master of this node's own shard over `claimer`. That master may have taken over the other
+        // slots before another shard took the last slot.
+        let shard_id = self.nodes.myself().shard_id;
+        let is_heir = |(_, node): &(NodeKey, &Node)| node.is_voter() && node.shard_id == shard_id;
+        let heir = self.nodes.iter().filter(is_heir).max_by_key(|(key, _)| *key == claimer);
+        let claimer = heir.map(|(key, _)| key).filter(|key| *key != MYSELF).unwrap_or(claimer);
+        let Some((master, claimer_node)) = my_master.and_then(|key| self.nodes.get(key)).zip(self.nodes.get(claimer))
+        else {
+            return;
+        };
+        // A shard whose in-sync record gives it slots will claim them again, so it does not follow another shard.
+        let follows = self.settings.allow_replica_migration && !self.in_sync.has_taken_slots
+            || master.shard_id == claimer_node.shard_id;
+        if is_mine && master.slot_count == 0 && !follows && self.nodes.myself().is_master() {
+            log::notice("Lost my last slot to another node: I am now an empty primary");
+        }
+        if is_mine && master.slot_count == 0 && follows {
+            log::notice(&format!(
+                "Configuration change detected. Reconfiguring myself as a replica of {}",
+                claimer_node.shown_at()
+            ));
+            self.replicate_node(claimer);
+        }
+    }
+
+    /// Resolves a configuration epoch collision between two masters: the one with the smaller node ID takes a new
+    /// epoch.
+    pub(super) fn resolve_collision(&mut self, sender: NodeKey, header: &Header) {
+        let Some(other) = self.nodes.get(sender) else { return };
+        let myself = self.nodes.myself();
+        let collides = myself.is_master() && header.master.is_none() && header.config_epoch == myself.config_epoch;
+        // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
+        let may_be_replaced = self.is_unconfirmed() || self.open_dispute().is_some();
+        if !collides || myself.id >= other.id || may_be_replaced {
+            return;
+        }
+        let other = other.id;
+        self.current_epoch += 1;
+        let epoch = self.current_epoch;
+        self.nodes.myself_mut().config_epoch = epoch;
+        log::warning(&format!("configEpoch collision with node {other}. configEpoch set to {epoch}"));
+        self.touch(SaveNeed::Synced);
+    }
+}
