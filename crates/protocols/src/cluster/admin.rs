@@ -53,21 +53,20 @@ impl Cluster {
     /// If the node is unknown, is this node itself, or is this node's master.
     pub fn forget(&mut self, now: Now, id: &[u8]) -> Result<(), CommandError> {
         self.now = now;
-        let id_known = NodeId::parse(id);
-        let Some(key) = id_known.and_then(|id| self.nodes.find(&id)) else {
-            // Gossip about the same CLUSTER FORGET may have removed the node already, which counts as success.
-            return match id_known.filter(|id| self.banned.contains_key(id)) {
-                Some(_) => Ok(()),
-                None => Err(self.find_node(id).err().unwrap_or(CommandError::Syntax)),
-            };
-        };
+        let node_id = NodeId::parse(id);
+        // Gossip about the same CLUSTER FORGET may have removed the node already, which counts as success.
+        let is_forgotten = node_id.is_some_and(|id| self.nodes.find(&id).is_none() && self.banned.contains_key(&id));
+        if is_forgotten {
+            return Ok(());
+        }
+        let key = self.find_node(id)?;
         if key == MYSELF {
             return Err(CommandError::err("I tried hard but I can't forget myself..."));
         }
         if self.nodes.myself().master == Some(key) {
             return Err(CommandError::err("Can't forget my master!"));
         }
-        if let Some(id) = id_known {
+        if let Some(id) = node_id {
             self.ban(id, self.settings.blacklist_ttl_s);
         }
         self.remove_node(key);
@@ -188,6 +187,7 @@ impl Cluster {
         Ok(())
     }
 
+    /// Fails for the first slot that is named twice, or for which `refusal`, given its owner, returns an error.
     fn check_slots(
         &self,
         slots: &[Slot],
@@ -251,23 +251,26 @@ impl Cluster {
     pub fn set_slot(&mut self, now: Now, slot: Slot, action: SlotAction, has_keys: bool) -> Result<(), CommandError> {
         self.check_slot(slot, action, has_keys)?;
         self.now = now;
-        let own_part = |cluster: &Cluster| {
-            let marks = (cluster.migrating.get(&slot).copied(), cluster.importing.get(&slot).copied());
-            (cluster.nodes.myself().slot_count, marks)
-        };
-        let before = own_part(self);
+        let slot_count = self.nodes.myself().slot_count;
+        let target = self.migrating.get(&slot).copied();
+        let source = self.importing.get(&slot).copied();
         match action {
             SlotAction::Node(to) => self.complete_slot_migration(slot, to, has_keys),
             note => self.note(slot, note),
         }
-        self.touch(if own_part(self) == before { SaveNeed::Gathered } else { SaveNeed::Synced });
+        // After a crash, gossip restores the slots of other nodes, but not this node's own state.
+        let has_changed_own_state = self.nodes.myself().slot_count != slot_count
+            || self.migrating.get(&slot).copied() != target
+            || self.importing.get(&slot).copied() != source;
+        self.touch(if has_changed_own_state { SaveNeed::Synced } else { SaveNeed::Gathered });
         self.finish_call();
         Ok(())
     }
 
     /// Checks that `slot` may enter the migrating state if `leaves` is true, or else the importing state.
     ///
-    /// # Errors If a slot to migrate belongs to another node, or a slot to import already belongs to this node.
+    /// # Errors
+    /// If a slot to migrate belongs to another node, or a slot to import already belongs to this node.
     pub fn check_open(&self, slot: Slot, leaves: bool) -> Result<(), CommandError> {
         match (self.nodes.owner(slot) == Some(MYSELF), leaves) {
             (false, true) => Err(CommandError::err(format!("I'm not the owner of hash slot {slot}"))),
@@ -282,7 +285,7 @@ impl Cluster {
         if !has_keys {
             self.migrating.remove(&slot);
         }
-        let was_importing = to == MYSELF && self.importing.remove(&slot).is_some();
+        let was_importing = to == MYSELF && self.importing.contains_key(&slot);
         self.nodes.assign(slot, Some(to));
         if was_mine && to != MYSELF {
             self.migrating.remove(&slot);
@@ -296,6 +299,7 @@ impl Cluster {
             }
         }
         if was_importing {
+            self.importing.remove(&slot);
             // Take a new epoch, so that this claim wins against the former owner's. No election is needed, because the
             // former owner has no keys left in the slot.
             self.bump();
@@ -334,6 +338,7 @@ impl Cluster {
         (has_bumped, self.nodes.myself().config_epoch)
     }
 
+    /// Takes a new configuration epoch without votes, unless this node already has the highest. Returns whether it did.
     pub(super) fn bump(&mut self) -> bool {
         let highest = self.nodes.iter().map(|(_, node)| node.config_epoch).max().unwrap_or(0);
         let own = self.nodes.myself().config_epoch;

@@ -68,43 +68,64 @@ impl Candidacy {
     pub(super) fn change_shard(&mut self) {
         self.origin = Origin::Foreign;
     }
-}
 
-impl Cluster {
-    /// The reason to hold an election now, if there is one.
-    pub(super) fn election_reason(&mut self) -> Option<Reason> {
-        if self.local.is_master_link_up {
-            self.candidacy.origin = Origin::Synced(self.now.mono);
-            self.candidacy.is_refused = false;
-        }
-        let master = self.master_node().filter(|master| master.slot_count > 0)?;
-        if self.manual.can_start() {
-            return (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)).then_some(Reason::Manual);
-        }
-        if !self.allows_automatic_failover() || self.readiness.is_draining_stream {
-            return None;
-        }
-        if self.readiness.has_master_yielded
-            && master.process.pushed.has(StatusFlags::YIELDING)
-            && master.inbound.is_some()
-        {
-            return Some(Reason::Yielded);
-        }
-        let (reason, obstacle) = if master.process.pushed.has(StatusFlags::EXCLUDED) && master.inbound.is_some() {
-            (Some(Reason::Excluded).filter(|_| self.has_in_sync_set()), self.obstacle())
-        } else if master.flags.has(NodeFlags::FAIL) {
-            (Some(Reason::Failed), self.obstacle())
-        } else if self.exited_run(master).is_some() && !self.local.is_master_link_up {
-            (Some(Reason::Exited), self.obstacle_before_timeout(master).or_else(|| self.obstacle()))
-        } else {
-            (None, None)
-        };
-        if std::mem::replace(&mut self.candidacy.logged, obstacle) != obstacle
+    fn log_if_new(&mut self, obstacle: Option<&'static str>) {
+        if obstacle != self.logged
             && let Some(why) = obstacle
         {
             log::warning(&format!("Currently unable to failover: {why}"));
         }
-        reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)))
+        self.logged = obstacle;
+    }
+}
+
+impl Cluster {
+    /// Records that this replica's data are current, if its replication link is up.
+    pub(super) fn refresh_candidacy(&mut self) {
+        if self.local.is_master_link_up {
+            self.candidacy.origin = Origin::Synced(self.now.mono);
+            self.candidacy.is_refused = false;
+        }
+    }
+
+    /// The reason to hold an election now, if there is one. A new obstacle to the election is logged.
+    pub(super) fn election_reason(&mut self) -> Option<Reason> {
+        let master = self.master_node().filter(|master| master.slot_count > 0)?;
+        let satisfies_in_sync_set = !self.has_in_sync_set() || self.in_sync.is_member == Some(true);
+        if self.manual.can_start() {
+            return satisfies_in_sync_set.then_some(Reason::Manual);
+        }
+        if !self.allows_automatic_failover() || self.readiness.is_draining_stream {
+            return None;
+        }
+        if self.readiness.has_master_yielded && announces(master, StatusFlags::YIELDING) {
+            return Some(Reason::Yielded);
+        }
+        let reason = self.master_fault(master);
+        let obstacle = match reason {
+            Some(Reason::Exited) => self.obstacle_before_timeout(master).or_else(|| self.obstacle()),
+            Some(_) => self.obstacle(),
+            None => None,
+        };
+        self.candidacy.log_if_new(obstacle);
+        // A replica that knows of no in-sync set cannot be the member that an excluded master asks for.
+        if reason == Some(Reason::Excluded) && !self.has_in_sync_set() {
+            return None;
+        }
+        if obstacle.is_none() && satisfies_in_sync_set { reason } else { None }
+    }
+
+    /// Why this replica's master needs a successor, if it does.
+    fn master_fault(&self, master: &Node) -> Option<Reason> {
+        if announces(master, StatusFlags::EXCLUDED) {
+            Some(Reason::Excluded)
+        } else if master.flags.has(NodeFlags::FAIL) {
+            Some(Reason::Failed)
+        } else if self.exited_run(master).is_some() && !self.local.is_master_link_up {
+            Some(Reason::Exited)
+        } else {
+            None
+        }
     }
 
     /// Records that the master refuses to sync this replica, because their `cluster-pinned-databases` differ.
@@ -147,42 +168,70 @@ impl Cluster {
                        CLUSTER FAILOVER TAKEOVER accepts the loss.";
             return (self.in_sync.is_member == Some(false)).then_some(why);
         }
-        let factor = self.settings.replica_validity_factor;
-        let timeout_us = self.settings.node_timeout_us();
-        let allowed_us =
-            (self.settings.repl_ping_replica_period_ms * 1000).saturating_add(timeout_us.saturating_mul(factor));
-        let is_recent = |since: MonoTime| self.now.mono.since(since).saturating_sub(timeout_us) <= allowed_us;
-        let has_synced = self.local.master_link_down_since.is_some();
-        let synced_at = match self.candidacy.origin {
-            _ if self.local.is_incomplete || self.readiness.is_loading_files => {
-                return Some("a full sync or load has not finished, so most data may be missing.");
-            }
-            _ if self.readiness.has_dropped_writes => return Some("this replica cannot write to its disk."),
-            _ if self.candidacy.is_refused && factor != 0 => {
-                return Some(
-                    "the master has refused this replica because cluster-pinned-databases differs. CLUSTER FAILOVER FORCE \
-                     accepts the loss of the writes since then.",
-                );
-            }
-            Origin::Files | Origin::Demoted if self.is_last_resort() => return None,
-            // Measure the data's age from the last sync with any master of this shard, because a sibling may be
-            // promoted and fail before this replica has connected to it.
-            Origin::Synced(at) => Some(at),
-            _ if has_synced => None,
-            Origin::Files if !self.readiness.has_no_data => None,
-            // With `cluster-replica-validity-factor 0`, the operator prefers availability regardless of the data's age.
-            Origin::Demoted if factor == 0 && !self.readiness.has_no_data => None,
-            Origin::Files | Origin::Demoted | Origin::Foreign => {
-                return Some("this replica has not synced with its master yet.");
-            }
+        if self.local.is_incomplete || self.readiness.is_loading_files {
+            return Some("a full sync or load has not finished, so most data may be missing.");
+        }
+        if self.readiness.has_dropped_writes {
+            return Some("this replica cannot write to its disk.");
+        }
+        if self.candidacy.is_refused && !self.accepts_any_age() {
+            return Some(
+                "the master has refused this replica because cluster-pinned-databases differs. CLUSTER FAILOVER FORCE \
+                 accepts the loss of the writes since then.",
+            );
+        }
+        let may_be_former_master = matches!(self.candidacy.origin, Origin::Files | Origin::Demoted);
+        if may_be_former_master && self.is_last_resort() {
+            return None;
+        }
+        if !self.has_shard_data() {
+            return Some("this replica has not synced with its master yet.");
+        }
+        if !self.has_fresh_data() {
+            return Some(
+                "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' \
+                 configuration option.",
+            );
+        }
+        None
+    }
+
+    /// With `cluster-replica-validity-factor 0`, the operator prefers availability regardless of the data's age.
+    fn accepts_any_age(&self) -> bool {
+        self.settings.replica_validity_factor == 0
+    }
+
+    /// Does this replica have data of its shard that may be promoted if they are recent enough?
+    fn has_shard_data(&self) -> bool {
+        let was_linked_to_master = self.local.master_link_down_since.is_some();
+        if was_linked_to_master {
+            return true;
+        }
+        match self.candidacy.origin {
+            Origin::Synced(_) => true,
+            Origin::Files => !self.readiness.has_no_data,
+            Origin::Demoted => !self.readiness.has_no_data && self.accepts_any_age(),
+            Origin::Foreign => false,
+        }
+    }
+
+    /// Was this replica in sync within the time that `cluster-replica-validity-factor` allows?
+    fn has_fresh_data(&self) -> bool {
+        if self.accepts_any_age() || self.local.is_master_link_up {
+            return true;
+        }
+        let synced_at = match (self.local.master_link_down_since, self.candidacy.origin) {
+            (Some(at), _) => at,
+            // A sibling may be promoted and fail before this replica has connected to it. The last sync with any master
+            // of this shard then counts.
+            (None, Origin::Synced(at)) => at,
+            (None, _) => return false,
         };
-        let is_fresh = factor == 0
-            || self.local.is_master_link_up
-            || self.local.master_link_down_since.or(synced_at).is_some_and(is_recent);
-        (!is_fresh).then_some(
-            "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' \
-             configuration option.",
-        )
+        let timeout_us = self.settings.node_timeout_us();
+        // Detecting the failure took one node timeout, which does not count against this replica.
+        let age_us = self.now.mono.since(synced_at).saturating_sub(timeout_us);
+        let ping_period_us = self.settings.repl_ping_replica_period_ms * 1000;
+        age_us <= ping_period_us.saturating_add(timeout_us.saturating_mul(self.settings.replica_validity_factor))
     }
 
     /// Whether this former master may replace a failed successor that it has never synced with. This is allowed
@@ -190,15 +239,16 @@ impl Cluster {
     /// validity period for the successor to return, and waits indefinitely if the successor has persisted its
     /// acknowledged writes.
     fn is_last_resort(&self) -> bool {
-        let Some((returned_at, master)) = self.candidacy.returned_in_time_at.zip(self.master_node()) else {
+        let Some(returned_at) = self.candidacy.returned_in_time_at else { return false };
+        let Some(successor) = self.master_node() else { return false };
+        let is_down = successor.flags.has(NodeFlags::FAIL) && !self.is_linked(successor);
+        if !is_down || successor.process.has_saved_writes() {
             return false;
-        };
+        }
         let validity_us = self.settings.node_timeout_us().saturating_mul(self.settings.replica_validity_factor);
-        master.flags.has(NodeFlags::FAIL)
-            && !master.process.has_saved_writes()
-            && !self.is_linked(master)
-            && master.failed_at.since(returned_at) <= validity_us
-            && self.now.mono.since(master.failed_at) >= validity_us
+        let has_failed_soon = successor.failed_at.since(returned_at) <= validity_us;
+        let has_stayed_down = self.now.mono.since(successor.failed_at) >= validity_us;
+        has_failed_soon && has_stayed_down
     }
 
     /// The condition, if any, that forbids an election before the node timeout. Until that timeout, the master could
@@ -227,8 +277,16 @@ impl Cluster {
                 return false;
             }
             let can_vote = node.is_voter() && self.is_linked(node) && !status.has(StatusFlags::SHUTTING_DOWN);
-            witnesses += usize::from(can_vote && status.has(StatusFlags::MASTER_EXITED) && status.master_run == run);
+            let has_seen_exit = status.has(StatusFlags::MASTER_EXITED) && status.master_run == run;
+            if can_vote && has_seen_exit {
+                witnesses += 1;
+            }
         }
         witnesses >= self.nodes.quorum()
     }
+}
+
+/// Is the node still connected, and did its last heartbeat have this flag?
+fn announces(node: &Node, flag: StatusFlags) -> bool {
+    node.inbound.is_some() && node.process.pushed.has(flag)
 }

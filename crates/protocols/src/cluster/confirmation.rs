@@ -4,7 +4,17 @@
 //! nothing until that election is over, and a voter that has heard from the new process casts no early vote. So a
 //! restart and a failover never both succeed.
 //!
-//! Until it serves, a master can *yield*: if a replica has data that the master has lost, the master asks for that replica's election.
+//! Until it serves, a master can *yield*: if a replica has data that the master has lost, the master asks for that
+//! replica's election.
+//!
+//! ```text
+//! loading ──> asking ── a majority has confirmed, and no replica is awaited ──> serving
+//!              │  ^
+//!              v  │ no election within `YIELD_US`
+//!            yielding ── the replica is elected ──> replica
+//! ```
+//!
+//! A serving master returns to asking if a replica and a majority of the voters close their links.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,12 +44,18 @@ pub(super) struct Confirmation {
     confirmed_by: BTreeMap<NodeKey, MonoTime>,
     /// Replicas whose sync request showed that they have no more data than this master.
     compared: BTreeSet<NodeKey>,
+    /// When this master stops yielding. It stays set afterwards, because a master yields only once.
     yield_until: Option<MonoTime>,
 }
 
 impl Confirmation {
     pub(super) fn after_restart() -> Confirmation {
         Confirmation { is_restart: true, ..Confirmation::default() }
+    }
+
+    /// Does this node's confirmation count at the time `now`?
+    fn has_confirmed(&self, key: NodeKey, now: MonoTime) -> bool {
+        key == MYSELF || self.confirmed_by.get(&key).is_some_and(|counts_from| *counts_from <= now)
     }
 }
 
@@ -62,8 +78,9 @@ impl Cluster {
     /// started, or an earlier attempt timed out.
     pub fn yield_to(&mut self, now: Now, replica: &str) -> bool {
         self.now = now;
-        if let Some(waiting) =
-            self.confirmation.as_mut().filter(|waiting| waiting.is_restart && waiting.yield_until.is_none())
+        if let Some(waiting) = &mut self.confirmation
+            && waiting.is_restart
+            && waiting.yield_until.is_none()
         {
             log::warning(&format!(
                 "Replica {replica} has data that this master lost in its restart; failing over to it"
@@ -77,8 +94,10 @@ impl Cluster {
 
     /// Records that this replica has no more data than this master, so there is no reason to yield to it.
     pub fn note_compared(&mut self, replica: &NodeId) {
-        if let Some(waiting) = &mut self.confirmation {
-            waiting.compared.extend(self.nodes.find(replica));
+        if let Some(waiting) = &mut self.confirmation
+            && let Some(key) = self.nodes.find(replica)
+        {
+            waiting.compared.insert(key);
         }
     }
 
@@ -101,10 +120,13 @@ impl Cluster {
 
     /// Pings the nodes that have not confirmed.
     pub(super) fn confirmation_cron(&mut self) {
+        if self.readiness.is_loading_files {
+            return;
+        }
         // Keep yielding while no majority is reachable: no election can succeed then, and this master could not serve
         // either.
         let extends_yield = self.is_yielding() && !self.has_linked_majority();
-        let Some(waiting) = self.confirmation.as_mut().filter(|_| !self.readiness.is_loading_files) else { return };
+        let Some(waiting) = &mut self.confirmation else { return };
         if extends_yield {
             waiting.yield_until = Some(self.now.mono.plus_us(YIELD_US));
         }
@@ -116,29 +138,33 @@ impl Cluster {
         }
     }
 
-    /// Whether this node confirms the slots that the sender of a ping claims.
+    /// Decides whether to confirm the slots that the sender of a ping claims, and records a confirmation's time.
     pub(super) fn confirms(&mut self, sender: NodeKey, header: &Header) -> bool {
         if !header.status.has(StatusFlags::UNCONFIRMED) {
             return false;
         }
-        let is_current = !self.awaits_election(sender) && self.newer_owner(header).is_none();
-        let Some(node) = self.nodes.get_mut(sender).filter(|node| is_current && !node.is_suspect()) else {
+        let may_be_replaced = self.poll_open_vote(sender) || self.newer_owner(header).is_some();
+        let Some(node) = self.nodes.get_mut(sender) else { return false };
+        if may_be_replaced || node.is_suspect() {
             return false;
-        };
+        }
         node.confirmed_at = Some(self.now.mono);
         true
     }
 
     /// Records a pong as a possible confirmation of this master's slots.
     pub(super) fn note_confirmation(&mut self, sender: NodeKey, status: Status) {
-        if self.wants_confirmation()
-            && let Some(waiting) = &mut self.confirmation
-            && (status.has(StatusFlags::CONFIRMED) || status.run.is_none())
-        {
-            let delay_us = if status.run.is_none() { UPDATE_US } else { 0 };
-            waiting.confirmed_by.entry(sender).or_insert(self.now.mono.plus_us(delay_us));
-            self.has_changed = true;
+        if !self.wants_confirmation() {
+            return;
         }
+        let is_russet = status.run.is_some();
+        if is_russet && !status.has(StatusFlags::CONFIRMED) {
+            return;
+        }
+        let Some(waiting) = &mut self.confirmation else { return };
+        let delay_us = if is_russet { 0 } else { UPDATE_US };
+        waiting.confirmed_by.entry(sender).or_insert(self.now.mono.plus_us(delay_us));
+        self.has_changed = true;
     }
 
     /// Ends the wait for confirmation if this master may serve, or has no slots left.
@@ -146,43 +172,81 @@ impl Cluster {
         if !self.nodes.myself().is_voter() {
             self.confirmation = None;
         }
-        if !self.wants_confirmation() || self.awaits_election(MYSELF) {
+        if !self.wants_confirmation() {
             return;
         }
-        let now = self.now.mono;
+        let has_voted_for_replica = self.poll_open_vote(MYSELF);
+        if has_voted_for_replica {
+            return;
+        }
+        self.start_waiting_once();
+        let Some(waiting) = &self.confirmation else { return };
+        if !self.has_enough_confirmations(waiting) || self.awaits_newer_data(waiting) {
+            return;
+        }
+        log::notice("A majority of masters has confirmed the slots of this node");
+        self.confirmation = None;
+        self.state.is_confirmed = true;
+    }
+
+    /// At the first call, starts the time for which this master waits for nodes with newer data.
+    fn start_waiting_once(&mut self) {
+        let former_master_us = self.former_master_wait_us();
         let Some(waiting) = &mut self.confirmation else { return };
-        // If this node crashed right after an early promotion, wait for the former master, whose file is newer. Redis
-        // would not have failed over, and would wait for it too.
-        let former_master = self.readiness.former_master.and_then(|id| self.nodes.find(&id));
-        let is_pending = former_master.is_some_and(|key| !waiting.compared.contains(&key));
-        let factor = if is_pending { self.settings.replica_validity_factor } else { 0 };
-        let former_master_us = self.settings.node_timeout_us().saturating_mul(factor);
-        if waiting.loaded_at.is_none() && former_master_us > 0 {
+        if waiting.loaded_at.is_some() {
+            return;
+        }
+        waiting.loaded_at = Some(self.now.mono);
+        if former_master_us > 0 {
             log::warning(&format!(
                 "This master crashed before its first save. It waits up to {} seconds for its former master, which may \
                  have newer data. CONFIG SET cluster-replica-validity-factor 0 stops the wait",
                 former_master_us / 1_000_000
             ));
         }
-        let waited_us = now.since(*waiting.loaded_at.get_or_insert(now));
-        let has_confirmed = |key: NodeKey| key == MYSELF || waiting.confirmed_by.get(&key).is_some_and(|at| *at <= now);
-        let voters = self.nodes.iter().filter(|(key, node)| node.is_voter() && has_confirmed(*key)).count();
-        let is_awaited = |(key, node): (NodeKey, &Node)| {
-            let is_live = node.inbound.is_some() && node.process.status.run.is_some() && can_take_over(node);
-            let patience_us = if is_live && self.readiness.has_no_data { YIELD_US } else { START_US };
-            waited_us < patience_us && !waiting.compared.contains(&key)
-        };
-        let awaits_replica = waited_us < former_master_us
-            || waiting.is_restart
-                && self.readiness.may_have_lost_data
-                && self.nodes.replicas_of(MYSELF).any(is_awaited);
-        // A slot migration changes the owner without votes, so give the nodes outside the majority some time to object.
-        let is_unanimous = self.nodes.iter().all(|(key, _)| has_confirmed(key));
-        if voters < self.nodes.quorum() || awaits_replica || !is_unanimous && now.since(self.started) < START_US {
-            return;
+    }
+
+    fn has_enough_confirmations(&self, waiting: &Confirmation) -> bool {
+        let now = self.now.mono;
+        let voters = self.nodes.iter().filter(|(key, node)| node.is_voter() && waiting.has_confirmed(*key, now));
+        if voters.count() < self.nodes.quorum() {
+            return false;
         }
-        log::notice("A majority of masters has confirmed the slots of this node");
-        self.confirmation = None;
-        self.state.is_confirmed = true;
+        // A slot migration changes the owner without votes, so give the nodes outside the majority some time to object.
+        let is_unanimous = self.nodes.iter().all(|(key, _)| waiting.has_confirmed(key, now));
+        is_unanimous || now.since(self.started) >= START_US
+    }
+
+    /// Must this master still wait for a node that may have data that it has lost?
+    fn awaits_newer_data(&self, waiting: &Confirmation) -> bool {
+        let waited_us = waiting.loaded_at.map_or(0, |at| self.now.mono.since(at));
+        if waited_us < self.former_master_wait_us() {
+            return true;
+        }
+        if !waiting.is_restart || !self.readiness.may_have_lost_data {
+            return false;
+        }
+        let mut uncompared = self.nodes.replicas_of(MYSELF).filter(|(key, _)| !waiting.compared.contains(key));
+        uncompared.any(|(_, replica)| waited_us < self.replica_wait_us(replica))
+    }
+
+    /// How long this master waits for the master that it replaced, or 0.
+    ///
+    /// If this node crashed right after an early promotion, the former master's file is newer. Redis would not have
+    /// failed over, and would wait for that master too.
+    fn former_master_wait_us(&self) -> u64 {
+        let Some(waiting) = &self.confirmation else { return 0 };
+        let Some(former_master) = self.readiness.former_master.and_then(|id| self.nodes.find(&id)) else { return 0 };
+        if waiting.compared.contains(&former_master) {
+            return 0;
+        }
+        self.settings.node_timeout_us().saturating_mul(self.settings.replica_validity_factor)
+    }
+
+    /// How long this master waits for a replica's sync request. An empty master waits longer for a running Russet
+    /// replica, whose data it would otherwise erase.
+    fn replica_wait_us(&self, replica: &Node) -> u64 {
+        let is_live = replica.inbound.is_some() && replica.process.status.run.is_some() && can_take_over(replica);
+        if is_live && self.readiness.has_no_data { YIELD_US } else { START_US }
     }
 }

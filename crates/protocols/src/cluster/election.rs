@@ -1,5 +1,13 @@
 //! The candidate's side of an election: a replica replaces its master by the votes of a majority of the masters with slots.
 //!
+//! ```text
+//! Idle ── `candidacy` has a reason ──> Planned ── the delay has passed ──> Asked ── a majority votes ──> master
+//!   ^                                                                        │
+//!   └──────────────────────────── the attempt times out ─────────────────────┘
+//! ```
+//!
+//! Any change of the reason restarts the election from `Idle`.
+//!
 //! The replica with the newest data should win, so each replica's delay grows with its rank: the number of siblings
 //! ahead of it. Siblings that know of the failure report it in their headers, with their offsets. Once all have, the
 //! best-ranked replica need not wait. If several masters fail together, their replicas would split the votes of one
@@ -11,7 +19,7 @@ use super::arbitration::{Dispute, Party};
 use super::candidacy::Reason;
 use super::failback::Departure;
 use super::failure::can_take_over;
-use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
+use super::node::{MYSELF, Node, NodeFlags, NodeKey};
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
 use super::{Cluster, SaveNeed};
 use crate::base::log;
@@ -70,6 +78,7 @@ impl Cluster {
     /// Starts, continues or abandons the election.
     pub(super) fn election_step(&mut self) {
         let Some(master_key) = self.nodes.myself().master else { return };
+        self.refresh_candidacy();
         let reason = self.election_reason();
         if reason != self.election.reason {
             self.election = Election { reason, ..Election::default() };
@@ -78,7 +87,8 @@ impl Cluster {
         let now = self.now.mono;
         if let Phase::Asked { until, epoch, .. } = &self.election.phase {
             if now < *until {
-                return self.wake_at(*until);
+                self.wake_at(*until);
+                return;
             }
             log::notice(&format!("The election for epoch {epoch} timed out without a majority"));
             self.election.attempts += 1;
@@ -99,17 +109,18 @@ impl Cluster {
 
     /// Asks the other nodes whether they have seen the master exit, until the node timeout makes that irrelevant.
     pub(super) fn election_cron(&mut self) {
-        let (Phase::Planned { since, .. }, Some(Reason::Exited)) = (&self.election.phase, self.election.reason) else {
+        if self.election.reason != Some(Reason::Exited) {
             return;
-        };
+        }
+        let Phase::Planned { since, .. } = &self.election.phase else { return };
         if self.now.mono.since(*since) > self.settings.node_timeout_us() {
             return;
         }
         let is_due = |node: &Node| {
             let status = node.process.status;
-            status.run.is_some()
-                && node.ping_sent.is_none()
-                && (node.data_received < *since || !status.has(StatusFlags::MASTER_EXITED))
+            let is_russet = status.run.is_some();
+            let has_witnessed = node.data_received >= *since && status.has(StatusFlags::MASTER_EXITED);
+            is_russet && !has_witnessed && node.ping_sent.is_none()
         };
         let due: Vec<NodeKey> = self.nodes.iter().filter(|(_, node)| is_due(node)).map(|(key, _)| key).collect();
         for key in due {
@@ -117,6 +128,7 @@ impl Cluster {
         }
     }
 
+    /// Starts the election delay. An automatic election also sends this replica's offset to its siblings, for ranking.
     fn plan_election(&mut self, reason: Reason) {
         let since = self.now.mono;
         let jitter_us = self.rng.below(self.delay_us().max(1));
@@ -146,21 +158,13 @@ impl Cluster {
         self.election.won_early_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us())
     }
 
+    /// The unit of the delay before an election by timeout.
     fn delay_us(&self) -> u64 {
         DELAY_US_MAX.min(self.settings.node_timeout_us() / 30)
     }
 
     /// The time at which this replica may request votes in the election that it planned at `since`.
     fn election_start(&self, master: NodeKey, since: MonoTime, jitter_us: u64) -> MonoTime {
-        let is_leaving = |node: &Node| {
-            node.flags.has(NodeFlags::FAIL)
-                || self.exited_run(node).is_some()
-                || node.process.pushed.has(StatusFlags::YIELDING)
-                || node.process.pushed.has(StatusFlags::EXCLUDED)
-        };
-        let failed = self.nodes.iter().filter(|(_, node)| node.is_voter() && is_leaving(node));
-        let id = self.nodes.get(master).map(|master| master.id);
-        let turn = failed.filter(|(_, node)| Some(node.id) < id).count() as u64;
         let rank = self.rank();
         let delay_us = self.delay_us();
         // After a lost election, the retry is delayed randomly so that it does not collide again.
@@ -173,7 +177,20 @@ impl Cluster {
         } else {
             delay_us + jitter_us + 2 * delay_us * rank
         };
-        since.plus_us(wait_us + retry_us + turn * STAGGER_US)
+        since.plus_us(wait_us + retry_us + self.stagger_us(master))
+    }
+
+    /// The additional delay if several masters need a successor. Their elections run in the order of their IDs.
+    fn stagger_us(&self, master: NodeKey) -> u64 {
+        let Some(master) = self.nodes.get(master) else { return 0 };
+        let is_leaving = |node: &Node| {
+            node.flags.has(NodeFlags::FAIL)
+                || self.exited_run(node).is_some()
+                || node.process.pushed.has(StatusFlags::YIELDING)
+                || node.process.pushed.has(StatusFlags::EXCLUDED)
+        };
+        let earlier = self.nodes.iter().filter(|(_, node)| node.is_voter() && is_leaving(node) && node.id < master.id);
+        earlier.count() as u64 * STAGGER_US
     }
 
     /// The other replicas of this replica's master that might take over.
@@ -187,10 +204,13 @@ impl Cluster {
     /// The number of sibling replicas that rank ahead of this replica. At equal offsets, the smaller node ID ranks
     /// first.
     fn rank(&self) -> u64 {
-        let mine = (std::cmp::Reverse(self.my_offset()), self.nodes.myself().id);
-        self.siblings().filter(|(_, node)| (std::cmp::Reverse(node.repl_offset), node.id) < mine).count() as u64
+        let offset = self.my_offset();
+        let id = self.nodes.myself().id;
+        let is_ahead = |node: &Node| node.repl_offset > offset || (node.repl_offset == offset && node.id < id);
+        self.siblings().filter(|(_, node)| is_ahead(node)).count() as u64
     }
 
+    /// Starts an election attempt in a new epoch.
     fn ask_for_votes(&mut self, master: NodeKey, reason: Reason) {
         self.current_epoch += if self.manual.is_agreed() { 1 } else { EPOCHS_AHEAD };
         let epoch = self.current_epoch;
@@ -202,6 +222,11 @@ impl Cluster {
         self.wake_at(until);
         self.touch(SaveNeed::Synced);
         log::notice(&format!("Starting a failover election for epoch {epoch}."));
+        self.broadcast_vote_request(master, reason);
+    }
+
+    /// Sends the request to all nodes, once its epoch is saved. The header tells them which rules apply to the vote.
+    fn broadcast_vote_request(&mut self, master: NodeKey, reason: Reason) {
         let mut header = self.header();
         header.status.flags = header.status.flags.or_if(StatusFlags::MEMBER, self.in_sync.is_member == Some(true));
         header.status.flags = header.status.flags.or_if(StatusFlags::REVOCABLE, self.revocation_time().is_some());
@@ -209,7 +234,9 @@ impl Cluster {
             header.message_flags = header.message_flags.or(MessageFlags::FORCE_ACK);
         }
         let Some(master) = self.nodes.get(master) else { return };
-        header.status.master_run = self.exited_run(master).filter(|_| reason == Reason::Exited);
+        if reason == Reason::Exited {
+            header.status.master_run = self.exited_run(master);
+        }
         // Broadcast FAIL again only if the failure is recent: the master may have recovered without this node noticing.
         let has_just_failed = reason == Reason::Failed && self.now.mono.since(master.failed_at) < DELAY_US_MAX;
         let failed = master.id;
@@ -242,25 +269,41 @@ impl Cluster {
         votes.insert(sender);
         if votes.len() >= quorum {
             let epoch = *epoch;
-            let former = self.master_node().map(Node::shown_at).unwrap_or_default();
-            log::notice(&format!("Failover election won: I'm the new master. Replacing {former}."));
-            log::notice(&format!("configEpoch set to {epoch} after successful failover"));
-            let is_shutdown =
-                self.master_node().is_some_and(|master| master.process.status.has(StatusFlags::SHUTTING_DOWN));
-            let is_early = self.election.is_early() || is_shutdown;
-            let departure = match self.election.reason {
-                Some(Reason::Manual) => (is_shutdown && self.manual.is_requested()).then_some(Departure::Shutdown),
-                Some(Reason::Exited) if is_shutdown => Some(Departure::Shutdown),
-                Some(Reason::Exited | Reason::Yielded | Reason::Excluded) => Some(Departure::Crash),
-                Some(Reason::Failed) | None => None,
-            };
-            let master = self.nodes.myself().master;
-            self.take_over(epoch);
-            if let Some((master, departure)) = master.zip(departure) {
-                self.stand_in_for(master, departure);
-            }
-            self.election.won_early_at = is_early.then_some(self.now.mono);
+            self.win_election(epoch);
         }
+    }
+
+    /// Replaces this replica's master, and records whether the role is to be returned by a failback.
+    fn win_election(&mut self, epoch: u64) {
+        let former = self.master_node().map(Node::shown_at).unwrap_or_default();
+        log::notice(&format!("Failover election won: I'm the new master. Replacing {former}."));
+        log::notice(&format!("configEpoch set to {epoch} after successful failover"));
+        // The promotion resets the election and the master, so these are read first.
+        let is_early = self.election.is_early() || self.is_master_shutting_down();
+        let departure = self.departure();
+        let master = self.nodes.myself().master;
+        self.take_over(epoch);
+        if let Some(master) = master
+            && let Some(departure) = departure
+        {
+            self.stand_in_for(master, departure);
+        }
+        self.election.won_early_at = is_early.then_some(self.now.mono);
+    }
+
+    /// How the master has left. None if Redis would replace it too: on an operator's request, or by timeout.
+    fn departure(&self) -> Option<Departure> {
+        let is_shutdown = self.is_master_shutting_down();
+        match self.election.reason? {
+            Reason::Manual if is_shutdown && self.manual.is_requested() => Some(Departure::Shutdown),
+            Reason::Exited if is_shutdown => Some(Departure::Shutdown),
+            Reason::Exited | Reason::Yielded | Reason::Excluded => Some(Departure::Crash),
+            Reason::Manual | Reason::Failed => None,
+        }
+    }
+
+    fn is_master_shutting_down(&self) -> bool {
+        self.master_node().is_some_and(|master| master.process.status.has(StatusFlags::SHUTTING_DOWN))
     }
 
     /// Becomes the master of all slots of this replica's master.
@@ -284,7 +327,9 @@ impl Cluster {
         if let Some(pause_end) = revocation_time {
             self.begin_arbitration(Dispute { party: Party::Winner, rival: master }, pause_end);
         }
-        self.manual.predecessor = self.nodes.get(master).map(|master| master.id).filter(|_| is_graceful);
+        if is_graceful {
+            self.manual.predecessor = self.nodes.get(master).map(|master| master.id);
+        }
         self.nodes.myself_mut().config_epoch = config_epoch;
         for slot in slots.iter() {
             self.nodes.assign(slot, Some(MYSELF));
@@ -323,8 +368,9 @@ impl Cluster {
         let myself = self.nodes.myself_mut();
         myself.flags = myself.flags.without(NodeFlags::MASTER.or(NodeFlags::MIGRATE_TO)).or(NodeFlags::REPLICA);
         myself.master = Some(master);
-        let former: NodeId = std::mem::replace(&mut myself.shard_id, shard_id);
-        if former != shard_id {
+        let is_same_shard = myself.shard_id == shard_id;
+        myself.shard_id = shard_id;
+        if !is_same_shard {
             self.candidacy.change_shard();
         }
         self.election = Election::default();
@@ -337,7 +383,7 @@ impl Cluster {
         self.in_sync.is_excluded = false;
         // Keep the migrating and importing slots within the same shard, because this node may be promoted before it
         // hears from its new master.
-        self.has_inherited_slots = former == shard_id;
+        self.has_inherited_slots = is_same_shard;
         if !self.has_inherited_slots {
             self.close_slots();
         }

@@ -5,6 +5,12 @@
 //! ordinary manual failover, once. Deliberately absent: the state of replication and of slot migrations, which the
 //! server reports to `step_failback`.
 //!
+//! ```text
+//! stand-in ── the former master is ready ──> quiet period ── it ends ──> MFSTART is sent; no longer a stand-in
+//!     ^                                           │
+//!     └── an election, a migration or a restart ──┘
+//! ```
+//!
 //! The message `KEEP` means "keep the master's role if you have it, or get it from me". A node sends it:
 //!
 //! - as a stand-in, to the former master, which would otherwise become a stand-in in turn during a rolling restart;
@@ -45,17 +51,34 @@ pub(super) struct Failback {
     /// Set while this master is a stand-in.
     former: Option<FormerMaster>,
     /// The master that last sent `KEEP`, and when.
-    keep: Option<(NodeKey, MonoTime)>,
+    keep: Option<MasterEvent>,
     /// The master that this node last replaced after a crash, and when.
-    last_crash: Option<(NodeKey, MonoTime)>,
+    last_crash: Option<MasterEvent>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct FormerMaster {
     key: NodeKey,
-    /// The current epoch and the node's process during the quiet period, and the end of that period.
-    quiet: Option<((u64, Option<RunId>), MonoTime)>,
+    quiet: Option<QuietPeriod>,
+    /// When `KEEP` is sent to the node again.
     next_keep: MonoTime,
+}
+
+/// A time without changes in the cluster, which must pass before the failback.
+#[derive(Clone, Copy, Debug)]
+struct QuietPeriod {
+    /// The current epoch at the start of the period.
+    epoch: u64,
+    /// The former master's process at the start of the period.
+    run: Option<RunId>,
+    ends_at: MonoTime,
+}
+
+/// Something that a master did, and when.
+#[derive(Clone, Copy, Debug)]
+struct MasterEvent {
+    master: NodeKey,
+    at: MonoTime,
 }
 
 impl Cluster {
@@ -69,42 +92,77 @@ impl Cluster {
     pub(crate) fn step_failback(&mut self, now: Now, is_enabled: bool, is_target_ready: bool) {
         self.now = now;
         self.failback.is_disabled = !is_enabled;
-        let Some(mut former) = self.failback.former.take().filter(|_| is_enabled) else { return };
-        let Some(node) = self.nodes.get(former.key) else { return };
-        let state = (self.current_epoch, node.process.status.run);
-        let is_in_sync = node.process.is_in_sync;
-        let shown = node.shown_at();
-        let is_quiet = is_target_ready && self.is_quiet_for(node);
-        let worsens_spread = self.worsens_spread(node);
-        former.quiet = former.quiet.filter(|(known, _)| is_quiet && *known == state);
-        if is_quiet && former.quiet.is_none() {
-            former.quiet = Some((state, now.mono.plus_us(QUIET_US + self.rng.below(JITTER_US))));
+        if !is_enabled || self.failback_target().is_none() {
+            self.cancel_failback();
+            return;
         }
-        if now.mono >= former.next_keep && self.send_signal(former.key, KEEP) {
-            former.next_keep = now.mono.plus_us(KEEP_INTERVAL_US);
-        }
-        match former.quiet.map(|(_, until)| until).filter(|until| now.mono >= *until) {
-            Some(_) if is_in_sync && !worsens_spread => {
-                log::notice(&format!("Failing back to the former master {shown}"));
-                self.send_to(former.key, Body::MfStart);
+        let Some(mut former) = self.failback.former else { return };
+        former.quiet = if is_target_ready { self.continue_quiet_period(former) } else { None };
+        if now.mono >= former.next_keep {
+            let is_sent = self.send_signal(former.key, KEEP);
+            if is_sent {
+                former.next_keep = now.mono.plus_us(KEEP_INTERVAL_US);
             }
-            Some(until) if worsens_spread && now.mono.since(until) >= SPREAD_WAIT_US => log::notice(&format!(
-                "Not failing back to the former master {shown}: its host or zone would have too many masters"
-            )),
-            _ => self.failback.former = Some(former),
+        }
+        self.failback.former = Some(former);
+        if let Some(period) = former.quiet
+            && now.mono >= period.ends_at
+        {
+            self.try_failback(former.key, period);
+        }
+    }
+
+    /// Returns the running quiet period, or starts a new one. None if the cluster is not quiet.
+    fn continue_quiet_period(&mut self, former: FormerMaster) -> Option<QuietPeriod> {
+        let node = self.nodes.get(former.key)?;
+        if !self.is_quiet_for(node) {
+            return None;
+        }
+        let epoch = self.current_epoch;
+        let run = node.process.status.run;
+        // An election or a restart of the former master begins a new quiet period.
+        if former.quiet.is_some_and(|period| period.epoch == epoch && period.run == run) {
+            return former.quiet;
+        }
+        let duration_us = QUIET_US + self.rng.below(JITTER_US);
+        Some(QuietPeriod { epoch, run, ends_at: self.now.mono.plus_us(duration_us) })
+    }
+
+    /// After the quiet period, asks the former master to take over, or abandons a failback that would worsen the spread.
+    fn try_failback(&mut self, target: NodeKey, period: QuietPeriod) {
+        let Some(node) = self.nodes.get(target) else { return };
+        let shown = node.shown_at();
+        if self.worsens_spread(node) {
+            if self.now.mono.since(period.ends_at) >= SPREAD_WAIT_US {
+                log::notice(&format!(
+                    "Not failing back to the former master {shown}: its host or zone would have too many masters"
+                ));
+                self.cancel_failback();
+            }
+        } else if node.process.is_in_sync {
+            log::notice(&format!("Failing back to the former master {shown}"));
+            self.send_to(target, Body::MfStart);
+            // There is only one attempt.
+            self.failback.former = None;
         }
     }
 
     /// Makes this node, which has just replaced `master` before the node timeout, its stand-in.
     pub(super) fn stand_in_for(&mut self, master: NodeKey, departure: Departure) {
         let now = self.now.mono;
-        let is_recent =
-            |event: Option<(NodeKey, MonoTime)>, us| event.is_some_and(|(key, at)| key == master && now.since(at) < us);
-        if is_recent(self.failback.keep.take(), KEEP_VALID_US) {
+        debug_assert!(self.nodes.myself().is_master(), "only a master stands in");
+        let is_within = |event: MasterEvent, window_us: u64| event.master == master && now.since(event.at) < window_us;
+        let keep = self.failback.keep.take();
+        if keep.is_some_and(|keep| is_within(keep, KEEP_VALID_US)) {
             return;
         }
-        if departure == Departure::Crash && is_recent(self.failback.last_crash.replace((master, now)), CRASH_LOOP_US) {
-            return log::notice("The former master has crashed twice within ten minutes; it will stay a replica");
+        if departure == Departure::Crash {
+            let is_crash_loop = self.failback.last_crash.is_some_and(|crash| is_within(crash, CRASH_LOOP_US));
+            self.failback.last_crash = Some(MasterEvent { master, at: now });
+            if is_crash_loop {
+                log::notice("The former master has crashed twice within ten minutes; it will stay a replica");
+                return;
+            }
         }
         self.failback.former = Some(FormerMaster { key: master, quiet: None, next_keep: now });
     }
@@ -119,10 +177,11 @@ impl Cluster {
 
     pub(super) fn handle_keep(&mut self, sender: NodeKey) {
         if self.is_failback_target(sender) {
-            return self.cancel_failback();
+            self.cancel_failback();
+            return;
         }
         if self.nodes.myself().master == Some(sender) {
-            self.failback.keep = Some((sender, self.now.mono));
+            self.failback.keep = Some(MasterEvent { master: sender, at: self.now.mono });
             if self.failback.is_disabled {
                 self.send_signal(sender, KEEP);
             }
@@ -131,33 +190,38 @@ impl Cluster {
 
     /// Could a failover to `target` run now, without competing with anything else in the cluster?
     fn is_quiet_for(&self, target: &Node) -> bool {
-        let is_busy = |(key, node): (NodeKey, &Node)| {
-            let flags = [StatusFlags::SHUTTING_DOWN, StatusFlags::ELECTING, StatusFlags::UNCONFIRMED];
-            match self.is_linked(node) {
-                true => flags.into_iter().any(|flag| node.process.status.has(flag)),
-                false => key != MYSELF && node.is_voter(),
-            }
-        };
-        self.nodes.myself().is_voter()
-            && self.state.is_ok
-            && !self.readiness.is_shutting_down
-            && !self.is_failing_over()
-            && self.has_open_slots() == (false, false)
-            && !self.nodes.iter().any(is_busy)
-            && target.master == Some(MYSELF)
-            && can_take_over(target)
-            && target.process.status.flags.durability() >= self.readiness.durability
+        let is_serving = self.nodes.myself().is_voter() && self.state.is_ok && !self.readiness.is_shutting_down;
+        let is_idle = !self.is_failing_over() && self.migrating.is_empty() && self.importing.is_empty();
+        let is_target_eligible = target.master == Some(MYSELF) && can_take_over(target);
+        let is_target_as_durable = target.process.status.flags.durability() >= self.readiness.durability;
+        let is_cluster_stable = !self.nodes.iter().any(|(key, node)| self.may_change_role(key, node));
+        is_serving && is_idle && is_target_eligible && is_target_as_durable && is_cluster_stable
+    }
+
+    /// Is this node in a shutdown, an election or a restart, or is it a voter that has disconnected?
+    fn may_change_role(&self, key: NodeKey, node: &Node) -> bool {
+        if !self.is_linked(node) {
+            return key != MYSELF && node.is_voter();
+        }
+        let flags = [StatusFlags::SHUTTING_DOWN, StatusFlags::ELECTING, StatusFlags::UNCONFIRMED];
+        flags.into_iter().any(|flag| node.process.status.has(flag))
     }
 
     /// Would the masters be spread less evenly over hosts or zones if `target` replaced this node?
     fn worsens_spread(&self, target: &Node) -> bool {
-        let domains: [fn(&Node) -> &str; 2] = [|node| &node.address.ip, |node| &node.client_address.availability_zone];
-        domains.into_iter().any(|domain_of| {
-            let from = domain_of(self.nodes.myself());
-            let to = domain_of(target);
-            let count =
-                |domain| self.nodes.iter().filter(|(_, node)| node.is_voter() && domain_of(node) == domain).count();
-            !from.is_empty() && !to.is_empty() && from != to && count(to) >= count(from)
-        })
+        self.worsens_spread_over(target, |node| &node.address.ip)
+            || self.worsens_spread_over(target, |node| &node.client_address.availability_zone)
+    }
+
+    /// As `worsens_spread`, for one kind of failure domain. An empty name means that the domain is unknown.
+    fn worsens_spread_over(&self, target: &Node, domain_of: fn(&Node) -> &str) -> bool {
+        let from = domain_of(self.nodes.myself());
+        let to = domain_of(target);
+        if from.is_empty() || to.is_empty() || from == to {
+            return false;
+        }
+        let master_count =
+            |domain| self.nodes.iter().filter(|(_, node)| node.is_voter() && domain_of(node) == domain).count();
+        master_count(to) >= master_count(from)
     }
 }

@@ -1,6 +1,12 @@
 //! Failure detection. A node that is silent for the node timeout is marked `fail?` locally. Once a majority of the
 //! masters with slots agree, it is marked `fail`, and the first node to see that majority broadcasts it.
 //!
+//! ```text
+//! healthy ── silent ──> fail? ── a majority of reports ──> fail
+//! healthy or fail? ── a FAIL message ──> fail
+//! fail? or fail ── a pong ──> healthy    (a failed master with slots only after its replicas had time to take over)
+//! ```
+//!
 //! A node without slots is marked `fail?` as soon as its process is gone, so that clients stop using it. A master with
 //! slots is not marked early, because `fail` would take the cluster down even if no election can succeed. Its replica
 //! is elected without the flag (`candidacy`).
@@ -24,12 +30,15 @@ impl Cluster {
         let timeout_us = self.settings.contact_us();
         for key in self.nodes.other_keys() {
             let Some(node) = self.nodes.get(key) else { continue };
-            // A node without an address is subject to the same timeout as any other node.
-            let Some(ping) = node.ping_sent.filter(|_| !node.flags.has(NodeFlags::HANDSHAKE)) else { continue };
+            if node.flags.has(NodeFlags::HANDSHAKE) {
+                continue;
+            }
+            // A node without a link or an address has an unanswered ping too, so the same timeout applies to it.
+            let Some(ping) = node.ping_sent else { continue };
             let silence_us = now.since(ping.mono.max(node.data_received));
             let link = node.link.and_then(|link| self.links.get(link));
-            let is_stuck =
-                silence_us > timeout_us / 2 && link.is_some_and(|link| now.since(link.created.mono) > timeout_us / 2);
+            let is_link_old = link.is_some_and(|link| now.since(link.created.mono) > timeout_us / 2);
+            let is_stuck = is_link_old && silence_us > timeout_us / 2;
             if silence_us > timeout_us && !node.is_suspect() {
                 log::verbose(&format!("*** NODE {} possibly failing", node.shown()));
                 self.suspect(key);
@@ -43,6 +52,7 @@ impl Cluster {
         }
     }
 
+    /// Marks a node as `fail?`. A voter also reports that to the `COLLECTORS` healthy voters with the smallest IDs.
     fn suspect(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.flags = node.flags.or(NodeFlags::PFAIL);
@@ -60,12 +70,12 @@ impl Cluster {
     /// Marks a node without slots as `fail?` if its process is gone.
     pub(super) fn suspect_if_exited(&mut self, key: NodeKey) {
         let is_process_gone = self.nodes.get(key).is_some_and(|node| self.is_process_gone(node));
-        let Some(node) =
-            self.nodes.get_mut(key).filter(|node| is_process_gone && !node.flags.has(NodeFlags::HANDSHAKE))
-        else {
+        let Some(node) = self.nodes.get_mut(key) else { return };
+        if !is_process_gone || node.flags.has(NodeFlags::HANDSHAKE) {
             return;
-        };
-        if !std::mem::replace(&mut node.is_refusing, true) {
+        }
+        if !node.is_refusing {
+            node.is_refusing = true;
             log::notice(&format!(
                 "Node {} closed its links and refuses connections: its process has exited",
                 node.shown_at()
@@ -86,31 +96,33 @@ impl Cluster {
         }
     }
 
-    /// Handles the report of the master `teller` that the node `about` is failing or healthy, as `flags` indicate.
-    pub(super) fn handle_report(&mut self, teller: NodeKey, about: NodeKey, flags: NodeFlags) {
+    /// Handles the report of the master `reporter` that the node `about` is failing or healthy, as `flags` indicate.
+    pub(super) fn handle_report(&mut self, reporter: NodeKey, about: NodeKey, flags: NodeFlags) {
         let now = self.now.mono;
-        let Some(shown) = self.nodes.get(teller).map(Node::shown) else { return };
+        let Some(shown) = self.nodes.get(reporter).map(Node::shown) else { return };
         let Some(node) = self.nodes.get_mut(about) else { return };
         if flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL)) {
-            if node.failure_reports.insert(teller, now).is_none() {
+            let earlier_report = node.failure_reports.insert(reporter, now);
+            if earlier_report.is_none() {
                 log::verbose(&format!("Node {shown} reported node {} as not reachable.", node.shown()));
             }
             self.fail_if_majority(about);
-        } else if node.failure_reports.remove(&teller).is_some() {
+        } else if node.failure_reports.remove(&reporter).is_some() {
             log::verbose(&format!("Node {shown} reported node {} is back online.", node.shown()));
         }
     }
 
-    /// The number of other masters that report this node as failing.
+    /// Discards the expired reports about a node, and returns the number of other voters that report it as failing.
     pub(super) fn failure_reports(&mut self, key: NodeKey) -> usize {
         let now = self.now.mono;
         let valid_us = self.settings.node_timeout_us().saturating_mul(2);
         let Some(node) = self.nodes.get_mut(key) else { return 0 };
         node.failure_reports.retain(|_, time| now.since(*time) <= valid_us);
-        let tellers: Vec<NodeKey> = node.failure_reports.keys().copied().collect();
-        tellers.into_iter().filter(|teller| self.nodes.get(*teller).is_some_and(Node::is_voter)).count()
+        let reporters: Vec<NodeKey> = node.failure_reports.keys().copied().collect();
+        reporters.into_iter().filter(|reporter| self.nodes.get(*reporter).is_some_and(Node::is_voter)).count()
     }
 
+    /// Turns `fail?` into `fail` and broadcasts that, if a majority of the voters suspects the node.
     fn fail_if_majority(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get(key) else { return };
         if !node.flags.has(NodeFlags::PFAIL) || node.flags.has(NodeFlags::FAIL) {
@@ -131,9 +143,10 @@ impl Cluster {
     }
 
     /// Handles a FAIL message: the sender has seen a majority of failure reports.
-    pub(super) fn handle_fail(&mut self, teller: NodeKey, id: &NodeId) {
+    pub(super) fn handle_fail(&mut self, reporter: NodeKey, id: &NodeId) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
-        let Some((node, teller)) = self.nodes.get(key).zip(self.nodes.get(teller)) else { return };
+        let Some(node) = self.nodes.get(key) else { return };
+        let Some(reporter) = self.nodes.get(reporter) else { return };
         // A voter that has just confirmed a master's slots must not vote against that master on an older report. This
         // blocks no election, because the majority behind a current report suspects the master itself. A replica always
         // accepts the report: it is sent only once, and the master may be cut off from all nodes but that replica.
@@ -141,7 +154,7 @@ impl Cluster {
             node.confirmed_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us() / 2);
         let is_outdated = self.nodes.myself().is_voter() && node.is_voter() && is_just_confirmed;
         if !node.flags.has(NodeFlags::FAIL.or(NodeFlags::HANDSHAKE)) && !is_outdated {
-            log::notice(&format!("FAIL message received from {} about {}", teller.shown(), node.shown_at()));
+            log::notice(&format!("FAIL message received from {} about {}", reporter.shown(), node.shown_at()));
             self.mark_failed(key);
         }
     }
@@ -173,6 +186,7 @@ impl Cluster {
             } else if now.since(node.failed_at) > undo_us {
                 "is reachable again and nobody is serving its slots after some time.".to_owned()
             } else {
+                // The flag stays for now, so that an election in progress can finish.
                 return;
             };
             log::notice(&format!("Clear FAIL state for node {}: {why}", node.shown()));

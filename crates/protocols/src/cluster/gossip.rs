@@ -39,14 +39,14 @@ impl Cluster {
         let ip = settings.announce_ip.clone();
         let client_address = settings.announce_client.clone();
         let myself = self.nodes.myself_mut();
-        let known = std::mem::take(&mut myself.address.ip);
-        let ip = if ip.is_empty() { known } else { ip };
+        let learned_ip = std::mem::take(&mut myself.address.ip);
+        let ip = if ip.is_empty() { learned_ip } else { ip };
         myself.address = Address { ip, port, tls_port, bus_port };
         myself.client_address = client_address;
         myself.hostname = hostname;
         myself.human_name = human_name;
-        let reads = NodeFlags::EXTENSIONS.or(NodeFlags::LIGHT_PUBLISH).or(NodeFlags::LIGHT_MODULE);
-        myself.flags = myself.flags.without(NodeFlags::NOFAILOVER).or(no_failover).or(reads);
+        let capabilities = NodeFlags::EXTENSIONS.or(NodeFlags::LIGHT_PUBLISH).or(NodeFlags::LIGHT_MODULE);
+        myself.flags = myself.flags.without(NodeFlags::NOFAILOVER).or(no_failover).or(capabilities);
     }
 
     /// An address's client ports in wire order: the port that matches the bus's transport (TLS or plain) comes first.
@@ -54,6 +54,13 @@ impl Cluster {
         if self.settings.tls_cluster { (address.tls_port, address.port) } else { (address.port, address.tls_port) }
     }
 
+    /// The address of a header's sender. Unless it announces an IP address, that of the link's remote end is used.
+    fn sender_address(&self, header: &Header, peer_ip: &str) -> Address {
+        let ip = if is_valid_host(&header.ip) { &header.ip } else { peer_ip };
+        self.address_of(ip.to_owned(), header.port, header.other_port, header.bus_port)
+    }
+
+    /// An address from client ports in wire order; see `wire_ports`.
     fn address_of(&self, ip: String, port: u16, other_port: u16, bus_port: u16) -> Address {
         let (port, tls_port) = if self.settings.tls_cluster { (other_port, port) } else { (port, other_port) };
         Address { ip, port, tls_port, bus_port }
@@ -92,7 +99,7 @@ impl Cluster {
     /// Whether the node was seen recently enough to skip its ping. With `cluster-ping-interval`, no ping is skipped.
     fn is_known_healthy(&self, node: &Node, interval_us: u64) -> bool {
         let myself = self.nodes.myself();
-        let is_watched = myself.is_master() && node.is_voter() || myself.shard_id == node.shard_id;
+        let is_watched = (myself.is_master() && node.is_voter()) || myself.shard_id == node.shard_id;
         let is_in_doubt = node.is_suspect() || !node.failure_reports.is_empty();
         let is_heard = self.now.mono.since(node.data_received.max(node.answered_others)) <= interval_us;
         is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
@@ -159,6 +166,7 @@ impl Cluster {
         }
     }
 
+    /// The body of a ping, pong or meet for the node `to`, which is None if the receiver is unknown.
     pub(super) fn heartbeat(&mut self, to: Option<NodeKey>, kind: Kind) -> Body {
         let receiver = to.and_then(|key| self.nodes.get(key));
         let extensions = self.extensions(receiver.map_or(Dialect::Plain, Node::dialect));
@@ -168,9 +176,10 @@ impl Cluster {
     /// Builds a pong without gossip for each inbound link of a known node. The ping responder thread sends them while
     /// the event loop is busy. Returns an empty list if the previous pongs are still valid.
     pub fn take_answers(&mut self) -> Vec<(LinkId, Arc<[u8]>)> {
-        if !std::mem::take(&mut self.has_new_answers) {
+        if !self.has_new_answers {
             return Vec::new();
         }
+        self.has_new_answers = false;
         let mut header = self.header();
         // Clear `PAUSED`, which declares the header's offset final. Only the state machine may announce that, never a
         // cached pong.
@@ -197,48 +206,52 @@ impl Cluster {
         if dialect == Dialect::Plain {
             return extensions;
         }
-        let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        extensions.extend(text(&myself.hostname).map(Extension::Hostname));
-        extensions.extend(text(&myself.human_name).map(Extension::HumanName));
+        if !myself.hostname.is_empty() {
+            extensions.push(Extension::Hostname(myself.hostname.clone()));
+        }
+        if !myself.human_name.is_empty() {
+            extensions.push(Extension::HumanName(myself.human_name.clone()));
+        }
         for (id, until) in self.banned.iter().filter(|(id, _)| self.nodes.find(id).is_none()) {
             extensions.push(Extension::Forgotten(*id, until.since(self.now.mono).div_ceil(1_000_000)));
         }
         extensions.push(Extension::ShardId(myself.shard_id));
-        if dialect == Dialect::Redis8 && self.settings.shares_internal_secret {
-            extensions.extend(self.secret.map(|secret| Extension::Ambiguous(secret.as_bytes().to_vec())));
+        if dialect == Dialect::Redis8
+            && self.settings.shares_internal_secret
+            && let Some(secret) = self.secret
+        {
+            extensions.push(Extension::Ambiguous(secret.as_bytes().to_vec()));
         }
         if dialect == Dialect::Valkey {
-            let client = &myself.client_address;
-            let ended = |text: String| [text.as_bytes(), &[0]].concat();
-            extensions.extend(text(&client.ipv4).map(|ip| Extension::Ambiguous(ended(ip))));
-            extensions.extend(text(&client.ipv6).map(Extension::ClientIpv6));
-            extensions.extend(Some(client.port).filter(|port| *port != 0).map(Extension::ClientPort));
-            extensions.extend(Some(client.tls_port).filter(|port| *port != 0).map(Extension::ClientTlsPort));
-            extensions.extend(text(&client.availability_zone).map(Extension::AvailabilityZone));
+            push_client_address(&myself.client_address, &mut extensions);
         }
         extensions
     }
 
     /// The gossip for a receiver: some random nodes, and all nodes that are unresponsive or have changed address.
     fn gossip_for(&mut self, to: Option<NodeKey>) -> Vec<GossipEntry> {
-        let tellable = self.nodes.iter().filter(|(key, node)| {
-            let is_nobody = node.link.is_none() && node.slot_count == 0 && !node.is_suspect();
-            let is_nowhere = node.flags.has(NodeFlags::NOADDR) && !node.flags.has(NodeFlags::PFAIL);
-            *key != MYSELF && Some(*key) != to && !node.flags.has(NodeFlags::HANDSHAKE) && !is_nobody && !is_nowhere
-        });
-        let mut told: Vec<NodeKey> = Vec::new();
+        let mut selected: Vec<NodeKey> = Vec::new();
         let mut others: Vec<NodeKey> = Vec::new();
-        for (key, node) in tellable {
+        for (key, node) in self.nodes.iter() {
+            if key == MYSELF || Some(key) == to || !is_worth_gossip(node) {
+                continue;
+            }
             let has_moved = node.moved_at.is_some_and(|moved| self.now.mono.since(moved) < MOVED_US);
-            if node.flags.has(NodeFlags::PFAIL) || has_moved { told.push(key) } else { others.push(key) }
+            if node.flags.has(NodeFlags::PFAIL) || has_moved {
+                selected.push(key);
+            } else {
+                others.push(key);
+            }
         }
-        let wanted = (self.nodes.len() * self.settings.message_gossip_perc / 100).max(3).min(others.len());
-        for index in 0..wanted {
+        let configured_count = self.nodes.len() * self.settings.message_gossip_perc / 100;
+        let random_count = configured_count.max(3).min(others.len());
+        // A partial shuffle moves a random sample to the front.
+        for index in 0..random_count {
             let chosen = index + self.rng.below((others.len() - index) as u64) as usize;
             others.swap(index, chosen);
         }
-        told.extend_from_slice(&others[..wanted]);
-        told.into_iter().filter_map(|key| self.nodes.get(key)).map(|node| self.gossip_about(node)).collect()
+        selected.extend_from_slice(&others[..random_count]);
+        selected.into_iter().filter_map(|key| self.nodes.get(key)).map(|node| self.gossip_about(node)).collect()
     }
 
     fn gossip_about(&self, node: &Node) -> GossipEntry {
@@ -267,21 +280,20 @@ impl Cluster {
         }
         let Some(header) = packet.header else {
             // A light packet has no sender field, so the link identifies the sender.
-            let sender = self.links.get(link).and_then(|link| link.node);
-            return match (sender, packet.body) {
-                (Some(_), Body::Publish { is_sharded, channel, message }) => {
-                    self.emit_event(Event::Publish { channel, message, is_sharded });
-                }
-                (Some(_), _) => {}
-                (None, _) => self.close_link(link),
-            };
+            let is_identified = self.links.get(link).is_some_and(|link| link.node.is_some());
+            if !is_identified {
+                self.close_link(link);
+            } else if let Body::Publish { is_sharded, channel, message } = packet.body {
+                self.emit_event(Event::Publish { channel, message, is_sharded });
+            }
+            return;
         };
-        let sender = self.nodes.find(&header.sender).filter(|key| *key != MYSELF);
-        let sender =
-            sender.filter(|key| self.nodes.get(*key).is_some_and(|node| !node.flags.has(NodeFlags::HANDSHAKE)));
+        let sender = self.known_peer(&header.sender);
         if let Some(sender) = sender {
-            if self.links.get(link).is_some_and(|link| link.is_inbound) && self.is_duplicate(sender, &header) {
-                return self.close_link(link);
+            let is_inbound = self.links.get(link).is_some_and(|link| link.is_inbound);
+            if is_inbound && self.detect_duplicate(sender, &header) {
+                self.close_link(link);
+                return;
             }
             self.identify_link(link, sender);
             self.note_sender(sender, &header);
@@ -311,6 +323,13 @@ impl Cluster {
         }
     }
 
+    /// The node with this ID, unless it is this node or has not completed its handshake.
+    fn known_peer(&self, id: &NodeId) -> Option<NodeKey> {
+        let key = self.nodes.find(id)?;
+        let is_in_handshake = self.nodes.get(key)?.flags.has(NodeFlags::HANDSHAKE);
+        if key == MYSELF || is_in_handshake { None } else { Some(key) }
+    }
+
     /// Records the sender's state from a message header.
     fn note_sender(&mut self, sender: NodeKey, header: &Header) {
         if header.current_epoch > self.current_epoch {
@@ -321,18 +340,19 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(sender) else { return };
         node.data_received = now;
         node.repl_offset = header.repl_offset;
-        let mut told = header.flags.of(NodeFlags::TOLD.without(NodeFlags::EXTENSIONS));
+        let mut advertised = header.flags.of(NodeFlags::TOLD.without(NodeFlags::EXTENSIONS));
         // Redis 7.0 advertises support for extensions only in packets that contain some.
         if header.message_flags.has(MessageFlags::EXTENSIONS) || node.flags.has(NodeFlags::EXTENSIONS) {
-            told = told.or(NodeFlags::EXTENSIONS);
+            advertised = advertised.or(NodeFlags::EXTENSIONS);
         }
-        node.flags = node.flags.without(NodeFlags::TOLD).or(told);
+        node.flags = node.flags.without(NodeFlags::TOLD).or(advertised);
         if header.message_flags.has(MessageFlags::PAUSED) {
             self.note_paused_master(sender, header);
         }
         self.note_concession(sender, header);
     }
 
+    /// Handles a ping, pong or meet. `sender` is None if the packet comes from an unknown node.
     fn handle_heartbeat(
         &mut self,
         link: u64,
@@ -342,27 +362,20 @@ impl Cluster {
         gossip: &[GossipEntry],
         extensions: Vec<Extension>,
     ) {
-        let Some((peer_ip, local_ip, own_target)) = self
-            .links
-            .get(link)
-            .map(|link| (link.peer_ip.clone(), link.local_ip.clone(), link.node.filter(|_| !link.is_inbound)))
-        else {
-            return;
-        };
+        let Some(connection) = self.links.get(link) else { return };
+        let peer_ip = connection.peer_ip.clone();
+        let local_ip = connection.local_ip.clone();
+        // The node that this node expects at the other end of an outbound link.
+        let dialed_node = if connection.is_inbound { None } else { connection.node };
         if kind != Kind::Pong {
             self.learn_own_ip(&local_ip, kind, sender.is_some());
-            if sender.is_none() && kind == Kind::Meet && header.sender != self.nodes.myself().id {
-                let ip = if is_valid_host(&header.ip) { header.ip.clone() } else { peer_ip.clone() };
-                let address = self.address_of(ip, header.port, header.other_port, header.bus_port);
-                self.begin_handshake(address, NodeFlags::default());
+            let is_new_node = sender.is_none() && header.sender != self.nodes.myself().id;
+            if kind == Kind::Meet && is_new_node {
+                self.begin_handshake(self.sender_address(header, &peer_ip), NodeFlags::default());
             }
-            let mut reply = self.header();
-            let body = self.heartbeat(sender, Kind::Pong);
-            let confirms = sender.is_some_and(|sender| self.confirms(sender, header));
-            reply.status.flags = reply.status.flags.or_if(StatusFlags::CONFIRMED, confirms);
-            self.send_with(link, reply, body);
+            self.answer_ping(link, sender, header);
         }
-        if let Some(target) = own_target {
+        if let Some(target) = dialed_node {
             match self.check_identity(link, target, sender, header) {
                 Some(known) => sender = Some(known),
                 None => return,
@@ -370,17 +383,12 @@ impl Cluster {
         }
         let Some(sender) = sender else { return };
         self.note_status(link, sender, header.status);
-        if kind == Kind::Pong && own_target.is_some() {
+        if kind == Kind::Pong && dialed_node.is_some() {
             self.handle_pong(sender, header);
             self.note_confirmation(sender, header.status);
         }
-        if kind == Kind::Ping && own_target.is_none() {
-            let ip = if is_valid_host(&header.ip) { header.ip.clone() } else { peer_ip };
-            let address = self.address_of(ip, header.port, header.other_port, header.bus_port);
-            self.update_address(sender, address);
-            if let Some(node) = self.nodes.get_mut(sender) {
-                node.told_address_at = Some(self.now.mono);
-            }
+        if kind == Kind::Ping && dialed_node.is_none() {
+            self.accept_announced_address(sender, self.sender_address(header, &peer_ip));
         }
         if !self.predates_promotion(sender, header) {
             self.update_role(sender, header);
@@ -396,6 +404,25 @@ impl Cluster {
         self.apply_extensions(sender, header, extensions);
     }
 
+    /// Replies with a pong, which also confirms the sender's slots if it has asked for that and still owns them.
+    fn answer_ping(&mut self, link: u64, sender: Option<NodeKey>, ping: &Header) {
+        let mut reply = self.header();
+        let body = self.heartbeat(sender, Kind::Pong);
+        if let Some(sender) = sender {
+            let is_confirmed = self.confirms(sender, ping);
+            reply.status.flags = reply.status.flags.or_if(StatusFlags::CONFIRMED, is_confirmed);
+        }
+        self.send_with(link, reply, body);
+    }
+
+    /// Records an address that comes from the node itself. For some time, gossip does not override it.
+    fn accept_announced_address(&mut self, key: NodeKey, address: Address) {
+        self.update_address(key, address);
+        if let Some(node) = self.nodes.get_mut(key) {
+            node.told_address_at = Some(self.now.mono);
+        }
+    }
+
     /// Checks that the sender of `header`, which answered on the outbound link to `target`, is the expected node.
     /// Returns the node's key, or `None` if another node answered.
     fn check_identity(
@@ -406,30 +433,22 @@ impl Cluster {
         header: &Header,
     ) -> Option<NodeKey> {
         let node = self.nodes.get(target)?;
-        let (peer_ip, is_by_name) = self.links.get(link).map(|link| (link.peer_ip.clone(), link.is_by_name))?;
-        let ip = if is_valid_host(&header.ip) { header.ip.clone() } else { peer_ip.clone() };
-        let answered_at = self.address_of(ip, header.port, header.other_port, header.bus_port);
+        let connection = self.links.get(link)?;
+        let peer_ip = connection.peer_ip.clone();
+        let is_by_name = connection.is_by_name;
+        let answered_at = self.sender_address(header, &peer_ip);
         if node.flags.has(NodeFlags::HANDSHAKE) {
-            if sender.is_some() || header.sender == self.nodes.myself().id || !header.sender.is_valid() {
-                // The handshake reached an already known node, or this node itself, so remove the temporary entry.
-                self.remove_node(target);
-                // CLUSTER MEET is how an operator supplies the new address of a known node.
-                if let Some(sender) = sender {
-                    self.update_address(sender, answered_at);
-                    if let Some(node) = self.nodes.get_mut(sender) {
-                        node.told_address_at = Some(self.now.mono);
-                    }
-                }
-                return None;
+            let is_new_node = sender.is_none() && header.sender != self.nodes.myself().id && header.sender.is_valid();
+            if is_new_node {
+                self.complete_handshake(target, header);
+                return Some(target);
             }
-            self.nodes.rename(target, header.sender);
-            let node = self.nodes.get_mut(target)?;
-            let role = if header.master.is_some() { NodeFlags::REPLICA } else { NodeFlags::MASTER };
-            node.flags = node.flags.without(NodeFlags::HANDSHAKE.or(NodeFlags::MEET)).or(role);
-            log::verbose(&format!("Handshake with node {} completed.", header.sender));
-            self.note_sender(target, header);
-            self.touch(SaveNeed::Lazy);
-            return Some(target);
+            self.remove_node(target);
+            // CLUSTER MEET is how an operator supplies the new address of a known node.
+            if let Some(sender) = sender {
+                self.accept_announced_address(sender, answered_at);
+            }
+            return None;
         }
         if node.id == header.sender {
             if is_by_name && node.address.ip != peer_ip {
@@ -438,12 +457,33 @@ impl Cluster {
             }
             return Some(target);
         }
+        self.handle_id_mismatch(target, is_by_name);
+        // The responding node may be a known node that has changed its address.
+        if let Some(sender) = sender.filter(|sender| self.open_link_to(*sender).is_none()) {
+            self.update_address(sender, answered_at);
+        }
+        None
+    }
+
+    /// Gives the temporary entry of a handshake the ID and role of the node that has answered.
+    fn complete_handshake(&mut self, key: NodeKey, header: &Header) {
+        self.nodes.rename(key, header.sender);
+        let Some(node) = self.nodes.get_mut(key) else { return };
+        let role = if header.master.is_some() { NodeFlags::REPLICA } else { NodeFlags::MASTER };
+        node.flags = node.flags.without(NodeFlags::HANDSHAKE.or(NodeFlags::MEET)).or(role);
+        log::verbose(&format!("Handshake with node {} completed.", header.sender));
+        self.note_sender(key, header);
+        self.touch(SaveNeed::Lazy);
+    }
+
+    /// Closes a link to `target` on which another node has answered. If it was opened by IP address, and not by
+    /// hostname, that address is forgotten.
+    fn handle_id_mismatch(&mut self, target: NodeKey, is_by_name: bool) {
+        let Some(node) = self.nodes.get_mut(target) else { return };
         log::notice(&format!("Node ID mismatch: a different node replied at the address of node {}", node.shown()));
-        let now = self.now;
-        let node = self.nodes.get_mut(target)?;
         node.misses += 1;
         // The node counts as silent until it is found at another address.
-        node.ping_sent.get_or_insert(now);
+        node.ping_sent.get_or_insert(self.now);
         if !is_by_name {
             node.flags = node.flags.or(NodeFlags::NOADDR);
             // Keep the node's ports only if the node can still be reached by hostname.
@@ -452,13 +492,9 @@ impl Cluster {
         }
         self.reconnect(target);
         self.touch(SaveNeed::Lazy);
-        // The responding node may be a known node that has changed its address.
-        if let Some(sender) = sender.filter(|sender| self.open_link_to(*sender).is_none()) {
-            self.update_address(sender, answered_at);
-        }
-        None
     }
 
+    /// Records that a node has answered on this node's outbound link.
     fn handle_pong(&mut self, key: NodeKey, header: &Header) {
         let now = self.now;
         if let Some(ping) = self.nodes.get_mut(key).and_then(|node| node.ping_sent.take()) {
@@ -468,7 +504,8 @@ impl Cluster {
         node.pong_received = Some(now);
         node.refusals = 0;
         node.misses = 0;
-        if std::mem::take(&mut node.has_moved) {
+        if node.has_moved {
+            node.has_moved = false;
             node.moved_at = Some(now.mono);
         }
         self.clear_failure(key);
@@ -476,11 +513,13 @@ impl Cluster {
 
     /// Learns this node's IP address from the local end of an inbound connection. The address may have changed since
     /// nodes.conf was written.
-    fn learn_own_ip(&mut self, local_ip: &str, kind: Kind, is_known: bool) {
-        let is_news = is_known && !self.knows_own_ip;
-        self.knows_own_ip |= is_known;
+    fn learn_own_ip(&mut self, local_ip: &str, kind: Kind, is_known_peer: bool) {
+        let is_first_known_peer = is_known_peer && !self.knows_own_ip;
+        if is_known_peer {
+            self.knows_own_ip = true;
+        }
         let myself = self.nodes.myself_mut();
-        let is_wanted = kind == Kind::Meet || myself.address.ip.is_empty() || is_news;
+        let is_wanted = kind == Kind::Meet || myself.address.ip.is_empty() || is_first_known_peer;
         if !self.settings.announce_ip.is_empty() || !is_wanted || myself.address.ip == local_ip {
             return;
         }
@@ -493,12 +532,13 @@ impl Cluster {
     pub(super) fn begin_handshake(&mut self, address: Address, flags: NodeFlags) {
         let handshakes = self.nodes.iter().filter(|(_, node)| node.flags.has(NodeFlags::HANDSHAKE));
         let mut count = 0;
-        let mut is_going_on = false;
         for (_, node) in handshakes {
+            if node.address.ip == address.ip && node.address.bus_port == address.bus_port {
+                return;
+            }
             count += 1;
-            is_going_on |= node.address.ip == address.ip && node.address.bus_port == address.bus_port;
         }
-        if is_going_on || count >= HANDSHAKES_MAX || address.bus_port == 0 {
+        if count >= HANDSHAKES_MAX || address.bus_port == 0 {
             return;
         }
         let id = NodeId::random(&mut self.rng);
@@ -526,7 +566,7 @@ impl Cluster {
         }
     }
 
-    /// Records a node's address. Returns true if the address has changed.
+    /// Records a node's address. Returns true if its IP address or bus port has changed, and not only a client port.
     fn note_address(&mut self, key: NodeKey, address: Address) -> bool {
         let Some(node) = self.nodes.get_mut(key) else { return false };
         if node.address == address || address.bus_port == 0 {
@@ -543,27 +583,33 @@ impl Cluster {
     }
 
     /// Handles a gossip entry about a third node.
-    fn handle_gossip(&mut self, teller: NodeKey, entry: &GossipEntry) {
-        let Some(key) = self.nodes.find(&entry.id) else { return self.add_by_gossip(entry) };
+    fn handle_gossip(&mut self, reporter: NodeKey, entry: &GossipEntry) {
+        let Some(key) = self.nodes.find(&entry.id) else {
+            self.add_by_gossip(entry);
+            return;
+        };
         if key == MYSELF {
             return;
         }
-        if self.nodes.get(teller).is_some_and(Node::is_voter) {
-            self.handle_report(teller, key, entry.flags);
+        if self.nodes.get(reporter).is_some_and(Node::is_voter) {
+            self.handle_report(reporter, key, entry.flags);
         }
-        // A node that does not answer this node, but answers others, may have changed its address.
-        let is_well_there = !entry.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL).or(NodeFlags::NOADDR));
+        let is_reported_healthy = !entry.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL).or(NodeFlags::NOADDR));
         let Some(node) = self.nodes.get_mut(key) else { return };
         // Ignore a pong time in the future, which means that the sender's clock is ahead.
         let age_us = u64::try_from(self.now.unix_us - i64::from(entry.pong_received) * 1_000_000);
-        if let (Ok(age_us), true) = (age_us, is_well_there && entry.ping_sent == 0) {
+        if let Ok(age_us) = age_us
+            && is_reported_healthy
+            && entry.ping_sent == 0
+        {
             node.answered_others = node.answered_others.max(MonoTime(self.now.mono.0.saturating_sub(age_us)));
         }
         // Gossip may still carry an old address that the node itself has just corrected.
-        let has_told = node.told_address_at.is_some_and(|told| self.now.mono.since(told) < RANDOM_PING_US);
-        let is_lost =
-            node.is_suspect() && !has_told || node.flags.has(NodeFlags::NOADDR) || self.has_stale_address(key, entry);
-        if is_lost && is_well_there && is_valid_host(&entry.ip) {
+        let has_just_announced = node.told_address_at.is_some_and(|at| self.now.mono.since(at) < RANDOM_PING_US);
+        let is_silent = node.is_suspect() && !has_just_announced;
+        // A node that does not answer this node, but answers others, may have changed its address.
+        let is_lost = is_silent || node.flags.has(NodeFlags::NOADDR) || self.has_stale_address(key, entry);
+        if is_lost && is_reported_healthy && is_valid_host(&entry.ip) {
             let address = self.address_of(entry.ip.clone(), entry.port, entry.other_port, entry.bus_port);
             self.update_address(key, address);
         }
@@ -574,9 +620,9 @@ impl Cluster {
     fn has_stale_address(&self, key: NodeKey, entry: &GossipEntry) -> bool {
         let Some(node) = self.nodes.get(key) else { return false };
         let now = self.now.mono;
-        let has_told = node.told_address_at.is_some_and(|told| now.since(told) < MOVED_US);
+        let has_just_announced = node.told_address_at.is_some_and(|at| now.since(at) < MOVED_US);
         let heard = node.pong_received.map_or(0, |pong| pong.unix().seconds() as u32);
-        self.open_link_to(key).is_none() && !has_told && entry.pong_received > heard
+        self.open_link_to(key).is_none() && !has_just_announced && entry.pong_received > heard
     }
 
     fn add_by_gossip(&mut self, entry: &GossipEntry) {
@@ -636,8 +682,12 @@ impl Cluster {
                 _ => {}
             }
         }
-        client.ipv4 = Some(client.ipv4).filter(|ip| ip.parse::<std::net::Ipv4Addr>().is_ok()).unwrap_or_default();
-        client.ipv6 = Some(client.ipv6).filter(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok()).unwrap_or_default();
+        if client.ipv4.parse::<std::net::Ipv4Addr>().is_err() {
+            client.ipv4 = String::new();
+        }
+        if client.ipv6.parse::<std::net::Ipv6Addr>().is_err() {
+            client.ipv6 = String::new();
+        }
         let Some(node) = self.nodes.get_mut(sender) else { return };
         let shard_id = shard_id.unwrap_or(node.shard_id);
         let is_known = node.hostname == hostname
@@ -662,16 +712,19 @@ impl Cluster {
     fn handle_secret(&mut self, sender: NodeKey, data: &[u8]) {
         let Some(secret) = data.first_chunk::<ID_BYTES>().map(|secret| NodeId::from_wire(*secret)) else { return };
         self.secret = Some(self.secret.map_or(secret, |own| own.min(secret)));
-        if let Some(node) = self.nodes.get_mut(sender) {
+        if let Some(node) = self.nodes.get_mut(sender)
+            && node.secret != Some(secret)
+        {
+            node.secret = Some(secret);
             // The sender may still need to learn the smallest secret from this node.
-            self.needs_broadcast |= node.secret.replace(secret) != Some(secret);
+            self.needs_broadcast = true;
         }
     }
 
     /// Forgets a node because a peer has received CLUSTER FORGET for it.
-    fn handle_forgotten_node(&mut self, teller: NodeKey, id: NodeId, seconds: u64) {
+    fn handle_forgotten_node(&mut self, reporter: NodeKey, id: NodeId, seconds: u64) {
         let Some(key) = self.nodes.find(&id) else { return };
-        if key == MYSELF || key == teller || self.nodes.myself().master == Some(key) || seconds == 0 {
+        if key == MYSELF || key == reporter || self.nodes.myself().master == Some(key) || seconds == 0 {
             return;
         }
         log::notice(&format!("Removing node {id}: another node reported CLUSTER FORGET for it"));
@@ -688,6 +741,33 @@ impl Cluster {
             self.local.repl_offset
         }
     }
+}
+
+/// Appends Valkey's extension for each part of the client address that is set.
+fn push_client_address(client: &ClientAddress, extensions: &mut Vec<Extension>) {
+    if !client.ipv4.is_empty() {
+        let nul_terminated = [client.ipv4.as_bytes(), &[0]].concat();
+        extensions.push(Extension::Ambiguous(nul_terminated));
+    }
+    if !client.ipv6.is_empty() {
+        extensions.push(Extension::ClientIpv6(client.ipv6.clone()));
+    }
+    if client.port != 0 {
+        extensions.push(Extension::ClientPort(client.port));
+    }
+    if client.tls_port != 0 {
+        extensions.push(Extension::ClientTlsPort(client.tls_port));
+    }
+    if !client.availability_zone.is_empty() {
+        extensions.push(Extension::AvailabilityZone(client.availability_zone.clone()));
+    }
+}
+
+/// Would another node gain anything from gossip about this one: a usable address, or a failure report?
+fn is_worth_gossip(node: &Node) -> bool {
+    let is_irrelevant = node.link.is_none() && node.slot_count == 0 && !node.is_suspect();
+    let has_nothing_to_report = node.flags.has(NodeFlags::NOADDR) && !node.flags.has(NodeFlags::PFAIL);
+    !node.flags.has(NodeFlags::HANDSHAKE) && !is_irrelevant && !has_nothing_to_report
 }
 
 /// Is this text safe to display and save as an address? Hostnames are allowed, since some clusters announce them.

@@ -1,5 +1,12 @@
 //! The links of the bus. Each node sends its messages on an outbound link to every known node. On an inbound link, it
 //! only answers pings.
+//!
+//! ```text
+//! outbound   connecting ──> open ── the node's heartbeat ──> answered
+//! inbound    open ── a known node's packet ──> identified ── its second packet ──> established
+//! ```
+//!
+//! A link can close in any state. A closed outbound link is opened again after a short delay.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -213,22 +220,31 @@ impl Cluster {
     /// Handles a link that has closed or failed to open.
     pub fn handle_closed(&mut self, now: Now, link: LinkId, end: LinkEnd) {
         self.now = now;
-        self.links_over_limit += u64::from(end == LinkEnd::Full);
+        if end == LinkEnd::Full {
+            self.links_over_limit += 1;
+        }
         let Some(link) = self.forget_link(link.number) else { return };
         let Some(key) = link.node else { return };
-        if self.other_inbound_link(&link).is_some() {
-            // The link served only for a handshake, so its closing does not show that the peer has exited.
-            return self.finish_call();
-        }
-        if let Some(node) = self.nodes.get_mut(key).filter(|_| end == LinkEnd::Eof && link.has_answered) {
-            node.process.eof_at = Some(now.mono);
-        }
-        if link.has_answered {
+        // The end of a link that served only for a handshake does not show that the peer has exited.
+        let was_only_handshake = self.other_inbound_link(&link).is_some();
+        if link.has_answered && !was_only_handshake {
+            if end == LinkEnd::Eof
+                && let Some(node) = self.nodes.get_mut(key)
+            {
+                node.process.eof_at = Some(now.mono);
+            }
             self.fence_if_abandoned();
         }
         if link.is_inbound {
-            return self.finish_call();
+            self.finish_call();
+        } else {
+            self.handle_outbound_closed(key, &link, end);
         }
+    }
+
+    /// Counts the loss of an outbound link toward the node's failure, and schedules the next connection.
+    fn handle_outbound_closed(&mut self, key: NodeKey, link: &Link, end: LinkEnd) {
+        let now = self.now;
         let Some(node) = self.nodes.get_mut(key) else { return };
         if link.is_by_name && !link.is_open {
             // The hostname may be stale, or resolvable only by clients, so this failure says nothing about the node's
@@ -239,15 +255,20 @@ impl Cluster {
             return;
         }
         node.refusals = if end == LinkEnd::Refused { node.refusals + 1 } else { 0 };
-        node.misses += u32::from(!link.is_open);
+        if !link.is_open {
+            node.misses += 1;
+        }
         // Failure detection relies on an unanswered ping, so record one even if there is no link to send it on.
         node.ping_sent.get_or_insert(now);
-        let pause = if node.refusals <= 1 && node.was_linked { FIRST_RETRY_US } else { RETRY_US };
-        node.connect_after = if link.is_open && now.mono.since(link.created.mono) > RETRY_US {
-            now.mono
+        let was_stable = link.is_open && now.mono.since(link.created.mono) > RETRY_US;
+        let delay_us = if was_stable {
+            0
+        } else if node.was_linked && node.refusals <= 1 {
+            FIRST_RETRY_US
         } else {
-            now.mono.plus_us(pause)
+            RETRY_US
         };
+        node.connect_after = now.mono.plus_us(delay_us);
         if end == LinkEnd::Refused {
             self.suspect_if_exited(key);
         }
@@ -271,7 +292,8 @@ impl Cluster {
         };
         let after = node.connect_after;
         if after > self.now.mono {
-            return self.wake_at(after);
+            self.wake_at(after);
+            return;
         }
         let number = self.links.add(Link::outbound(key, self.now));
         node.link = Some(number);
@@ -334,9 +356,10 @@ impl Cluster {
     pub(super) fn close_abandoned_links(&mut self) {
         let timeout_us = self.settings.node_timeout_us().saturating_mul(2).max(ABANDONED_MIN_US);
         let is_abandoned = |(number, link): &(u64, &Link)| {
-            link.is_inbound
-                && self.now.mono.since(link.last_received) > timeout_us
-                && link.node.and_then(|key| self.nodes.get(key)).is_none_or(|node| node.inbound != Some(*number))
+            let is_silent = self.now.mono.since(link.last_received) > timeout_us;
+            let node = link.node.and_then(|key| self.nodes.get(key));
+            let is_current = node.is_some_and(|node| node.inbound == Some(*number));
+            link.is_inbound && is_silent && !is_current
         };
         let abandoned: Vec<u64> = self.links.iter().filter(is_abandoned).map(|(number, _)| number).collect();
         for number in abandoned {
@@ -354,8 +377,11 @@ impl Cluster {
     pub fn kill_links(&mut self, now: Now, key: NodeKey, outbound: bool, inbound: bool) {
         self.now = now;
         let Some(node) = self.nodes.get(key) else { return };
-        let numbers = [node.link.filter(|_| outbound), node.inbound.filter(|_| inbound)];
-        for number in numbers.into_iter().flatten() {
+        let inbound_link = node.inbound;
+        if outbound && let Some(number) = node.link {
+            self.close_link(number);
+        }
+        if inbound && let Some(number) = inbound_link {
             self.close_link(number);
         }
         self.finish_call();
@@ -368,9 +394,11 @@ impl Cluster {
         }
     }
 
+    /// Removes a link and its node's reference to it. If it served only for a handshake, the node's other inbound link
+    /// becomes the current one again.
     fn forget_link(&mut self, number: u64) -> Option<Link> {
         let link = self.links.by_number.remove(&number)?;
-        let lasting = self.other_inbound_link(&link);
+        let remaining_inbound = self.other_inbound_link(&link);
         if let Some(node) = link.node.and_then(|key| self.nodes.get_mut(key)) {
             if node.link == Some(number) {
                 node.link = None;
@@ -379,7 +407,7 @@ impl Cluster {
                 node.link_by_name = None;
             }
             if node.inbound == Some(number) {
-                node.inbound = lasting;
+                node.inbound = remaining_inbound;
             }
         }
         Some(link)
@@ -392,7 +420,7 @@ impl Cluster {
         if !closed.is_inbound || closed.is_established {
             return None;
         }
-        let is_of_peer = |link: &Link| link.is_inbound && (link.node, link.run) == (closed.node, closed.run);
+        let is_of_peer = |link: &Link| link.is_inbound && link.node == closed.node && link.run == closed.run;
         self.links.iter().filter(|(_, link)| is_of_peer(link)).map(|(number, _)| number).last()
     }
 
@@ -409,10 +437,14 @@ impl Cluster {
             }
             return;
         }
-        let before = link.node.replace(key);
-        if let Some(node) = before.and_then(|key| self.nodes.get_mut(key)).filter(|node| node.inbound == Some(number)) {
+        // If the link has so far carried the packets of another node ID, that node loses it.
+        if let Some(previous) = link.node
+            && let Some(node) = self.nodes.get_mut(previous)
+            && node.inbound == Some(number)
+        {
             node.inbound = None;
         }
+        link.node = Some(key);
         if let Some(node) = self.nodes.get_mut(key) {
             node.inbound = Some(number);
         }
@@ -465,8 +497,12 @@ impl Cluster {
     /// Sends a module message without a payload to a Russet node. Returns false if the node cannot receive it.
     pub(super) fn send_signal(&mut self, key: NodeKey, id: [u8; 8]) -> bool {
         let is_russet = self.nodes.get(key).is_some_and(|node| node.process.status.run.is_some());
-        let link = self.open_link_to(key).filter(|_| is_russet);
-        link.inspect(|&link| self.send_on(link, Body::Module { id, kind: 0, payload: Vec::new() })).is_some()
+        if !is_russet {
+            return false;
+        }
+        let Some(link) = self.open_link_to(key) else { return false };
+        self.send_on(link, Body::Module { id, kind: 0, payload: Vec::new() });
+        true
     }
 
     /// Like `send_to`, but holds the message until the current nodes.conf is on disk.
@@ -482,6 +518,7 @@ impl Cluster {
         self.send_packet(number, Packet { header: Some(Box::new(header)), body }, false);
     }
 
+    /// Adapts a packet's header to its receiver, and queues the packet. With `after_save`, it waits for nodes.conf.
     fn send_packet(&mut self, number: u64, mut packet: Packet, after_save: bool) {
         if let (Some(header), Body::Heartbeat { .. }) = (&mut packet.header, &packet.body)
             && let Some(receiver) = self.links.get(number).and_then(|link| link.node)
@@ -534,7 +571,8 @@ impl Cluster {
         let light = packet.emit();
         for key in self.linked_nodes() {
             let Some(node) = self.nodes.get(key) else { continue };
-            if is_sharded && Some(key) != shard && (node.master.is_none() || node.master != shard) {
+            let is_in_shard = shard.is_some_and(|master| key == master || node.master == Some(master));
+            if is_sharded && !is_in_shard {
                 continue;
             }
             let reads_light = node.flags.has(NodeFlags::LIGHT_PUBLISH);
@@ -543,7 +581,8 @@ impl Cluster {
             {
                 // Send the first message with a full header: a peer that learned of this node after the link's last
                 // heartbeat needs it to identify the link.
-                let is_identified = std::mem::replace(&mut link.has_published, true);
+                let is_identified = link.has_published;
+                link.has_published = true;
                 let bytes = if reads_light && is_identified { light.clone() } else { full.clone() };
                 self.sent.count(packet.body.kind());
                 self.send_bytes(number, bytes, false);

@@ -1,10 +1,15 @@
 //! CLUSTER FAILOVER: a replica takes over from a healthy master, without losing a write.
 //!
-//! The replica asks its master to pause writes (MFSTART). The master reports its final offset, and the replica requests
-//! votes once it has reached that offset.
+//! ```text
+//! replica   idle ── sends MFSTART ──> awaits the offset ──> catches up ──> may start its `election` ──> master
+//! master    idle ── gets MFSTART ──> pauses writes ──> has sent its final offset ── hears the claim ──> replica
+//! ```
 //!
-//! A master that is shutting down starts the failover itself: it sends MFSTART to its best replica, which proceeds as
-//! above. Replicas of other servers ignore that message.
+//! With FORCE, the replica starts its election at once. Each side returns to idle at its own timeout, and the replica
+//! then sends `GAVE_UP`.
+//!
+//! A master starts a `shutdown_failover` or a `failback` by sending MFSTART to its replica, which proceeds as above.
+//! Replicas of other servers ignore that message.
 //!
 //! A master that aborts the failover after it has reported its offset cannot know whether the replica has won. If the
 //! replica and all voters support it, an `arbitration` decides before writes resume. Such a failover is *revocable*.
@@ -32,13 +37,16 @@ pub enum Failover {
     Takeover,
 }
 
+/// The replica's side of a manual failover.
 #[derive(Clone, Copy, Debug)]
 struct Replica {
+    /// When this replica aborts the failover.
     until: MonoTime,
     /// The run ID of the master process that was asked to pause.
     master_run: Option<RunId>,
     /// The offset at which the master has paused.
     master_offset: Option<u64>,
+    /// Whether this replica may request votes.
     can_start: bool,
     /// Did the master, and not an operator, ask for this failover?
     is_requested: bool,
@@ -56,6 +64,7 @@ struct Revocation {
     at: MonoTime,
 }
 
+/// The master's side of a manual failover.
 #[derive(Clone, Copy, Debug)]
 struct Master {
     /// When this master aborts the failover.
@@ -123,8 +132,11 @@ impl ManualFailover {
     /// The dispute that the voters must decide if this master aborts its failover now.
     pub(super) fn dispute(&self) -> Option<Dispute> {
         let master = self.as_master?;
-        (master.is_revocable && master.has_sent_offset)
-            .then_some(Dispute { party: Party::FormerMaster, rival: master.replica })
+        // Without the final offset, the replica cannot have started its election.
+        if !master.is_revocable || !master.has_sent_offset {
+            return None;
+        }
+        Some(Dispute { party: Party::FormerMaster, rival: master.replica })
     }
 
     /// When this replica's master starts to revoke the failover. None if the failover is not revocable.
@@ -186,7 +198,8 @@ impl Cluster {
     /// over.
     pub(super) fn handle_mfstart(&mut self, link: u64, sender: NodeKey) {
         if self.nodes.myself().master == Some(sender) {
-            return self.handle_takeover_request(sender);
+            self.handle_takeover_request(sender);
+            return;
         }
         let Some(node) = self.nodes.get(sender) else { return };
         if !self.nodes.myself().is_master() || node.master != Some(MYSELF) {
@@ -216,9 +229,12 @@ impl Cluster {
         self.settings.manual_failover_timeout_ms.saturating_mul(1500)
     }
 
-    /// Handles `GAVE_UP`. Only the link of the request orders it with a further request.
+    /// Handles `GAVE_UP`. It counts only on the link that carried the request. On another link, it could be a delayed
+    /// message about an earlier request.
     pub(super) fn handle_gave_up(&mut self, link: u64, sender: NodeKey) {
-        self.manual.deferred_request.take_if(|request| request.replica == sender && request.link == link);
+        if self.manual.deferred_request.is_some_and(|request| request.replica == sender && request.link == link) {
+            self.manual.deferred_request = None;
+        }
         let Some(master) = &mut self.manual.as_master else { return };
         if master.replica != sender || master.link != link {
             return;
@@ -259,60 +275,93 @@ impl Cluster {
 
     /// Advances a manual failover in progress.
     pub(super) fn manual_step(&mut self) {
-        let now = self.now.mono;
-        let master_run = self.master_node().and_then(|master| master.process.status.run);
+        self.abort_outdated_attempt();
+        self.track_master_offset();
+        self.start_deferred_request();
+        self.paused_master_step();
+        self.shutdown_failover_step();
+    }
+
+    /// Aborts this replica's failover if its master may no longer be paused.
+    fn abort_outdated_attempt(&mut self) {
+        let Some(replica) = self.manual.as_replica else { return };
         let master_epoch = self.master_node().map_or(0, |master| master.config_epoch);
-        if let Some(replica) = &mut self.manual.as_replica {
-            let is_revoked = replica.revocation.is_some_and(|revocation| master_epoch > revocation.master_epoch);
-            // Offsets can be compared only within the stream of the process that has paused.
-            let is_level =
-                |offset| self.local.is_master_link_up && !self.local.is_incomplete && self.local.repl_offset >= offset;
-            let has_all = replica.master_offset.is_some_and(is_level);
-            if now >= replica.until || is_revoked {
-                let outcome = if is_revoked { "aborted: the master has a new epoch" } else { "timed out" };
-                log::warning(&format!("Manual failover {outcome}."));
-                self.manual.as_replica = None;
-                self.nodes.myself().master.into_iter().for_each(|master| _ = self.send_signal(master, GAVE_UP));
-            } else if replica.master_offset.is_some() && replica.master_run != master_run {
-                log::warning("Manual failover aborted: the master has restarted.");
-                self.manual.as_replica = None;
-            } else if replica.master_offset.is_some() && replica.can_start && !has_all {
-                // The master may have restarted unnoticed, which would have ended its pause.
-                replica.can_start = false;
-            } else if has_all && !replica.can_start {
-                replica.can_start = true;
-                log::notice("All master replication stream processed, manual failover can start.");
-            } else if !replica.can_start {
-                // The remaining writes arrive on the replication link, which does not wake this state machine, so poll
-                // the offset.
-                self.wake_at(now.plus_us(POLL_US));
+        let is_revoked = replica.revocation.is_some_and(|revocation| master_epoch > revocation.master_epoch);
+        if is_revoked || self.now.mono >= replica.until {
+            let outcome = if is_revoked { "aborted: the master has a new epoch" } else { "timed out" };
+            log::warning(&format!("Manual failover {outcome}."));
+            self.manual.as_replica = None;
+            if let Some(master) = self.nodes.myself().master {
+                self.send_signal(master, GAVE_UP);
             }
+            return;
         }
-        if self.arbitration.is_none()
-            && let Some(request) = self.manual.deferred_request.take()
-            && now < request.until
-        {
+        let master_run = self.master_node().and_then(|master| master.process.status.run);
+        if replica.master_offset.is_some() && replica.master_run != master_run {
+            log::warning("Manual failover aborted: the master has restarted.");
+            self.manual.as_replica = None;
+        }
+    }
+
+    /// Allows the election for as long as this replica has all writes of its paused master.
+    fn track_master_offset(&mut self) {
+        let Some(replica) = &mut self.manual.as_replica else { return };
+        if replica.is_forced {
+            debug_assert!(replica.can_start, "a forced failover waits for nothing");
+            return;
+        }
+        // Offsets can be compared only within the stream of the process that has paused.
+        let is_comparable = self.local.is_master_link_up && !self.local.is_incomplete;
+        let has_all = is_comparable && replica.master_offset.is_some_and(|offset| self.local.repl_offset >= offset);
+        if replica.can_start {
+            // If the link has broken, the master may have restarted unnoticed, which would have ended its pause.
+            replica.can_start = has_all;
+        } else if has_all {
+            replica.can_start = true;
+            log::notice("All master replication stream processed, manual failover can start.");
+        } else {
+            // The remaining writes arrive on the replication link, which does not wake this state machine.
+            self.wake_at(self.now.mono.plus_us(POLL_US));
+        }
+    }
+
+    /// Handles a request that has waited for an arbitration, once that is over.
+    fn start_deferred_request(&mut self) {
+        if self.arbitration.is_some() {
+            return;
+        }
+        let Some(request) = self.manual.deferred_request.take() else { return };
+        if self.now.mono < request.until {
             self.handle_mfstart(request.link, request.replica);
         }
-        if let Some(master) = self.manual.as_master {
-            if now >= master.until {
-                log::warning("Manual failover timed out.");
-                self.abort_pause();
-                // A second attempt would use up the time that a shutdown has for its final save.
-                self.manual.shutdown_failover.take_if(|failover| failover.last == Some(master.replica));
-            } else if !self.local.is_paused {
-                self.wake_at(now.plus_us(POLL_US));
-            } else if !master.has_sent_offset {
-                self.manual.as_master = Some(Master { has_sent_offset: true, ..master });
-                // The dispute is stored for a restart. The failover does not wait for that, since a failing disk is a
-                // common reason for it.
-                self.save_later(SaveNeed::Lazy);
-                let ping = self.heartbeat(Some(master.replica), Kind::Ping);
-                self.send_on(master.link, ping);
+    }
+
+    /// Reports this master's final offset once its writes are paused, and aborts the failover at its timeout.
+    fn paused_master_step(&mut self) {
+        let Some(master) = self.manual.as_master else { return };
+        debug_assert!(self.nodes.myself().is_master(), "a demotion ends the pause");
+        debug_assert!(self.arbitration.is_none(), "an arbitration defers further failovers");
+        let now = self.now.mono;
+        if now >= master.until {
+            log::warning("Manual failover timed out.");
+            self.abort_pause();
+            // A second attempt would use up the time that a shutdown has for its final save.
+            let asked_at_shutdown = self.manual.shutdown_failover.as_ref().and_then(|failover| failover.last);
+            if asked_at_shutdown == Some(master.replica) {
+                self.manual.shutdown_failover = None;
             }
-            self.wake_at(master.until);
+        } else if !self.local.is_paused {
+            self.wake_at(now.plus_us(POLL_US));
+        } else if !master.has_sent_offset {
+            self.manual.as_master = Some(Master { has_sent_offset: true, ..master });
+            // The dispute is stored for a restart. The failover does not wait for that, since a failing disk is a
+            // common reason for it.
+            self.save_later(SaveNeed::Lazy);
+            // The ping's header carries the offset and the flag `PAUSED`.
+            let ping = self.heartbeat(Some(master.replica), Kind::Ping);
+            self.send_on(master.link, ping);
         }
-        self.shutdown_failover_step();
+        self.wake_at(master.until);
     }
 
     /// Stops waiting for this master's replica to take over. If the replica may have won, writes stay paused for an

@@ -171,11 +171,31 @@ enum SaveNeed {
     Synced,
 }
 
+/// What shows whether a node's claim has changed.
+#[derive(Clone, Copy, Debug)]
+struct ClaimVersion {
+    config_epoch: u64,
+    slot_count: usize,
+}
+
+impl ClaimVersion {
+    fn of(node: &Node) -> ClaimVersion {
+        ClaimVersion { config_epoch: node.config_epoch, slot_count: node.slot_count }
+    }
+
+    /// Could this claim take a slot from another node, where `earlier` could not?
+    fn exceeds(self, earlier: ClaimVersion) -> bool {
+        let has_more_slots = self.slot_count > earlier.slot_count;
+        let has_higher_epoch = self.slot_count > 0 && self.config_epoch > earlier.config_epoch;
+        has_more_slots || has_higher_epoch
+    }
+}
+
 /// The role last reported to the server by an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Role {
     Master,
-    ReplicaOf(NodeId, String, u16),
+    ReplicaOf { id: NodeId, host: String, port: u16 },
 }
 
 /// Messages by kind, for CLUSTER INFO.
@@ -198,7 +218,7 @@ pub struct Cluster {
     /// The status flags that were last announced to all nodes.
     announced: StatusFlags,
     /// This node's epoch and number of slots in the last `Save`.
-    saved_claim: (u64, usize),
+    saved_claim: ClaimVersion,
     /// Set while this master waits for a majority to confirm its slots.
     confirmation: Option<confirmation::Confirmation>,
     /// Set while the voters have yet to decide a graceful failover in which this master takes part.
@@ -319,7 +339,7 @@ impl Cluster {
             readiness: Readiness::default(),
             run: RunId(NonZeroU64::MIN | rng.next_u64()),
             announced: StatusFlags::default(),
-            saved_claim: (nodes.myself().config_epoch, nodes.myself().slot_count),
+            saved_claim: ClaimVersion::of(nodes.myself()),
             confirmation: None,
             arbitration: None,
             candidacy: candidacy::Candidacy::default(),
@@ -410,14 +430,20 @@ impl Cluster {
             self.next_cron = now.mono.plus_us(CRON_US);
             self.has_new_answers = true;
             let is_loading = self.is_loading(MYSELF);
-            self.needs_broadcast |= std::mem::replace(&mut self.was_loading, is_loading) != is_loading;
+            if is_loading != self.was_loading {
+                self.was_loading = is_loading;
+                self.needs_broadcast = true;
+            }
             self.heartbeat_cron();
             self.failure_cron();
             self.confirmation_cron();
             self.election_cron();
             self.close_abandoned_links();
             self.migration_cron();
-            self.has_changed |= !self.state.is_ok || self.has_lost_majority();
+            // The state can change by the mere passage of time.
+            if !self.state.is_ok || self.has_lost_majority() {
+                self.has_changed = true;
+            }
         }
         self.manual_step();
         self.arbitration_step();
@@ -448,11 +474,11 @@ impl Cluster {
             self.outputs.push_back(Output::Save { text, sync: self.save_need == SaveNeed::Synced });
             self.save_need = SaveNeed::None;
             self.next_gathered_save = self.now.mono.plus_us(CRON_US);
-            let Node { config_epoch, slot_count, .. } = *self.nodes.myself();
-            let (saved_epoch, saved_count) = std::mem::replace(&mut self.saved_claim, (config_epoch, slot_count));
-            if slot_count > saved_count || slot_count > 0 && config_epoch > saved_epoch {
+            let claim = ClaimVersion::of(self.nodes.myself());
+            if claim.exceeds(self.saved_claim) {
                 self.emit_event(Event::ClaimChanged);
             }
+            self.saved_claim = claim;
         }
     }
 
@@ -462,7 +488,8 @@ impl Cluster {
 
     /// Runs at the end of each call: recomputes the derived state and emits events for the server.
     fn finish_call(&mut self) {
-        if std::mem::take(&mut self.has_changed) {
+        if self.has_changed {
+            self.has_changed = false;
             self.follow_open_slots();
             self.update_confirmation();
             self.update_state();
@@ -476,8 +503,9 @@ impl Cluster {
         }
         assert!(self.last_vote_epoch <= self.current_epoch, "no vote in a future epoch");
         let flags = self.own_status().flags;
-        self.needs_broadcast |= std::mem::replace(&mut self.announced, flags) != flags;
-        if std::mem::take(&mut self.needs_broadcast) {
+        if self.needs_broadcast || flags != self.announced {
+            self.needs_broadcast = false;
+            self.announced = flags;
             let nodes = self.linked_nodes();
             self.send_pongs(&nodes);
         }
@@ -489,6 +517,7 @@ impl Cluster {
         master.map(|master| master.slots.clone()).unwrap_or_default()
     }
 
+    /// Reports the slots that this shard has lost since the last call.
     fn emit_lost_slots(&mut self) {
         let slots = self.shard_slots();
         if slots == self.reported_slots {
@@ -500,13 +529,17 @@ impl Cluster {
             self.lost_at.extend(lost.iter().map(|slot| (slot, offset)));
         }
         let (taken, free): (Vec<Slot>, Vec<Slot>) = lost.iter().partition(|slot| self.nodes.owner(*slot).is_some());
-        for (slots, delete_keys) in [(taken, self.nodes.myself().is_master()), (free, false)] {
-            if !slots.is_empty() {
-                self.emit_event(Event::SlotsLost { slots: Box::new(slots.into_iter().collect()), delete_keys });
-            }
+        if !taken.is_empty() {
+            // A replica receives the deletions from its master.
+            let delete_keys = self.nodes.myself().is_master();
+            self.emit_event(Event::SlotsLost { slots: Box::new(taken.into_iter().collect()), delete_keys });
+        }
+        if !free.is_empty() {
+            self.emit_event(Event::SlotsLost { slots: Box::new(free.into_iter().collect()), delete_keys: false });
         }
     }
 
+    /// Reports a promotion, another master, or a new address of the master. A master without an address is not reported.
     fn emit_role_change(&mut self) {
         let myself = self.nodes.myself();
         let role = if myself.is_master() {
@@ -516,7 +549,7 @@ impl Cluster {
             let Some(master) = master.filter(|master| !master.address.ip.is_empty()) else { return };
             let address = &master.address;
             let port = if self.settings.tls_replication { address.tls_port } else { address.port };
-            Role::ReplicaOf(master.id, address.ip.clone(), port)
+            Role::ReplicaOf { id: master.id, host: address.ip.clone(), port }
         };
         if role == self.reported_role {
             return;
@@ -524,8 +557,8 @@ impl Cluster {
         let former = std::mem::replace(&mut self.reported_role, role.clone());
         self.emit_event(match role {
             Role::Master => Event::Promoted,
-            Role::ReplicaOf(id, host, port) => {
-                let has_moved = matches!(former, Role::ReplicaOf(former, ..) if former == id);
+            Role::ReplicaOf { id, host, port } => {
+                let has_moved = matches!(former, Role::ReplicaOf { id: former_id, .. } if former_id == id);
                 Event::Replicate { host, port, has_moved }
             }
         });
@@ -536,6 +569,7 @@ impl Cluster {
         self.served_reads = SlotSet::default();
         if self.state.is_ok && self.nodes.myself().is_master() {
             assert!(self.confirmation.is_none(), "only a confirmed master serves");
+            debug_assert!(!self.is_arbitration_overdue(), "a disputed master stops serving when its pause ends");
             self.served = self.nodes.myself().slots.clone();
             for slot in self.migrating.keys() {
                 self.served.remove(*slot);
@@ -585,7 +619,10 @@ impl Cluster {
     /// The internal secret with which this node authenticates to a Redis 8 node. It is `NodeId::ZERO` if the secret is
     /// not set or not shared.
     pub fn secret(&self) -> &NodeId {
-        self.secret.as_ref().filter(|_| self.settings.shares_internal_secret).unwrap_or(&NodeId::ZERO)
+        match &self.secret {
+            Some(secret) if self.settings.shares_internal_secret => secret,
+            _ => &NodeId::ZERO,
+        }
     }
 
     /// All internal secrets with which a Redis 8 node may authenticate to this node. There can be several, because each

@@ -364,11 +364,14 @@ impl Node {
 
     /// Which extensions are sent to the node.
     pub fn dialect(&self) -> Dialect {
-        match self.flags.has(NodeFlags::EXTENSIONS) {
-            false => Dialect::Plain,
-            true if self.speaks_valkey() => Dialect::Valkey,
-            true if self.secret.is_some() => Dialect::Redis8,
-            true => Dialect::Redis,
+        if !self.flags.has(NodeFlags::EXTENSIONS) {
+            Dialect::Plain
+        } else if self.speaks_valkey() {
+            Dialect::Valkey
+        } else if self.secret.is_some() {
+            Dialect::Redis8
+        } else {
+            Dialect::Redis
         }
     }
 

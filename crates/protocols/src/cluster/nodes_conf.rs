@@ -192,6 +192,7 @@ fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static st
             Some(("tls-port", value)) => node.address.tls_port = parse_or_zero(value),
             Some(("tcp-port", value)) => {
                 node.address.port = parse_or_zero(value);
+                // Beside `tcp-port` alone, the port after the IP address is the TLS port.
                 if !line.address.contains(",tls-port=") {
                     node.address.tls_port = port;
                 }
@@ -211,7 +212,9 @@ fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
     let is_replica = file.nodes.get(key).is_some_and(Node::is_replica);
     if is_replica && let Some(master) = line.master.and_then(|master| file.nodes.find(&master)) {
         let shard_id = file.nodes.get(master).map(|node| node.shard_id);
-        if let Some(node) = file.nodes.get_mut(key).filter(|_| master != key) {
+        if master != key
+            && let Some(node) = file.nodes.get_mut(key)
+        {
             node.master = Some(master);
             node.shard_id = shard_id.unwrap_or(node.shard_id);
         }
@@ -219,34 +222,51 @@ fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
             master.flags = master.flags.or(NodeFlags::MIGRATE_TO);
         }
     }
-    let slot = |text: &str| u64::try_from(parse_leading_integer(text)).ok().and_then(Slot::new).ok_or("invalid slot");
-    for word in line.slots.iter().filter(|word| !is_replica || word.starts_with('[')) {
-        if let Some(open) = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')) {
-            let (moved, to, id) = if let Some((moved, id)) = open.split_once("->-") {
-                (slot(moved)?, &mut file.migrating, id)
-            } else if let Some((moved, id)) = open.split_once("-<-") {
-                (slot(moved)?, &mut file.importing, id)
-            } else {
-                return Err("an open slot without a direction");
-            };
-            let other = NodeId::parse(id.as_bytes()).ok_or("invalid node ID in an open slot")?;
-            if key == MYSELF
-                && let Some(other) = file.nodes.find(&other)
-            {
-                to.insert(moved, other);
-            }
+    for word in &line.slots {
+        // A replica owns no slots, but shares its master's open ones, which stand in brackets.
+        if is_replica && !word.starts_with('[') {
             continue;
         }
-        let (first, last) = word.split_once('-').unwrap_or((word, word));
-        let first = slot(first)?;
-        let last = slot(last)?;
-        for slot in (first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)) {
-            if file.nodes.owner(slot).is_none() {
-                file.nodes.assign(slot, Some(key));
-            }
+        match word.strip_prefix('[').and_then(|word| word.strip_suffix(']')) {
+            Some(open_slot) => read_open_slot(file, key, open_slot)?,
+            None => read_slot_range(&mut file.nodes, key, word)?,
         }
     }
     Ok(())
+}
+
+/// Reads `SLOT->-TARGET` or `SLOT-<-SOURCE` in the line of the node `key`. Only this node's own open slots are kept.
+fn read_open_slot(file: &mut File, key: NodeKey, text: &str) -> Result<(), &'static str> {
+    let is_migrating = text.contains("->-");
+    let arrow = if is_migrating { "->-" } else { "-<-" };
+    let (slot, peer_id) = text.split_once(arrow).ok_or("an open slot without a direction")?;
+    let slot = parse_slot(slot)?;
+    let peer_id = NodeId::parse(peer_id.as_bytes()).ok_or("invalid node ID in an open slot")?;
+    if key == MYSELF
+        && let Some(peer) = file.nodes.find(&peer_id)
+    {
+        let open_slots = if is_migrating { &mut file.migrating } else { &mut file.importing };
+        open_slots.insert(slot, peer);
+    }
+    Ok(())
+}
+
+/// Assigns `SLOT` or `FIRST-LAST` to `owner`. A slot that an earlier line has named keeps its owner.
+fn read_slot_range(nodes: &mut Nodes, owner: NodeKey, text: &str) -> Result<(), &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let first = parse_slot(first)?;
+    let last = parse_slot(last)?;
+    for slot in (first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)) {
+        if nodes.owner(slot).is_none() {
+            nodes.assign(slot, Some(owner));
+        }
+    }
+    Ok(())
+}
+
+fn parse_slot(text: &str) -> Result<Slot, &'static str> {
+    let number = u64::try_from(parse_leading_integer(text)).ok();
+    number.and_then(Slot::new).ok_or("invalid slot")
 }
 
 impl Cluster {

@@ -50,6 +50,7 @@ impl Cluster {
         {
             // The stream may lag behind the bus, so the owner changes only with the master's claim. If the master dies
             // first, this replica claims the slot.
+            // An assignment that precedes the loss of the slot in the stream is already outdated.
             let is_outbid = self.lost_at.get(&slot).is_some_and(|offset| self.local.repl_offset < *offset);
             self.accepted.insert(slot, Assignment { source, is_outbid });
             return;
@@ -71,10 +72,10 @@ impl Cluster {
     /// that this replica kept from before its restart or change of master are cleared, because those migrations may
     /// have ended meanwhile. A member of the in-sync set (`is_member`) keeps them, because it receives every change.
     pub fn note_master_link_up(&mut self, is_member: bool) {
-        if std::mem::take(&mut self.has_inherited_slots)
-            && !is_member
-            && (self.has_open_slots() != (false, false) || !self.accepted.is_empty())
-        {
+        let may_be_outdated = self.has_inherited_slots && !is_member;
+        self.has_inherited_slots = false;
+        let has_slot_states = !self.migrating.is_empty() || !self.importing.is_empty() || !self.accepted.is_empty();
+        if may_be_outdated && has_slot_states {
             self.close_slots();
             self.touch(SaveNeed::Lazy);
             self.finish_call();
@@ -119,21 +120,28 @@ impl Cluster {
     /// new epoch only if it was importing the slot.
     pub(super) fn mark_outbid_assignments(&mut self, sender: NodeKey, epoch: u64, slots: &SlotSet) {
         if self.nodes.myself().is_master() {
-            // The former master of this shard may still claim the slot, but never becomes its owner.
-            let is_lost = |slot: Slot| slots.has(slot) && self.nodes.owner(slot) == Some(sender);
-            let lost: SlotSet = self.accepted.extract_if(.., |slot, _| is_lost(*slot)).map(|(slot, _)| slot).collect();
-            if !lost.is_empty() {
-                self.emit_event(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
+            self.drop_lost_assignments(sender, slots);
+            return;
+        }
+        let outbids_master = self.master_node().is_some_and(|master| master.config_epoch < epoch);
+        if !outbids_master {
+            return;
+        }
+        for (slot, assignment) in &mut self.accepted {
+            if slots.has(*slot) && !self.importing.contains_key(slot) {
+                assignment.is_outbid = true;
             }
-        } else if self
-            .nodes
-            .my_master()
-            .and_then(|master| self.nodes.get(master))
-            .is_some_and(|master| master.config_epoch < epoch)
-        {
-            for (slot, assignment) in &mut self.accepted {
-                assignment.is_outbid |= slots.has(*slot) && !self.importing.contains_key(slot);
-            }
+        }
+    }
+
+    /// On a promoted replica, drops the assignments of slots that their owner still claims, and has their keys deleted.
+    fn drop_lost_assignments(&mut self, sender: NodeKey, claimed: &SlotSet) {
+        // The former master of this shard may still claim the slot, but never becomes its owner.
+        let is_lost = |slot: &Slot| claimed.has(*slot) && self.nodes.owner(*slot) == Some(sender);
+        let lost: SlotSet = self.accepted.keys().copied().filter(is_lost).collect();
+        if !lost.is_empty() {
+            self.accepted.retain(|slot, _| !lost.has(*slot));
+            self.emit_event(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
         }
     }
 
@@ -166,12 +174,15 @@ impl Cluster {
 
     /// Sets or clears a slot's migrating or importing state.
     pub(super) fn note(&mut self, slot: Slot, action: SlotAction) {
-        if self.accepted.remove(&slot).is_some() {
+        // A pending assignment has ended the import, although the slot has kept its importing state so far.
+        let assignment = self.accepted.remove(&slot);
+        if assignment.is_some() {
             self.importing.remove(&slot);
         }
         match action {
             SlotAction::Migrating(to) => {
-                if self.migrating.insert(slot, to).is_none() {
+                let earlier_target = self.migrating.insert(slot, to);
+                if earlier_target.is_none() {
                     self.in_doubt.remove(slot);
                 }
             }
@@ -188,7 +199,8 @@ impl Cluster {
     /// Updates the open slots after topology changes: after a failover, the shard's new master continues the migration.
     pub(super) fn follow_open_slots(&mut self) {
         let own = self.nodes.my_master();
-        self.accepted.retain(|slot, _| own.is_none() || self.nodes.owner(*slot) != own);
+        let has_arrived = |slot: Slot| own.is_some() && self.nodes.owner(slot) == own;
+        self.accepted.retain(|slot, _| !has_arrived(*slot));
         if self.migrating.is_empty() && self.importing.is_empty() {
             return;
         }
@@ -202,7 +214,7 @@ impl Cluster {
         for from in importing.values_mut() {
             *from = heir(from);
         }
-        importing.retain(|slot, from| (own.is_none() || self.nodes.owner(*slot) != own) && Some(*from) != own);
+        importing.retain(|slot, from| !has_arrived(*slot) && Some(*from) != own);
         if migrating != self.migrating || importing != self.importing {
             self.migrating = migrating;
             self.importing = importing;
@@ -224,6 +236,7 @@ impl Cluster {
             |other: &Node| other.is_master() && !other.is_suspect() && other.config_epoch > node.config_epoch;
         let is_heir = |other: &Node| other.shard_id == node.shard_id && (other.is_voter() || is_newer(other));
         let heirs = self.nodes.iter().filter(|(other, node)| *other != key && is_heir(node));
+        // A successor with slots is preferred.
         heirs.max_by_key(|(_, node)| node.is_voter()).map(|(other, _)| other)
     }
 
@@ -235,10 +248,17 @@ impl Cluster {
         if header.status.run.is_none() || !self.nodes.myself().is_master() {
             return;
         }
-        let owners = self.nodes.iter().filter(|(_, node)| node.slot_count > 0 && node.shard_id == shard_id);
-        let unclaimed =
-            owners.filter(|(_, node)| node.slots != header.slots).map(|(_, node)| node.slots.without(&header.slots));
-        for slots in unclaimed.filter(|slots| !slots.is_empty()).map(Box::new).collect::<Vec<_>>() {
+        let mut offers = Vec::new();
+        for (_, owner) in self.nodes.iter() {
+            if owner.slot_count == 0 || owner.shard_id != shard_id || owner.slots == header.slots {
+                continue;
+            }
+            let unclaimed = owner.slots.without(&header.slots);
+            if !unclaimed.is_empty() {
+                offers.push(Box::new(unclaimed));
+            }
+        }
+        for slots in offers {
             self.send_to(target, Body::Update { node: header.sender, config_epoch: 0, slots });
         }
     }
@@ -249,14 +269,19 @@ impl Cluster {
     /// That a header omits a slot does not prove such an assignment: the source may have moved the slot to a third node
     /// after this import was abandoned.
     pub(super) fn claim_released(&mut self, source: NodeKey, header: &Header, offered: &SlotSet) {
-        let is_current = self.nodes.get(source).is_some_and(|node| node.config_epoch <= header.config_epoch);
-        let source_shard = self.nodes.get(source).filter(|_| is_current).map(|node| node.shard_id);
+        let Some(source_node) = self.nodes.get(source) else { return };
+        let is_outdated = header.config_epoch < source_node.config_epoch;
+        if is_outdated {
+            return;
+        }
         for (slot, assignment) in &mut self.accepted {
-            assignment.is_outbid &= !(offered.has(*slot) && source_shard == Some(assignment.source));
+            if offered.has(*slot) && assignment.source == source_node.shard_id {
+                assignment.is_outbid = false;
+            }
         }
         // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
         let may_be_replaced = !self.is_up_to_date(self.now) || self.open_dispute().is_some();
-        if !is_current || !self.nodes.myself().is_master() || may_be_replaced {
+        if !self.nodes.myself().is_master() || may_be_replaced {
             return;
         }
         let is_released = |(slot, from): &(&Slot, &NodeKey)| {

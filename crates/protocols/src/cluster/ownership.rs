@@ -15,16 +15,18 @@ impl Cluster {
     /// Whether this header was sent by a replica before its promotion. Messages on a node's two links are not ordered,
     /// so such a header can arrive after the node's claim.
     pub(super) fn predates_promotion(&self, sender: NodeKey, header: &Header) -> bool {
-        let Some(node) = self.nodes.get(sender).filter(|node| node.is_voter() && header.master.is_some()) else {
+        let Some(node) = self.nodes.get(sender) else { return false };
+        let is_from_replica = header.master.is_some();
+        if !node.is_voter() || !is_from_replica {
             return false;
-        };
+        }
         // A candidate's header already carries the epoch in which it will win. Redis and Valkey do not flag their
         // elections, so use the time of their promotion instead.
         let may_be_candidate = match header.status.run {
             Some(_) => header.status.has(StatusFlags::ELECTING),
             None => node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us()),
         };
-        header.current_epoch < node.config_epoch || header.current_epoch == node.config_epoch && may_be_candidate
+        header.current_epoch < node.config_epoch || (header.current_epoch == node.config_epoch && may_be_candidate)
     }
 
     /// Records that a node has become a master, a replica, or the replica of another master.
@@ -40,9 +42,9 @@ impl Cluster {
         if node.is_replica() && node.master == master {
             // A delayed header from the new master may have made this replica follow the former master again, so
             // correct that.
-            if self.nodes.myself().master == Some(sender)
-                && master.and_then(|key| self.nodes.get(key)).is_some_and(Node::is_voter)
-            {
+            let is_my_master = self.nodes.myself().master == Some(sender);
+            let follows_voter = master.and_then(|key| self.nodes.get(key)).is_some_and(Node::is_voter);
+            if is_my_master && follows_voter {
                 self.leave_chain();
             }
             return;
@@ -55,8 +57,13 @@ impl Cluster {
             }
             self.nodes.disown(sender);
         }
+        self.set_replica(sender, master);
+    }
+
+    /// Notes that another node is a replica. `master` is None if this node does not know its master yet.
+    fn set_replica(&mut self, key: NodeKey, master: Option<NodeKey>) {
         let shard_id = master.and_then(|master| self.nodes.get(master)).map(|master| master.shard_id);
-        let Some(node) = self.nodes.get_mut(sender) else { return };
+        let Some(node) = self.nodes.get_mut(key) else { return };
         node.flags = node.flags.without(NodeFlags::MASTER.or(NodeFlags::MIGRATE_TO)).or(NodeFlags::REPLICA);
         node.master = master;
         node.shard_id = shard_id.unwrap_or(node.shard_id);
@@ -95,15 +102,14 @@ impl Cluster {
         let is_master = header.master.is_none();
         if is_master {
             node.note_claim(header.config_epoch, &header.slots);
-        }
-        if is_master && header.config_epoch > node.config_epoch {
-            node.config_epoch = header.config_epoch;
-            self.touch(SaveNeed::Lazy);
-        }
-        if is_master {
+            if header.config_epoch > node.config_epoch {
+                node.config_epoch = header.config_epoch;
+                self.touch(SaveNeed::Lazy);
+            }
             self.offer_released(sender, header);
             self.mark_outbid_assignments(sender, header.config_epoch, &header.slots);
         }
+        // A replica's header repeats the claim of its master. That claim is not applied, but corrected if it is stale.
         let claimer = if is_master { Some(sender) } else { self.nodes.get(sender).and_then(|node| node.master) };
         let known = claimer.and_then(|claimer| self.nodes.get(claimer));
         if known.is_some_and(|known| known.slots == header.slots) {
@@ -112,16 +118,23 @@ impl Cluster {
         if is_master {
             self.apply_claim(sender, header.config_epoch, &header.slots);
         }
-        let newer = header.slots.iter().find_map(|slot| {
-            let is_newer = |owner: &Node| owner.config_epoch > header.config_epoch && owner.claims(slot);
-            self.nodes
-                .owner(slot)
-                .filter(|owner| Some(*owner) != claimer && self.nodes.get(*owner).is_some_and(is_newer))
-        });
-        if let Some(owner) = newer {
+        if let Some(owner) = self.first_newer_owner(claimer, header) {
             log::verbose(&format!("Node {} has old slots configuration, sending an UPDATE", header.sender));
             self.send_update(sender, owner);
         }
+    }
+
+    /// The owner of the header's first slot that a master other than `claimer` claims with a higher epoch.
+    fn first_newer_owner(&self, claimer: Option<NodeKey>, header: &Header) -> Option<NodeKey> {
+        header.slots.iter().find_map(|slot| {
+            let key = self.nodes.owner(slot)?;
+            if Some(key) == claimer {
+                return None;
+            }
+            let owner = self.nodes.get(key)?;
+            let is_newer = owner.config_epoch > header.config_epoch && owner.claims(slot);
+            is_newer.then_some(key)
+        })
     }
 
     /// Sends a node an UPDATE with the slots and epoch of `owner`.
@@ -154,23 +167,12 @@ impl Cluster {
     /// Assigns to a master the slots that it claims, except those whose current owner has an equal or higher epoch.
     fn apply_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
-        let is_older = |slot: Slot, owner: Option<NodeKey>| {
-            owner
-                .and_then(|owner| self.nodes.get(owner))
-                .is_none_or(|owner| owner.config_epoch < epoch || !owner.claims(slot))
-        };
         let claiming_shard = self.nodes.get(claimer).map(|node| node.shard_id);
-        let taken: Vec<Slot> = slots
-            .iter()
-            .filter(|slot| {
-                let owner = self.nodes.owner(*slot);
-                owner != Some(claimer) && is_older(*slot, owner)
-            })
-            .collect();
+        let taken: Vec<Slot> = slots.iter().filter(|slot| self.takes_slot(claimer, epoch, *slot)).collect();
         if taken.is_empty() {
             return;
         }
-        let is_mine = taken.iter().any(|slot| my_master.is_some() && self.nodes.owner(*slot) == my_master);
+        let has_lost_slots = my_master.is_some() && taken.iter().any(|slot| self.nodes.owner(*slot) == my_master);
         // A node that receives its first slots is evidently alive, so earlier failure flags must not trigger its
         // failover.
         if let Some(node) = self.nodes.get_mut(claimer).filter(|node| node.slot_count == 0) {
@@ -184,30 +186,54 @@ impl Cluster {
             }
         }
         // If this master has lost slots, fsync nodes.conf, so that it does not serve them again after a restart.
-        self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Gathered });
-        // Prefer to follow a master of this node's own shard over `claimer`. That master may have taken over the other
-        // slots before another shard took the last slot.
-        let shard_id = self.nodes.myself().shard_id;
-        let is_heir = |(_, node): &(NodeKey, &Node)| node.is_voter() && node.shard_id == shard_id;
-        let heir = self.nodes.iter().filter(is_heir).max_by_key(|(key, _)| *key == claimer);
-        let claimer = heir.map(|(key, _)| key).filter(|key| *key != MYSELF).unwrap_or(claimer);
-        let Some((master, claimer_node)) = my_master.and_then(|key| self.nodes.get(key)).zip(self.nodes.get(claimer))
-        else {
-            return;
-        };
-        // A shard whose in-sync record gives it slots will claim them again, so it does not follow another shard.
-        let follows = self.settings.allow_replica_migration && !self.in_sync.has_taken_slots
-            || master.shard_id == claimer_node.shard_id;
-        if is_mine && master.slot_count == 0 && !follows && self.nodes.myself().is_master() {
-            log::notice("Lost my last slot to another node: I am now an empty primary");
+        let has_lost_own_slots = has_lost_slots && my_master == Some(MYSELF);
+        self.touch(if has_lost_own_slots { SaveNeed::Synced } else { SaveNeed::Gathered });
+        if has_lost_slots {
+            self.follow_if_emptied(claimer);
         }
-        if is_mine && master.slot_count == 0 && follows {
+    }
+
+    /// Does a claim of this epoch change the owner of `slot`? A slot that its owner no longer claims goes to any claimer.
+    fn takes_slot(&self, claimer: NodeKey, epoch: u64, slot: Slot) -> bool {
+        let Some(owner) = self.nodes.owner(slot) else { return true };
+        if owner == claimer {
+            return false;
+        }
+        self.nodes.get(owner).is_none_or(|owner| owner.config_epoch < epoch || !owner.claims(slot))
+    }
+
+    /// Replicates another master if this node, or its master, has just lost its last slot to `claimer`.
+    fn follow_if_emptied(&mut self, claimer: NodeKey) {
+        let Some(master) = self.nodes.my_master().and_then(|key| self.nodes.get(key)) else { return };
+        if master.slot_count > 0 {
+            return;
+        }
+        let successor_key = self.master_to_follow(claimer);
+        let Some(successor) = self.nodes.get(successor_key) else { return };
+        let is_failover = master.shard_id == successor.shard_id;
+        // A shard whose in-sync record gives it slots will claim them again, so it does not follow another shard.
+        let may_change_shard = self.settings.allow_replica_migration && !self.in_sync.has_taken_slots;
+        if is_failover || may_change_shard {
             log::notice(&format!(
                 "Configuration change detected. Reconfiguring myself as a replica of {}",
-                claimer_node.shown_at()
+                successor.shown_at()
             ));
-            self.replicate_node(claimer);
+            self.replicate_node(successor_key);
+        } else if self.nodes.myself().is_master() {
+            log::notice("Lost my last slot to another node: I am now an empty primary");
         }
+    }
+
+    /// Returns `claimer`, unless it belongs to another shard while this node's own shard has a master with slots. That
+    /// master may have taken over the other slots before `claimer` took the last one.
+    fn master_to_follow(&self, claimer: NodeKey) -> NodeKey {
+        let shard_id = self.nodes.myself().shard_id;
+        let is_own_voter = |node: &Node| node.is_voter() && node.shard_id == shard_id;
+        if self.nodes.get(claimer).is_some_and(is_own_voter) {
+            return claimer;
+        }
+        let own_voters = self.nodes.iter().filter(|(key, node)| *key != MYSELF && is_own_voter(node));
+        own_voters.last().map_or(claimer, |(key, _)| key)
     }
 
     /// Resolves a configuration epoch collision between two masters: the one with the smaller node ID takes a new

@@ -34,19 +34,37 @@ pub(super) struct Process {
     pub(super) eof_at: Option<MonoTime>,
     /// Did the process before `loaded_run` announce its shutdown?
     pub(super) was_shut_down: bool,
-    /// When this node last voted in an early failover of the node (after its exit, restart or shutdown), and for which
-    /// successor.
-    pub(super) replaced_early: Option<(MonoTime, NodeKey)>,
+    /// This node's last vote in an early failover of the node.
+    pub(super) replaced_early: Option<EarlyVote>,
     /// True if the node is a replica of this server, and its replication link is in sync.
     pub(super) is_in_sync: bool,
-    /// When this server sent the last ping that the node has answered, and whether the answer confirmed its slots.
-    pub(super) answered_ping: Option<(MonoTime, bool)>,
-    /// The last process that appeared with this node ID while another process was still connected, and when it
-    /// appeared.
-    contender: Option<(Option<RunId>, MonoTime)>,
+    /// The last ping that the node has answered.
+    pub(super) answered_ping: Option<AnsweredPing>,
+    contender: Option<Contender>,
     /// A process that provably ran at the same time as another process with this node ID. Its data are stale, so it is
     /// still ignored after the other process exits.
     duplicate_run: Option<RunId>,
+}
+
+/// A vote to replace a master before the node timeout: after its exit, restart or shutdown.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EarlyVote {
+    pub(super) at: MonoTime,
+    pub(super) successor: NodeKey,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnsweredPing {
+    pub(super) sent_at: MonoTime,
+    /// Whether the answer confirmed this server's slots.
+    pub(super) is_confirmed: bool,
+}
+
+/// The last process that appeared with a node's ID while another process was still connected.
+#[derive(Clone, Copy, Debug)]
+struct Contender {
+    run: Option<RunId>,
+    appeared_at: MonoTime,
 }
 
 impl Process {
@@ -80,11 +98,13 @@ impl Cluster {
     pub(super) fn exited_run(&self, node: &Node) -> Option<RunId> {
         let Process { status, loaded_run, .. } = node.process;
         let has_restarted = status.has(StatusFlags::LOADING) && status.run != loaded_run;
-        loaded_run.filter(|_| self.is_process_gone(node) || has_restarted && self.settings.fail_on_refused)
+        let has_exited = self.is_process_gone(node) || (has_restarted && self.settings.fail_on_refused);
+        if has_exited { loaded_run } else { None }
     }
 
-    /// Does this packet come from a second process with a running node's id, such as one started from a copy of its directory?
-    pub(super) fn is_duplicate(&mut self, key: NodeKey, header: &Header) -> bool {
+    /// Returns whether this packet may come from a second process with a running node's ID, such as one that was started
+    /// from a copy of its directory. In that case, it also pings the known process to learn whether both are running.
+    pub(super) fn detect_duplicate(&mut self, key: NodeKey, header: &Header) -> bool {
         let now = self.now.mono;
         let Some(node) = self.nodes.get_mut(key) else { return false };
         if header.status.run.is_some() && header.status.run == node.process.duplicate_run {
@@ -96,14 +116,19 @@ impl Cluster {
             return false;
         }
         if is_silent {
+            // The known process is gone, so this is a restart.
             self.reconnect(key);
             return false;
         }
-        let contender = &mut node.process.contender;
-        contender.take_if(|(run, _)| *run != header.status.run);
-        let (run, since) = *contender.get_or_insert((header.status.run, now));
-        if run.is_some() && node.pong_received.is_some_and(|pong| pong.mono.since(since) > OVERLAP_US) {
-            node.process.duplicate_run = run;
+        let contender = match node.process.contender {
+            Some(known) if known.run == header.status.run => known,
+            _ => Contender { run: header.status.run, appeared_at: now },
+        };
+        node.process.contender = Some(contender);
+        let have_overlapped =
+            node.pong_received.is_some_and(|pong| pong.mono.since(contender.appeared_at) > OVERLAP_US);
+        if contender.run.is_some() && have_overlapped {
+            node.process.duplicate_run = contender.run;
             log::warning(&format!(
                 "A second process (port {}) uses the id of node {}. Stop it: it is ignored until it is restarted.",
                 header.port,
@@ -122,24 +147,33 @@ impl Cluster {
             self.candidacy.returned_in_time_at = Some(self.now.mono);
         }
         let is_my_master = self.nodes.myself().master == Some(sender);
-        let Some((link, node)) = self.links.get_mut(link).zip(self.nodes.get_mut(sender)) else { return };
+        let Some(link) = self.links.get_mut(link) else { return };
+        let Some(node) = self.nodes.get_mut(sender) else { return };
         link.has_answered = true;
         link.run = status.run;
-        node.is_refusing |= node.is_suspect() && status.run != node.process.status.run;
-        let process = &mut node.process;
-        let id = node.id;
-        if status.has(StatusFlags::SYNC_REPLICATION) && status.run != process.status.run {
-            self.outputs.push_back(Output::Event(Event::NodeStarted { id }));
+        let is_new_process = status.run != node.process.status.run;
+        if is_new_process && node.is_suspect() {
+            // The failure was a restart, so its flag may be cleared sooner.
+            node.is_refusing = true;
         }
+        if is_new_process && status.has(StatusFlags::SYNC_REPLICATION) {
+            self.outputs.push_back(Output::Event(Event::NodeStarted { id: node.id }));
+        }
+        let process = &mut node.process;
         process.status = status;
         process.is_heard = true;
-        process.eof_at = process.eof_at.filter(|at| *at > link.created.mono);
+        // Only a newer link disproves an exit. An older one may still deliver the last packets of a dead process.
+        if process.eof_at.is_some_and(|at| at <= link.created.mono) {
+            process.eof_at = None;
+        }
         if status.has(StatusFlags::LOADING) {
             return;
         }
-        let has_restarted = std::mem::replace(&mut process.loaded_run, status.run) != status.run;
+        let has_restarted = process.loaded_run != status.run;
         if has_restarted {
-            process.was_shut_down = std::mem::take(&mut process.pushed).has(StatusFlags::SHUTTING_DOWN);
+            process.loaded_run = status.run;
+            process.was_shut_down = process.pushed.has(StatusFlags::SHUTTING_DOWN);
+            process.pushed = StatusFlags::default();
         }
         if link.is_inbound {
             process.pushed = status.flags;
@@ -170,7 +204,7 @@ impl Cluster {
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
         // The receiver, a former master, may never hear from its successor, so the voters check on its behalf whether
         // the successor has persisted its writes.
-        let is_last_resort = |(at, successor)| {
+        let is_last_resort = |EarlyVote { at, successor }| {
             self.now.mono.since(at) < self.settings.node_timeout_us()
                 && self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes())
         };
@@ -194,8 +228,9 @@ impl Cluster {
         self.now = now;
         let Some(key) = self.nodes.find(id) else { return false };
         if let Some(node) = self.nodes.get_mut(key)
-            && std::mem::replace(&mut node.process.is_in_sync, is_in_sync) != is_in_sync
+            && node.process.is_in_sync != is_in_sync
         {
+            node.process.is_in_sync = is_in_sync;
             self.send_heartbeat(key, Kind::Pong);
             self.wake_at(now.mono);
         }

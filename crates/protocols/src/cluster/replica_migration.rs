@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Cluster;
-use super::node::{MYSELF, NodeFlags, NodeKey};
+use super::node::{MYSELF, Node, NodeFlags, NodeKey};
 use crate::base::log;
 use crate::base::time::Now;
 
@@ -13,45 +13,61 @@ const ORPHANED_US: u64 = 5_000_000;
 impl Cluster {
     /// Moves this replica to an orphaned master, if it is the chosen candidate.
     pub(super) fn migration_cron(&mut self) {
-        let mut replicas: BTreeMap<NodeKey, usize> = BTreeMap::new();
-        for (_, node) in self.nodes.iter().filter(|(_, node)| node.is_replica() && !node.is_suspect()) {
-            if let Some(master) = node.master {
-                *replicas.entry(master).or_default() += 1;
+        let replica_counts = self.count_working_replicas();
+        self.track_orphans(&replica_counts);
+        if !self.settings.allow_replica_migration || !self.state.is_ok {
+            return;
+        }
+        let is_due = |node: &Node| node.orphaned_since.is_some_and(|since| self.now.mono.since(since) > ORPHANED_US);
+        let Some((key, orphan)) = self.nodes.iter().find(|(_, node)| is_due(node)) else { return };
+        if self.expects_former_master(key) || !self.is_chosen_spare(&replica_counts) {
+            return;
+        }
+        log::notice(&format!("Migrating to orphaned master {}", orphan.shown()));
+        self.replicate_node(key);
+    }
+
+    /// The number of working replicas of each master that has any.
+    fn count_working_replicas(&self) -> BTreeMap<NodeKey, usize> {
+        let mut counts = BTreeMap::new();
+        for (_, node) in self.nodes.iter() {
+            if is_working_replica(node)
+                && let Some(master) = node.master
+            {
+                *counts.entry(master).or_default() += 1;
             }
         }
-        let now = self.now.mono;
-        let mut orphan = None;
+        counts
+    }
+
+    /// Records since when each other master has been without a working replica.
+    fn track_orphans(&mut self, replica_counts: &BTreeMap<NodeKey, usize>) {
         for (key, node) in self.nodes.others_mut() {
-            let had_replicas = node.is_voter() && node.flags.has(NodeFlags::MIGRATE_TO);
-            if had_replicas && !node.flags.has(NodeFlags::FAIL) && !replicas.contains_key(&key) {
-                let since = *node.orphaned_since.get_or_insert(now);
-                if now.since(since) > ORPHANED_US && orphan.is_none() {
-                    orphan = Some(key);
-                }
+            let wants_replica = node.is_voter() && node.flags.has(NodeFlags::MIGRATE_TO);
+            let is_orphan = wants_replica && !node.flags.has(NodeFlags::FAIL) && !replica_counts.contains_key(&key);
+            if is_orphan {
+                node.orphaned_since.get_or_insert(self.now.mono);
             } else {
                 node.orphaned_since = None;
             }
         }
-        let may_move = |orphan: &NodeKey| self.state.is_ok && !self.expects_former_master(*orphan);
-        let Some(orphan) = orphan.filter(|_| self.settings.allow_replica_migration).filter(may_move) else { return };
-        let Some(master) = self.nodes.myself().master else { return };
-        let most = replicas.values().copied().max().unwrap_or(0);
-        let mine = replicas.get(&master).copied().unwrap_or(0);
-        if mine < most || mine < 2 || mine <= self.settings.migration_barrier {
-            return;
-        }
-        let from_rich = |master: Option<NodeKey>| master.is_some_and(|master| replicas.get(&master) == Some(&most));
-        let movable =
-            self.nodes.iter().filter(|(_, node)| node.is_replica() && !node.is_suspect() && from_rich(node.master));
-        if movable.min_by_key(|(_, node)| node.id).map(|(key, _)| key) == Some(MYSELF) {
-            if let Some(node) = self.nodes.get(orphan) {
-                log::notice(&format!("Migrating to orphaned master {}", node.shown()));
-            }
-            self.replicate_node(orphan);
-        }
     }
 
-    /// Was this master's predecessor replaced before its node timeout, which has still not passed?
+    /// Is this the replica that moves? All nodes choose the same one: that with the smallest ID among the replicas of
+    /// the masters that have the most.
+    fn is_chosen_spare(&self, replica_counts: &BTreeMap<NodeKey, usize>) -> bool {
+        let most = replica_counts.values().copied().max().unwrap_or(0);
+        if most < 2 || most <= self.settings.migration_barrier {
+            return false;
+        }
+        let is_spare = |node: &Node| node.master.is_some_and(|master| replica_counts.get(&master) == Some(&most));
+        let spares = self.nodes.iter().filter(|(_, node)| is_working_replica(node) && is_spare(node));
+        let chosen = spares.min_by_key(|(_, node)| node.id);
+        chosen.is_some_and(|(key, _)| key == MYSELF)
+    }
+
+    /// Has another master of the same shard answered within the node timeout? It was then replaced early, and is
+    /// likely to return as a replica.
     fn expects_former_master(&self, master: NodeKey) -> bool {
         let shard_id = self.nodes.get(master).map(|master| master.shard_id);
         let is_recent = |pong: Now| self.now.mono.since(pong.mono) < self.settings.node_timeout_us();
@@ -62,4 +78,8 @@ impl Cluster {
                 && node.pong_received.is_some_and(is_recent)
         })
     }
+}
+
+fn is_working_replica(node: &Node) -> bool {
+    node.is_replica() && !node.is_suspect()
 }

@@ -1,4 +1,12 @@
 //! A master that shuts down asks one replica after another to take over by a `manual` failover.
+//!
+//! ```text
+//! serving for `JOINT_STOP_US` ── a majority has answered ──> a replica is asked ── it takes over ──> done
+//!                                                              ^            │
+//!                                                              └────────────┘ it does not start, or disconnects
+//! ```
+//!
+//! The attempt is aborted without a majority, when no replica is left, or when a started failover times out.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -86,37 +94,49 @@ impl Cluster {
     /// Advances the graceful failover of a master that is shutting down, which asks one replica after another to take
     /// over.
     pub(super) fn shutdown_failover_step(&mut self) {
-        let Some(shutdown_failover) = self.manual.shutdown_failover.take() else { return };
+        // The attempt ends here unless it is put back.
+        let Some(failover) = self.manual.shutdown_failover.take() else { return };
         if self.nodes.myself().is_replica() {
-            return log::notice("Graceful failover completed.");
+            log::notice("Graceful failover completed.");
+            return;
         }
-        let began = shutdown_failover.began;
-        let has_answers = self.has_majority_answered(began);
-        if !self.has_linked_majority() || !has_answers && self.now.mono.since(began) >= ANSWER_US {
+        let has_answers = self.has_majority_answered(failover.began);
+        let are_answers_overdue = !has_answers && self.now.mono.since(failover.began) >= ANSWER_US;
+        if !self.has_linked_majority() || are_answers_overdue {
             log::notice("Graceful failover aborted: a majority of masters is not reachable.");
             self.abort_pause();
             return;
         }
-        let is_there = shutdown_failover.last.is_none_or(|last| self.open_link_to(last).is_some());
-        if !has_answers || is_there && (self.manual.is_master_paused() || self.now.mono < shutdown_failover.until) {
-            self.wake_at(shutdown_failover.until.max(self.now.mono.plus_us(POLL_US)));
-            self.manual.shutdown_failover = Some(shutdown_failover);
+        if !has_answers || self.is_current_wait_running(&failover) {
+            self.wake_at(failover.until.max(self.now.mono.plus_us(POLL_US)));
+            self.manual.shutdown_failover = Some(failover);
             return;
         }
         self.abort_pause();
         if self.arbitration.is_some() {
             // The next replica is asked once it is certain that the last one has not taken over.
-            self.manual.shutdown_failover = Some(shutdown_failover);
+            self.manual.shutdown_failover = Some(failover);
             return;
         }
-        if !self.ask_successor(shutdown_failover) {
+        if !self.ask_successor(failover) {
             log::notice("Graceful failover failed: no replica was promoted.");
         }
     }
 
+    /// Is the initial wait still running, or may the replica that was asked last still take over?
+    fn is_current_wait_running(&self, failover: &ShutdownFailover) -> bool {
+        let has_disconnected = failover.last.is_some_and(|replica| self.open_link_to(replica).is_none());
+        if has_disconnected {
+            return false;
+        }
+        self.manual.is_master_paused() || self.now.mono < failover.until
+    }
+
+    /// Asks the best remaining replica to take over, and stores the attempt. Returns false if no replica is left.
     fn ask_successor(&mut self, mut failover: ShutdownFailover) -> bool {
         let Some((key, node)) = self.best_successor(&failover.asked) else { return false };
         log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_at()));
+        // `KEEP` tells the successor not to return the role when this node is back.
         if failover.is_final || self.is_failback_target(key) {
             self.send_signal(key, KEEP);
         }
@@ -135,7 +155,8 @@ impl Cluster {
         let candidates =
             replicas.filter(|(key, node)| can_take_over(node) && !asked.contains(key) && self.is_available(*key, node));
         candidates.max_by_key(|(key, node)| {
-            (self.is_failback_target(*key) && node.process.is_in_sync, node.repl_offset, Reverse(node.id))
+            let is_synced_former_master = self.is_failback_target(*key) && node.process.is_in_sync;
+            (is_synced_former_master, node.repl_offset, Reverse(node.id))
         })
     }
 

@@ -65,9 +65,18 @@ impl SlotSet {
     /// The slots as maximal ranges, in ascending order.
     pub fn ranges(&self) -> Vec<RangeInclusive<usize>> {
         // A range begins or ends where a bit differs from the one before it.
-        let mut carry = 0;
-        let mut edges = ones(self.words().map(|word| word ^ (word << 1 | std::mem::replace(&mut carry, word >> 63))));
-        std::iter::from_fn(|| Some(edges.next()?..=edges.next().unwrap_or(SLOTS) - 1)).collect()
+        let previous_words = std::iter::once(0).chain(self.words());
+        let changes = self.words().zip(previous_words).map(|(word, previous)| {
+            let preceding_bits = (word << 1) | (previous >> 63);
+            word ^ preceding_bits
+        });
+        let mut edges = ones(changes);
+        let mut ranges = Vec::new();
+        while let Some(start) = edges.next() {
+            let end = edges.next().unwrap_or(SLOTS);
+            ranges.push(start..=end - 1);
+        }
+        ranges
     }
 
     fn words(&self) -> impl Iterator<Item = u64> + '_ {
@@ -86,6 +95,7 @@ impl SlotSet {
 
 /// The positions of the bits that are set.
 fn ones(mut words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
+    // `word` holds the unreported bits of the 64 positions before `end`.
     let mut word = 0u64;
     let mut end = 0;
     std::iter::from_fn(move || {
@@ -94,6 +104,7 @@ fn ones(mut words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
             end = end + 64;
         }
         let position = end - 64 + word.trailing_zeros() as usize;
+        // Clear the lowest set bit.
         word &= word - 1;
         Some(position)
     })

@@ -1,6 +1,11 @@
 //! Computes the cluster state (`ok` or `fail`) from this node's point of view.
+//!
+//! The state is `fail` while this node lacks a majority, while its own slots are in doubt, or while a slot has no
+//! working master and `cluster-require-full-coverage` is set. A replica returns to `ok` at once. A master that was in a
+//! minority is first *rejoining*: it may have been replaced, and waits for confirmations or for `rejoin_us`.
 
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
+use super::process::AnsweredPing;
 use super::wire::{Header, Kind, StatusFlags};
 use super::{Cluster, Event};
 use crate::base::log;
@@ -43,76 +48,98 @@ impl Cluster {
     /// Whether a majority of the masters is answering this master, and has been for long enough that it would have
     /// learned of a successor.
     pub fn is_up_to_date(&self, now: Now) -> bool {
-        self.has_majority_contact(now)
-            && !self.is_unconfirmed()
-            && self.state.minority_at.is_none_or(|minority| now.mono.since(minority) >= self.rejoin_us())
+        self.has_majority_contact(now) && !self.is_unconfirmed() && !self.was_recently_in_minority(now.mono)
     }
 
     /// Is this a master that was in a minority so recently that it may have been replaced?
     pub(super) fn is_rejoining(&self) -> bool {
-        let is_recent = |minority| self.now.mono.since(minority) < self.rejoin_us();
-        self.nodes.myself().is_voter() && self.state.minority_at.is_some_and(is_recent)
+        self.nodes.myself().is_voter() && self.was_recently_in_minority(self.now.mono)
+    }
+
+    fn was_recently_in_minority(&self, now: MonoTime) -> bool {
+        self.state.minority_at.is_some_and(|at| now.since(at) < self.rejoin_us())
     }
 
     /// Records a node's answer to the ping that was sent at `asked`.
     pub(super) fn note_rejoin_answer(&mut self, key: NodeKey, asked: MonoTime, header: &Header) {
         let is_confirmed = header.status.has(StatusFlags::CONFIRMED);
-        // A node that refuses to confirm is asked again by cron, and not at once.
-        self.has_changed |= self.is_rejoining() && (is_confirmed || self.state.minority_at >= Some(asked));
+        let is_from_partition = self.state.minority_at.is_some_and(|at| at >= asked);
+        // An answer to a ping from the partition does not count, so the node is asked again at once. A node that has
+        // refused to confirm is asked again only by cron.
+        if self.is_rejoining() && (is_confirmed || is_from_partition) {
+            self.has_changed = true;
+        }
         if let Some(node) = self.nodes.get_mut(key) {
-            node.process.answered_ping = Some((asked, is_confirmed));
+            node.process.answered_ping = Some(AnsweredPing { sent_at: asked, is_confirmed });
         }
     }
 
     /// Ends the wait after a partition if a majority has since confirmed this master's slots, or else asks for that.
     /// As after a restart, such a majority excludes an election. Redis and Valkey confirm nothing.
     fn confirm_rejoin(&mut self) {
-        let since = self.state.minority_at;
-        let has_confirmed = |key: NodeKey, node: &Node| {
-            key == MYSELF || node.process.answered_ping.is_some_and(|(at, confirms)| confirms && Some(at) >= since)
-        };
-        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter());
-        let (confirmed, others): (Vec<_>, Vec<_>) = voters.partition(|(key, node)| has_confirmed(*key, node));
-        let can_confirm = |node: &Node| node.ping_sent.is_none() && node.process.status.run.is_some();
-        let due: Vec<NodeKey> = others.into_iter().filter(|(_, node)| can_confirm(node)).map(|(key, _)| key).collect();
-        if confirmed.len() >= self.nodes.quorum() && !self.awaits_election(MYSELF) {
-            self.state.minority_at = None;
-        } else {
-            for key in due {
-                self.send_heartbeat(key, Kind::Ping);
+        let Some(minority_at) = self.state.minority_at else { return };
+        let is_confirmation = |ping: AnsweredPing| ping.is_confirmed && ping.sent_at >= minority_at;
+        let mut confirmation_count = 0;
+        let mut to_ask = Vec::new();
+        for (key, node) in self.nodes.iter().filter(|(_, node)| node.is_voter()) {
+            let is_russet = node.process.status.run.is_some();
+            if key == MYSELF || node.process.answered_ping.is_some_and(is_confirmation) {
+                confirmation_count += 1;
+            } else if is_russet && node.ping_sent.is_none() {
+                to_ask.push(key);
             }
+        }
+        if confirmation_count >= self.nodes.quorum() {
+            let has_voted_for_replica = self.poll_open_vote(MYSELF);
+            if !has_voted_for_replica {
+                self.state.minority_at = None;
+                return;
+            }
+        }
+        for key in to_ask {
+            self.send_heartbeat(key, Kind::Ping);
         }
     }
 
+    /// Recomputes the state, and reports a change.
     pub(super) fn update_state(&mut self) {
         let now = self.now.mono;
         let is_master = self.nodes.myself().is_master();
-        if is_master && !self.state.is_ok && !self.state.is_confirmed && now.since(self.started) < START_US {
+        let is_starting = !self.state.is_ok && !self.state.is_confirmed && now.since(self.started) < START_US;
+        if is_master && is_starting {
             return;
         }
-        let mut covered = 0;
-        let mut reachable = 0;
-        let mut has_failed_owner = false;
-        for (_, node) in self.nodes.iter().filter(|(_, node)| node.is_voter()) {
-            covered += node.slot_count;
-            reachable += usize::from(!node.is_suspect());
-            has_failed_owner |= node.flags.has(NodeFlags::FAIL);
-        }
-        let is_whole = covered == SLOTS && !has_failed_owner;
-        let has_majority = reachable >= self.nodes.quorum() && !self.has_lost_majority();
+        let has_majority = self.reaches_majority();
         if !has_majority {
             self.state.minority_at = Some(now);
         } else if self.is_rejoining() && self.confirmation.is_none() {
             self.confirm_rejoin();
         }
         let is_fenced = self.confirmation.is_some() || self.is_arbitration_overdue();
-        let is_ok = has_majority && !is_fenced && (is_whole || !self.settings.require_full_coverage);
-        let is_early = self.state.minority_at.is_some_and(|minority| now.since(minority) < self.rejoin_us());
-        if is_ok == self.state.is_ok || is_ok && is_master && is_early {
+        let is_ok = has_majority && !is_fenced && self.has_required_coverage();
+        if is_ok == self.state.is_ok {
+            return;
+        }
+        if is_ok && is_master && self.was_recently_in_minority(now) {
             return;
         }
         self.state.is_ok = is_ok;
         log::notice(&format!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" }));
         self.emit_event(Event::StateChanged { is_ok });
+    }
+
+    fn reaches_majority(&self) -> bool {
+        let reachable = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
+        reachable.count() >= self.nodes.quorum() && !self.has_lost_majority()
+    }
+
+    /// Does every slot have a master that has not failed, if `cluster-require-full-coverage` demands that?
+    fn has_required_coverage(&self) -> bool {
+        if !self.settings.require_full_coverage {
+            return true;
+        }
+        let working = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.flags.has(NodeFlags::FAIL));
+        let covered_count: usize = working.map(|(_, node)| node.slot_count).sum();
+        covered_count == SLOTS
     }
 }

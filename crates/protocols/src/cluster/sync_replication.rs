@@ -42,8 +42,8 @@ impl Cluster {
 
     /// Is this node known to be a server without synchronous replication?
     pub fn lacks_sync_replication(&self, key: NodeKey) -> bool {
-        let node = self.nodes.get(key).filter(|_| key != MYSELF);
-        node.is_some_and(|node| node.process.is_heard && !node.process.status.has(StatusFlags::SYNC_REPLICATION))
+        let Some(node) = self.nodes.get(key) else { return false };
+        key != MYSELF && node.process.is_heard && !node.process.status.has(StatusFlags::SYNC_REPLICATION)
     }
 
     pub fn send_sync_replication_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {

@@ -1,6 +1,7 @@
 //! The voter's side of an election. Each master with slots votes at most once in an epoch.
 
 use super::node::{MYSELF, Node, NodeId, NodeKey};
+use super::process::EarlyVote;
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
 use super::{Cluster, SaveNeed};
 use crate::base::log;
@@ -28,38 +29,47 @@ impl Cluster {
         }
         let Some(shown) = self.nodes.get(sender).map(Node::shown_at) else { return };
         let epoch = header.current_epoch;
-        let master = match self.check_request(sender, header) {
-            Ok(master) => master,
+        match self.check_request(sender, header) {
+            Ok(master) => {
+                self.record_vote(sender, master, header);
+                log::notice(&format!("Failover auth granted to {shown} for epoch {epoch}"));
+                self.send_saved(sender, self.header(), Body::AuthAck);
+            }
             Err(why) => {
                 // Send the newer claim to the candidate. A replica that missed its dead master's last claim could
                 // otherwise never win.
                 if let Some(owner) = self.newer_owner(header) {
                     self.send_update(sender, owner);
                 }
-                return log::notice(&format!("Failover auth denied to {shown} for epoch {epoch}: {why}"));
+                log::notice(&format!("Failover auth denied to {shown} for epoch {epoch}: {why}"));
             }
-        };
+        }
+    }
+
+    /// Records this node's vote for `candidate` to replace `master`.
+    fn record_vote(&mut self, candidate: NodeKey, master: NodeKey, request: &Header) {
         assert!(self.last_vote_epoch < self.current_epoch, "one vote per epoch");
+        debug_assert_eq!(request.current_epoch, self.current_epoch, "a vote is for the current epoch");
         self.last_vote_epoch = self.current_epoch;
         let until = self.now.mono.plus_us(self.settings.contact_us().saturating_mul(2));
-        let is_revocable = header.status.has(StatusFlags::REVOCABLE);
-        if let Some(candidate) = self.nodes.get_mut(sender) {
-            candidate.open_vote = Some(OpenVote { master, epoch, until, is_revocable });
+        let is_revocable = request.status.has(StatusFlags::REVOCABLE);
+        if let Some(node) = self.nodes.get_mut(candidate) {
+            node.open_vote = Some(OpenVote { master, epoch: self.current_epoch, until, is_revocable });
         }
         // A rival that asks for votes has not won. If it wins this election, it must not be outbid.
-        let is_rival = self.open_dispute().is_some_and(|dispute| dispute.rival == sender);
+        let is_rival = self.open_dispute().is_some_and(|dispute| dispute.rival == candidate);
         if master == MYSELF && is_rival && !is_revocable {
             self.waive_arbitration();
         }
-        if let Some(Node { process, .. }) = self.nodes.get_mut(master).filter(|master| !master.is_suspect())
-            && (header.status.has(StatusFlags::EARLY_CANDIDATE) || process.status.has(StatusFlags::SHUTTING_DOWN))
-        {
-            process.replaced_early = Some((self.now.mono, sender));
+        if let Some(node) = self.nodes.get_mut(master) {
+            let is_shutdown = node.process.status.has(StatusFlags::SHUTTING_DOWN);
+            let is_early = is_shutdown || request.status.has(StatusFlags::EARLY_CANDIDATE);
+            // Redis would replace a suspected master too.
+            if is_early && !node.is_suspect() {
+                node.process.replaced_early = Some(EarlyVote { at: self.now.mono, successor: candidate });
+            }
         }
         self.touch(SaveNeed::Synced);
-        log::notice(&format!("Failover auth granted to {shown} for epoch {epoch}"));
-        let header = self.header();
-        self.send_saved(sender, header, Body::AuthAck);
     }
 
     /// Returns the master that the candidate may replace, or the reason to deny the vote.
@@ -70,9 +80,10 @@ impl Cluster {
         if self.last_vote_epoch == self.current_epoch {
             return Err("already voted in this epoch".to_owned());
         }
-        let key = self.nodes.get(sender).filter(|node| node.is_replica()).and_then(|node| node.master);
-        let (key, master) =
-            key.and_then(|key| Some((key, self.nodes.get(key)?))).ok_or("it is not a replica of a known master")?;
+        let unknown_master = "it is not a replica of a known master";
+        let candidate = self.nodes.get(sender).filter(|node| node.is_replica()).ok_or(unknown_master)?;
+        let key = candidate.master.ok_or(unknown_master)?;
+        let master = self.nodes.get(key).ok_or(unknown_master)?;
         if key == MYSELF && self.arbitration.is_some() && header.status.has(StatusFlags::REVOCABLE) {
             return Err("this master has aborted the failover".to_owned());
         }
@@ -86,7 +97,9 @@ impl Cluster {
             let has_exited = header.status.master_run.is_some() && self.exited_run(master) == header.status.master_run;
             let yields =
                 if key == MYSELF { self.is_yielding() } else { master.process.pushed.has(StatusFlags::YIELDING) };
-            if !yields && (!has_exited || self.readiness.is_shutting_down) {
+            // If this voter is shutting down too, the whole cluster may be stopping, and should keep its roles.
+            let is_replaceable = yields || (has_exited && !self.readiness.is_shutting_down);
+            if !is_replaceable {
                 return Err("its master is not known to have exited".to_owned());
             }
         } else if !master.is_suspect() && !header.message_flags.has(MessageFlags::FORCE_ACK) {
@@ -101,21 +114,25 @@ impl Cluster {
 
     /// A node that owns one of the header's slots with a higher epoch.
     pub(super) fn newer_owner(&self, header: &Header) -> Option<NodeKey> {
-        let is_newer = |node: &Node| {
-            node.is_voter()
-                && node.config_epoch > header.config_epoch
-                && header.slots.without(&node.claimed_slots()) != header.slots
-        };
-        self.nodes.iter().find(|(_, node)| is_newer(node)).map(|(key, _)| key)
+        let is_newer = |node: &Node| node.is_voter() && node.config_epoch > header.config_epoch;
+        let overlaps = |node: &Node| header.slots.without(&node.claimed_slots()) != header.slots;
+        self.nodes.iter().find(|(_, node)| is_newer(node) && overlaps(node)).map(|(key, _)| key)
     }
 
     /// Clears the `OpenVote` that this node gave to `sender`, if the sender's heartbeat shows that its election is
     /// over. A winner's claim has been recorded by then.
     pub(super) fn note_election_result(&mut self, sender: NodeKey, header: &Header) {
-        let is_over =
-            header.master.is_none() || header.status.run.is_some() && !header.status.has(StatusFlags::ELECTING);
-        if let Some(node) = self.nodes.get_mut(sender) {
-            node.open_vote.take_if(|vote| is_over && header.current_epoch >= vote.epoch);
+        let Some(node) = self.nodes.get_mut(sender) else { return };
+        let Some(vote) = node.open_vote else { return };
+        let predates_election = header.current_epoch < vote.epoch;
+        if predates_election {
+            return;
+        }
+        let has_won = header.master.is_none();
+        // Only Russet reports whether it is still counting votes.
+        let has_stopped = header.status.run.is_some() && !header.status.has(StatusFlags::ELECTING);
+        if has_won || has_stopped {
+            node.open_vote = None;
         }
     }
 
@@ -132,8 +149,9 @@ impl Cluster {
         self.now.mono < vote.until && !is_outbid
     }
 
-    /// Could a replica still replace this master with this node's vote? If so, asks the replica for the result.
-    pub(super) fn awaits_election(&mut self, master: NodeKey) -> bool {
+    /// Returns whether a replica could still replace `master` with this node's vote. If so, pings that replica for the
+    /// result, at most once per cron interval.
+    pub(super) fn poll_open_vote(&mut self, master: NodeKey) -> bool {
         let is_open = |vote: OpenVote| vote.master == master && self.can_still_elect(vote);
         let Some((key, node)) = self.nodes.iter().find(|(_, node)| node.open_vote.is_some_and(is_open)) else {
             return false;

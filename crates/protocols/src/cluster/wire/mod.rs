@@ -159,6 +159,7 @@ pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
     let Some((start, _)) = stream.split_first_chunk::<LIGHT_HEADER_BYTES>() else { return Ok(None) };
     let mut reader = Reader::new(&start[4..]);
     let length = reader.u32()? as usize;
+    // Skip the version and the port.
     reader.take(4)?;
     let number = reader.u16()?;
     let is_light = number & LIGHT != 0;
@@ -185,6 +186,7 @@ impl Packet {
     /// If its length does not exactly match its kind and counts.
     pub fn parse(packet: &[u8]) -> Result<Packet, Malformed> {
         let mut reader = Reader::new(packet);
+        // Skip the signature and the length, which `frame` has checked.
         reader.take(8)?;
         let version = reader.u16()?;
         reader.take(2)?;
@@ -215,11 +217,12 @@ impl Packet {
             }
             Kind::Fail => Body::Fail(reader.id()?),
             Kind::Publish | Kind::PublishShard => {
-                let channel = reader.u32()? as usize;
-                let message = reader.u32()? as usize;
+                let channel_len = reader.u32()? as usize;
+                let message_len = reader.u32()? as usize;
                 let is_sharded = kind == Kind::PublishShard;
-                let channel = reader.take(channel)?.to_vec();
-                Body::Publish { is_sharded, channel, message: reader.take(message)?.to_vec() }
+                let channel = reader.take(channel_len)?.to_vec();
+                let message = reader.take(message_len)?.to_vec();
+                Body::Publish { is_sharded, channel, message }
             }
             Kind::AuthRequest => Body::AuthRequest,
             Kind::AuthAck => Body::AuthAck,
