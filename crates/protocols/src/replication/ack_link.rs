@@ -4,6 +4,10 @@
 //! A socket that is closed with unread input sends a reset and discards its unsent output. An acknowledgement on the replication
 //! link would thus destroy the clean EOF by which a replica knows that it has the last writes of a dead master. Without this link,
 //! acknowledgements use the replication link, and a failover may have to wait for the node timeout.
+//!
+//! ```text
+//! closed ──> connecting ──> handshake ── all replies are `+OK` ──> ready ── it closes ──> quiet ──> closed
+//! ```
 
 use crate::base::link::LinkId;
 use crate::base::number::parse_u64;
@@ -57,16 +61,25 @@ impl AckLink {
         self.received.extend_from_slice(bytes);
         let mut rest = &self.received[..];
         while may_be_complete && let Some(end) = memchr::memchr(b'\n', rest) {
+            let line = rest[..end].trim_ascii_end();
             let mut after = &rest[end + 1..];
-            match (rest[..end].trim_ascii_end(), self.replies_left?) {
-                ([b'$', len @ ..], 0) => {
-                    let len = usize::try_from(parse_u64(len)?).ok().filter(|&len| len < MESSAGE_BYTES_MAX)?;
-                    let Some(batch) = after.split_off(..len + 2) else { break };
-                    self.access_hints.push(batch[..len].to_vec());
+            let replies_left = self.replies_left?;
+            if replies_left > 0 {
+                if line != b"+OK" {
+                    return None;
                 }
-                (line, 0) => heartbeats.push(Heartbeat::parse(line)?),
-                (b"+OK", left) => self.replies_left = Some(left - 1),
-                _ => return None,
+                self.replies_left = Some(replies_left - 1);
+            } else if let Some(digits) = line.strip_prefix(b"$") {
+                let len = usize::try_from(parse_u64(digits)?).ok()?;
+                if len >= MESSAGE_BYTES_MAX {
+                    return None;
+                }
+                // An incomplete bulk string stays in the buffer, with its header.
+                let Some(bulk) = after.get(..len + "\r\n".len()) else { break };
+                self.access_hints.push(bulk[..len].to_vec());
+                after = &after[bulk.len()..];
+            } else {
+                heartbeats.push(Heartbeat::parse(line)?);
             }
             rest = after;
         }
@@ -80,13 +93,20 @@ impl AckLink {
     }
 
     pub fn handle_closed(&mut self, now: MonoTime) {
-        let quiet_until = if self.replies_left == Some(0) { now.plus_us(QUIET_US) } else { self.quiet_until };
+        let quiet_until = if self.is_ready() { now.plus_us(QUIET_US) } else { self.quiet_until };
         *self = AckLink { quiet_until, retry_at: now.plus_us(RETRY_US), ..AckLink::default() };
     }
 
     /// The link on which to send an acknowledgement now: the acknowledgement link once its handshake is complete, or
     /// else the replication link `stream`. None during the `QUIET_US` after the acknowledgement link has closed.
     pub fn route(&self, now: MonoTime, stream: Option<LinkId>) -> Option<LinkId> {
-        if self.replies_left == Some(0) { self.link } else { stream.filter(|_| now >= self.quiet_until) }
+        if self.is_ready() {
+            return self.link;
+        }
+        if now < self.quiet_until { None } else { stream }
+    }
+
+    fn is_ready(&self) -> bool {
+        self.replies_left == Some(0)
     }
 }

@@ -62,7 +62,7 @@ impl Early {
     /// Returns `second_request` once, after the first reply has arrived.
     pub fn poll_request(&mut self) -> Option<Vec<u8>> {
         let is_due = self.lines_left == 1 && !self.second_request.is_empty();
-        is_due.then(|| std::mem::take(&mut self.second_request))
+        if is_due { Some(std::mem::take(&mut self.second_request)) } else { None }
     }
 
     /// Buffers bytes received on the link.
@@ -79,12 +79,16 @@ impl Early {
             bytes = &bytes[end + 1..];
             let line = std::mem::take(&mut self.line);
             let line = line.trim_ascii_end();
-            let is_last = self.lines_left == 1;
-            match line.first() {
-                None => {}
-                Some(b'+') if !is_last || line.starts_with(b"+CONTINUE") => self.lines_left -= 1,
-                Some(_) => return Err(Garbled),
+            // An empty line is a keepalive.
+            if line.is_empty() {
+                continue;
             }
+            let is_psync_reply = self.lines_left == 1;
+            let expected: &[u8] = if is_psync_reply { b"+CONTINUE" } else { b"+" };
+            if !line.starts_with(expected) {
+                return Err(Garbled);
+            }
+            self.lines_left -= 1;
         }
         if !bytes.is_empty() {
             self.len += bytes.len();
@@ -99,9 +103,8 @@ impl Early {
 
     /// Moves chunks to `stream` while it is nearly empty, or needs the rest of a long command or transaction.
     pub fn refill(&mut self, stream: &mut Stream) {
-        while (stream.len() < PART_BYTES || !stream.has_more())
-            && let Some(part) = self.parts.pop_front()
-        {
+        while stream.len() < PART_BYTES || !stream.has_more() {
+            let Some(part) = self.parts.pop_front() else { break };
             self.len -= part.len();
             stream.push(&part);
         }

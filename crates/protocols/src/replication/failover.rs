@@ -1,4 +1,10 @@
 //! FAILOVER: a master transfers its role to one of its replicas. Writes are paused throughout.
+//!
+//! ```text
+//! None ── FAILOVER ──> WaitingForSync ── a replica has all writes ──> InProgress ── its reply to PSYNC ──> None
+//! ```
+//!
+//! FAILOVER ABORT returns to `None` from either state. `service::replication::failover` makes the transitions.
 
 use crate::base::time::MonoTime;
 

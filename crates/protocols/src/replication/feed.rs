@@ -85,13 +85,15 @@ impl Completeness {
 impl Read for FeedReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.at == self.part.len() {
-            (self.part, self.at) = match self.receiver.recv() {
-                Ok(part) => (part, 0),
+            self.part = match self.receiver.recv() {
+                Ok(part) => part,
                 Err(_) if self.shared.is_whole.load(Ordering::Acquire) => return Ok(0),
                 Err(_) => return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the snapshot was aborted")),
             };
+            self.at = 0;
             let before = self.shared.unread.fetch_sub(self.part.len(), Ordering::Relaxed);
-            if before >= UNREAD_MAX && before - self.part.len() < UNREAD_MAX {
+            let has_fallen_below_limit = before >= UNREAD_MAX && before - self.part.len() < UNREAD_MAX;
+            if has_fallen_below_limit {
                 (self.wake)();
             }
         }

@@ -53,9 +53,11 @@ impl IncomingFile {
     pub fn finish(&mut self, is_kept: bool, queue: &DiskQueue) {
         self.is_to_load = true;
         self.is_synced = is_kept;
+        // This step counts as one unwritten byte, so that `is_written` waits for it.
         self.push(1, queue, move |file| if is_kept { file.sync() } else { Ok(()) });
     }
 
+    /// Queues `work`, which counts as `len` unwritten bytes until it is done. It is skipped after an earlier failure.
     fn push(&self, len: usize, queue: &DiskQueue, work: impl FnOnce(&dyn DiskFile) -> io::Result<()> + Send + 'static) {
         let file = self.file.clone();
         let unwritten = self.unwritten.clone();
@@ -68,7 +70,9 @@ impl IncomingFile {
                 let _ = unwritten.failure.set(error);
             }
             let before = unwritten.bytes.fetch_sub(len, Ordering::Release);
-            if before == len || (before >= UNWRITTEN_MAX && before - len < UNWRITTEN_MAX) {
+            let after = before - len;
+            let has_fallen_below_limit = before >= UNWRITTEN_MAX && after < UNWRITTEN_MAX;
+            if after == 0 || has_fallen_below_limit {
                 wake();
             }
         });

@@ -1,6 +1,9 @@
 //! The replication log: the most recent bytes of the replication stream, stored in blocks. Each replica only holds an
 //! offset into it, so there are no per-replica buffers. Its tail is the backlog for partial resyncs. Older blocks that
 //! a slow replica still needs are spilled to temporary files, oldest first.
+//!
+//! A block goes from `Memory` to `Queued` when its write is queued, and to `File` once that write has succeeded. After a
+//! failed write it stays `Queued`, and is written again. It can be discarded in any state.
 
 use std::collections::VecDeque;
 use std::io;
@@ -40,13 +43,19 @@ enum Block {
 /// The oldest blocks, which are spilled to files in order.
 struct Overflow {
     queue: Arc<DiskQueue>,
-    /// Each file with the offset of its first byte.
-    files: VecDeque<(u64, Arc<TempFile>)>,
-    /// The offset up to which blocks have been queued for writing. The next field is the offset up to which they are
-    /// known to be written.
+    files: VecDeque<SpillFile>,
+    /// The offset up to which blocks have been queued for writing.
     queued_end: u64,
+    /// The offset up to which blocks are known to be written.
     written_end: u64,
     writing: Arc<Writing>,
+}
+
+#[derive(Clone)]
+struct SpillFile {
+    /// The log offset of the first byte.
+    start: u64,
+    file: Arc<TempFile>,
 }
 
 /// The progress of the queued block writes, up to the first failure.
@@ -67,8 +76,12 @@ impl Writing {
             return;
         }
         match contain_panic(|| file.append(bytes)).flatten() {
-            Ok(()) => drop(self.end.fetch_add(bytes.len() as u64, Ordering::Release)),
-            Err(error) => drop(self.failure.set(error)),
+            Ok(()) => {
+                self.end.fetch_add(bytes.len() as u64, Ordering::Release);
+            }
+            Err(error) => {
+                let _ = self.failure.set(error);
+            }
         }
     }
 }
@@ -115,9 +128,9 @@ impl Log {
 
     /// The memory of the log's blocks, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        let written_end =
+        let spilled_bytes =
             self.overflow.as_ref().map_or(0, |overflow| overflow.written_end.saturating_sub(self.blocks_start));
-        self.blocks.len() * BLOCK_BYTES - written_end as usize
+        self.blocks.len() * BLOCK_BYTES - spilled_bytes as usize
     }
 
     /// Memory that `memory_bytes` leaves out because it cannot be spilled: the index of blocks, and discarded blocks.
@@ -168,9 +181,10 @@ impl Log {
     /// # Errors
     /// Any disk error.
     pub fn read<'a>(&'a self, ReplOffset(offset): ReplOffset, back: &'a mut ReadBack) -> io::Result<Option<&'a [u8]>> {
-        let Some(distance) = offset.checked_sub(self.blocks_start).filter(|_| self.has(ReplOffset(offset))) else {
+        if !self.has(ReplOffset(offset)) {
             return Ok(Some(&[]));
-        };
+        }
+        let distance = offset - self.blocks_start;
         let index = (distance / BLOCK_BYTES as u64) as usize;
         let at = (distance % BLOCK_BYTES as u64) as usize;
         let block = match self.blocks.get(index) {
@@ -180,7 +194,9 @@ impl Log {
                 if back.has(offset)? {
                     return Ok(Some(back.bytes(offset)));
                 }
-                if let Some(overflow) = self.overflow.as_ref().filter(|_| !back.is_asked()) {
+                if !back.is_asked()
+                    && let Some(overflow) = &self.overflow
+                {
                     overflow.read(offset - at as u64, back);
                 }
                 return Ok(None);
@@ -195,7 +211,10 @@ impl Log {
         let mut offset = range.start.0;
         let end = range.end.0.min(self.end);
         std::iter::from_fn(move || {
-            let distance = (self.start..end).contains(&offset).then(|| offset - self.blocks_start)?;
+            if offset < self.start || offset >= end {
+                return None;
+            }
+            let distance = offset - self.blocks_start;
             let block: &[u8] = match self.blocks.get((distance / BLOCK_BYTES as u64) as usize)? {
                 Block::Memory(block) => block,
                 Block::Queued(block) => block,
@@ -225,13 +244,13 @@ impl Log {
         disk: &Arc<dyn Disk>,
         path: &Path,
     ) -> io::Result<()> {
-        let result = self.take_written();
+        self.take_written()?;
         let blocks_end = self.blocks_start + (self.blocks.len() * BLOCK_BYTES) as u64;
         let memory_max = memory_max.max(BLOCK_BYTES) as u64;
         loop {
             let queued_end = self.overflow.as_ref().map_or(self.blocks_start, |overflow| overflow.queued_end);
-            if result.is_err() || blocks_end - queued_end <= memory_max {
-                return result;
+            if blocks_end - queued_end <= memory_max {
+                return Ok(());
             }
             let overflow = self.overflow.get_or_insert_with(|| Overflow {
                 queue: queue.clone(),
@@ -241,17 +260,17 @@ impl Log {
                 writing: Writing::from(queued_end),
             });
             if queued_end - overflow.written_end >= QUEUED_BYTES_MAX {
-                return result;
+                return Ok(());
             }
-            let Some(block) = self.blocks.get_mut(((queued_end - self.blocks_start) / BLOCK_BYTES as u64) as usize)
-            else {
-                return result;
+            let index = ((queued_end - self.blocks_start) / BLOCK_BYTES as u64) as usize;
+            let Some(block) = self.blocks.get_mut(index) else {
+                return Ok(());
             };
             let bytes = match block {
                 Block::Memory(bytes) => Arc::new(std::mem::take(bytes)),
                 // This block is being retried: it was already queued when an earlier write failed.
                 Block::Queued(bytes) => bytes.clone(),
-                Block::File => return result,
+                Block::File => return Ok(()),
             };
             *block = Block::Queued(bytes.clone());
             overflow.queue_block(bytes, disk, path);
@@ -263,7 +282,8 @@ impl Log {
         (self.end - self.blocks_start).div_ceil(BLOCK_BYTES as u64) == self.blocks.len() as u64
     }
 
-    /// Frees the blocks that have been written.
+    /// Frees the blocks that have been written. After a failed write, it rewinds the queue to the first unwritten block,
+    /// and returns the error.
     fn take_written(&mut self) -> io::Result<()> {
         let Some(overflow) = &mut self.overflow else { return Ok(()) };
         // Check for a failure first: nothing is written after a failure, so the end read afterwards is final.
@@ -280,7 +300,7 @@ impl Log {
         let Some(error) = failure else { return Ok(()) };
         overflow.queued_end = end;
         overflow.writing = Writing::from(end);
-        overflow.files.retain(|(start, _)| *start <= end);
+        overflow.files.retain(|file| file.start <= end);
         if end <= self.blocks_start {
             self.overflow = None;
         }
@@ -301,13 +321,17 @@ impl Log {
         }
         debug_assert!(self.blocks_start <= self.start, "the first retained byte is in a block");
         debug_assert!(self.has_exact_blocks(), "only whole blocks are discarded");
-        while self.forgotten.pop_front_if(|block| Arc::strong_count(block) == 1).is_some() {}
+        // A block with one owner is no longer held by the disk's queue.
+        while self.forgotten.front().is_some_and(|block| Arc::strong_count(block) == 1) {
+            self.forgotten.pop_front();
+        }
         let Some(overflow) = &mut self.overflow else { return };
         if overflow.queued_end <= self.blocks_start {
             self.overflow = None;
             return;
         }
-        while overflow.files.get(1).is_some_and(|(start, _)| *start <= self.blocks_start) {
+        // The first file is obsolete once the second one begins at or before the first block.
+        while overflow.files.get(1).is_some_and(|file| file.start <= self.blocks_start) {
             let file = overflow.files.pop_front();
             overflow.queue.push(move || drop(file));
         }
@@ -319,7 +343,11 @@ impl Overflow {
     fn queue_block(&mut self, bytes: Arc<Vec<u8>>, disk: &Arc<dyn Disk>, path: &Path) {
         // Each file grows as large as all earlier files combined, so that even a long log needs few files.
         let needs_file = match (self.files.front(), self.files.back()) {
-            (Some((first, _)), Some((last, _))) => self.queued_end - last >= FILE_BYTES.max(last - first),
+            (Some(first), Some(last)) => {
+                let earlier_bytes = last.start - first.start;
+                let last_bytes = self.queued_end - last.start;
+                last_bytes >= FILE_BYTES.max(earlier_bytes)
+            }
             _ => true,
         };
         if needs_file && self.files.len() < FILES_MAX {
@@ -327,20 +355,20 @@ impl Overflow {
             path.push(format!(".{}", self.queued_end));
             let file =
                 TempFile::with_budget(disk.clone(), path.into(), Some((self.queue.disk_budget.clone(), Content::Log)));
-            self.files.push_back((self.queued_end, file));
+            self.files.push_back(SpillFile { start: self.queued_end, file });
         }
         debug_assert_eq!(bytes.len(), BLOCK_BYTES, "only full blocks are spilled");
         self.queued_end += BLOCK_BYTES as u64;
-        let file = self.files[self.files.len() - 1].1.clone();
+        let file = self.files[self.files.len() - 1].file.clone();
         let writing = self.writing.clone();
         self.queue.push(move || writing.write(&file, &bytes));
     }
 
     /// Starts reading the block that begins at this offset, and some that follow it.
     fn read(&self, offset: u64, back: &mut ReadBack) {
-        let Some(index) = self.files.iter().rposition(|(start, _)| *start <= offset) else { return };
-        let (start, file) = self.files[index].clone();
-        let end = self.files.get(index + 1).map_or(self.written_end, |(next, _)| self.written_end.min(*next));
+        let Some(index) = self.files.iter().rposition(|file| file.start <= offset) else { return };
+        let SpillFile { start, file } = self.files[index].clone();
+        let end = self.files.get(index + 1).map_or(self.written_end, |next| self.written_end.min(next.start));
         let len = READ_BYTES.min(end - offset) as usize;
         back.ask(offset, &self.queue, move || file.read(offset - start, len));
     }

@@ -1,4 +1,13 @@
 //! A replica's link to its master, as a sans-I/O state machine: connect, handshake, PSYNC, snapshot transfer.
+//!
+//! ```text
+//! Connect ──> Connecting ──> Ping ──> Greeted ──> (Identifying, AskingId or CheckingShard) ──> Psync
+//! Psync ── +CONTINUE ──> Connected
+//! Psync ── +FULLRESYNC ──> SnapshotHeader ──> SnapshotByLength or SnapshotByMark ──> Loading ──> Connected
+//! Psync ── a dual-channel sync ──> Connecting (the second link) ──> Greeted ──> Psync
+//! ```
+//!
+//! Every phase returns to `Connect` when the link closes.
 
 mod handshake;
 
@@ -22,7 +31,8 @@ const RETRY_US: u64 = 1_000_000;
 const QUICK_RETRY_US: u64 = 50_000;
 /// The initial and the maximum retry delay after a full sync that was refused, could not be loaded, or was soon
 /// followed by a failed command. The delay grows because every attempt costs the master a snapshot.
-const SNAPSHOT_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
+const SNAPSHOT_RETRY_US_MIN: u64 = 5_000_000;
+const SNAPSHOT_RETRY_US_MAX: u64 = 120_000_000;
 /// The largest offset that is accepted from a master or a file. It leaves headroom for signed arithmetic.
 const OFFSET_MAX: u64 = 1 << 62;
 /// The maximum length of a reply line.
@@ -195,7 +205,7 @@ pub struct Master {
 /// The retry delay in microseconds after a wasted full sync. `earlier` is the number of wasted syncs before it, each of
 /// which doubles the delay.
 fn snapshot_retry_us(earlier: u32) -> u64 {
-    SNAPSHOT_RETRY_US.0.saturating_mul(2u64.saturating_pow(earlier)).min(SNAPSHOT_RETRY_US.1)
+    SNAPSHOT_RETRY_US_MIN.saturating_mul(2u64.saturating_pow(earlier)).min(SNAPSHOT_RETRY_US_MAX)
 }
 
 /// Parses a replication offset.
@@ -330,16 +340,10 @@ impl Master {
 
     /// Handles a lost or aborted link. Unapplied bytes of the stream are discarded and requested again.
     pub fn handle_closed(&mut self, now: MonoTime) {
-        // A link that was up is reconnected at once, unless the master keeps closing it, as when an ACL rule refuses its ACKs.
         let is_brief = self.is_up() && now.since(self.attempt_at) < BRIEF_LINK_US;
         self.brief_links = if is_brief { self.brief_links.saturating_add(1) } else { 0 };
-        let retry_us = match std::mem::take(&mut self.is_nearly_ready) {
-            true => QUICK_RETRY_US,
-            // Back off, because each refused full sync has cost the other server a snapshot.
-            false if self.phase == Phase::Psync && self.foreign_syncs > 1 => snapshot_retry_us(self.foreign_syncs - 2),
-            false => RETRY_US,
-        };
-        self.retry_at = if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX { now } else { now.plus_us(retry_us) };
+        self.retry_at = now.plus_us(self.retry_delay_us());
+        self.is_nearly_ready = false;
         if self.is_up() {
             // Count the link as down since the last input: this replica lacks the master's later writes, even if it
             // noticed the failure only afterwards.
@@ -347,8 +351,9 @@ impl Master {
             self.has_complete_stream =
                 self.proves_sync && self.has_eof && self.stream.is_empty() && self.early.bytes() == 0;
         }
-        let has_failed = self.early.way.is_some() && !self.is_up() && self.phase != Phase::Loading;
-        self.failures_with_second = if has_failed { self.failures_with_second.saturating_add(1) } else { 0 };
+        let has_dual_channel_failed = self.early.way.is_some() && !self.is_up() && self.phase != Phase::Loading;
+        self.failures_with_second =
+            if has_dual_channel_failed { self.failures_with_second.saturating_add(1) } else { 0 };
         self.phase = Phase::Connect;
         self.link = None;
         self.has_ended = false;
@@ -357,6 +362,23 @@ impl Master {
         self.rest.clear();
         self.stream.clear();
         self.early.clear();
+    }
+
+    /// The delay before the next attempt, if the link closes in its current phase.
+    fn retry_delay_us(&self) -> u64 {
+        // A link that was up is reconnected at once, unless the master keeps closing it, as when an ACL rule refuses
+        // its acknowledgements.
+        if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX {
+            return 0;
+        }
+        if self.is_nearly_ready {
+            return QUICK_RETRY_US;
+        }
+        // Back off from the second refusal on, because each refused full sync has cost the other server a snapshot.
+        if self.phase == Phase::Psync && self.foreign_syncs >= 2 {
+            return snapshot_retry_us(self.foreign_syncs - 2);
+        }
+        RETRY_US
     }
 
     /// Delays the next attempt after a snapshot that this server cannot load. Returns the delay in seconds.
@@ -370,10 +392,11 @@ impl Master {
     /// Schedules a full sync after a replicated command has failed. It starts immediately, unless the previous such
     /// sync was recent.
     pub fn schedule_repair(&mut self, now: MonoTime) {
-        if self.up_since.is_some_and(|since| now.since(since) > SNAPSHOT_RETRY_US.1) {
+        if self.up_since.is_some_and(|since| now.since(since) > SNAPSHOT_RETRY_US_MAX) {
             self.repairs = 0;
         }
-        self.retry_at = now.plus_us(self.repairs.checked_sub(1).map_or(0, snapshot_retry_us));
+        let delay_us = if self.repairs == 0 { 0 } else { snapshot_retry_us(self.repairs - 1) };
+        self.retry_at = now.plus_us(delay_us);
         self.repairs = self.repairs.saturating_add(1);
     }
 
@@ -386,7 +409,8 @@ impl Master {
     pub fn handle_received(&mut self, now: MonoTime, bytes: &[u8], greeting: &Greeting, steps: &mut Vec<Step>) {
         self.last_io = now;
         if self.is_up() || self.phase == Phase::Loading {
-            return self.handle_stream(now, bytes, steps);
+            self.handle_stream(now, bytes, steps);
+            return;
         }
         self.rest.extend_from_slice(bytes);
         loop {
@@ -404,69 +428,82 @@ impl Master {
                     *left -= count as u64;
                     let is_end = *left == 0;
                     let after = self.rest.split_off(count);
-                    self.snapshot(steps, after, is_end);
+                    self.emit_snapshot_bytes(steps, after, is_end);
                     if !is_end {
                         return;
                     }
                 }
                 Phase::SnapshotByMark { mark } => {
                     let found = memchr::memmem::find(&self.rest, mark);
-                    let sure = found.unwrap_or_else(|| self.rest.len().saturating_sub(MARK_BYTES - 1));
-                    let mut after = self.rest.split_off(sure);
+                    // Without a match, the last bytes may be the start of the mark, so they are held back.
+                    let snapshot_len = found.unwrap_or_else(|| self.rest.len().saturating_sub(MARK_BYTES - 1));
+                    let mut after = self.rest.split_off(snapshot_len);
                     if found.is_some() {
                         after.drain(..MARK_BYTES);
                     }
-                    self.snapshot(steps, after, found.is_some());
+                    self.emit_snapshot_bytes(steps, after, found.is_some());
                     if found.is_none() {
                         return;
                     }
                 }
                 _ => {
-                    let Some(end) = memchr::memchr(b'\n', &self.rest) else {
-                        if self.rest.len() > LINE_MAX {
-                            steps.push(Step::GiveUp);
-                        }
+                    let may_continue = self.handle_next_line(now, greeting, steps);
+                    if !may_continue {
                         return;
-                    };
-                    let after = self.rest.split_off(end + 1);
-                    let line = std::mem::replace(&mut self.rest, after);
-                    let line = line.trim_ascii_end();
-                    // An empty line is a keepalive.
-                    if !line.is_empty() {
-                        let step = self.handle_line(&String::from_utf8_lossy(line), greeting);
-                        let gives_up = matches!(
-                            step,
-                            Some(Step::GiveUp | Step::Rejected | Step::TakenOver | Step::EmptyMaster { .. })
-                        );
-                        let is_first = step == Some(Step::ConnectAgain);
-                        steps.extend(step);
-                        if is_first {
-                            let rest = std::mem::take(&mut self.rest);
-                            return self.handle_stream(now, &rest, steps);
-                        }
-                        if gives_up {
-                            return;
-                        }
                     }
                 }
             }
         }
     }
 
+    /// Handles the next reply line in `rest`. Returns false if it is incomplete, or ends the handshake on this link.
+    fn handle_next_line(&mut self, now: MonoTime, greeting: &Greeting, steps: &mut Vec<Step>) -> bool {
+        let Some(end) = memchr::memchr(b'\n', &self.rest) else {
+            if self.rest.len() > LINE_MAX {
+                steps.push(Step::GiveUp);
+            }
+            return false;
+        };
+        let after = self.rest.split_off(end + 1);
+        let line = std::mem::replace(&mut self.rest, after);
+        let line = line.trim_ascii_end();
+        // An empty line is a keepalive.
+        if line.is_empty() {
+            return true;
+        }
+        let Some(step) = self.handle_line(&String::from_utf8_lossy(line), greeting) else { return true };
+        let is_aborted = matches!(step, Step::GiveUp | Step::Rejected | Step::TakenOver | Step::EmptyMaster { .. });
+        let starts_dual_channel = step == Step::ConnectAgain;
+        steps.push(step);
+        if starts_dual_channel {
+            // From now on, this link carries only the stream.
+            let rest = std::mem::take(&mut self.rest);
+            self.handle_stream(now, &rest, steps);
+            return false;
+        }
+        !is_aborted
+    }
+
     /// Buffers bytes of the stream, including those that arrive before the snapshot is loaded.
     pub fn handle_stream(&mut self, now: MonoTime, bytes: &[u8], steps: &mut Vec<Step>) {
         self.last_io = now;
-        if self.early.is_empty() && (self.is_up() || self.early.way.is_none()) {
-            return self.stream.push(bytes);
+        let is_dual_channel_sync = self.early.way.is_some() && !self.is_up();
+        // After such a sync, new bytes must still queue behind those that it has buffered.
+        if !is_dual_channel_sync && self.early.is_empty() {
+            self.stream.push(bytes);
+            return;
         }
         if self.early.push(bytes).is_err() {
             log::warning("MASTER rejected the PSYNC of a dual-channel full sync");
             steps.push(Step::GiveUp);
         }
-        steps.extend(self.early.poll_request().map(Step::SendForStream));
+        if let Some(request) = self.early.poll_request() {
+            steps.push(Step::SendForStream(request));
+        }
     }
 
-    fn snapshot(&mut self, steps: &mut Vec<Step>, after: Vec<u8>, is_end: bool) {
+    /// Passes on `rest` as bytes of the snapshot, and keeps `after` as the unprocessed input.
+    fn emit_snapshot_bytes(&mut self, steps: &mut Vec<Step>, after: Vec<u8>, is_end: bool) {
         let bytes = std::mem::replace(&mut self.rest, after);
         self.snapshot_bytes.1 += bytes.len() as u64;
         if !bytes.is_empty() {

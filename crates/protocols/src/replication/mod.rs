@@ -49,6 +49,20 @@ const APPLIED_MAX: usize = 1000;
 /// Redis's minimum backlog size. A setting at or below it means that nothing is retained for disconnected replicas.
 pub const BACKLOG_MIN: u64 = 16 << 10;
 
+/// A replication ID that preceded `replid2`.
+struct EarlierReplid {
+    replid: String,
+    /// The end of its validity, as in `second_repl_offset`.
+    end: i64,
+}
+
+/// The master's stream is durable up to `stream` once the AOF is fsynced up to `propagated`.
+#[derive(Clone, Copy)]
+struct AppliedOffset {
+    propagated: PropagationOffset,
+    stream: ReplOffset,
+}
+
 /// The state of replication.
 pub struct Replication {
     /// The replication ID, which names the dataset's history: 40 hexadecimal digits.
@@ -59,7 +73,7 @@ pub struct Replication {
     pub former_replids: VecDeque<String>,
     /// Replication IDs older than `replid2`, newest first, each with its end offset as in `second_repl_offset`. They
     /// allow a partial resync of a replica that has missed several failovers.
-    earlier_replids: VecDeque<(String, i64)>,
+    earlier_replids: VecDeque<EarlierReplid>,
     /// The offset up to which `replid2` is valid; -1 if there is no second ID.
     pub second_repl_offset: i64,
     /// The log of the replication stream.
@@ -84,7 +98,7 @@ pub struct Replication {
     /// Did this process start without a data file, and replicate no master since?
     pub began_empty: bool,
     /// Propagation offsets that are not yet known to be fsynced, each with its offset in the master's stream.
-    applied: VecDeque<(PropagationOffset, ReplOffset)>,
+    applied: VecDeque<AppliedOffset>,
     applied_is_full: bool,
     fsynced: ReplOffset,
     /// The keys with a TTL that clients wrote on this writable replica, with their databases. The replica must expire
@@ -198,8 +212,9 @@ impl Replication {
     /// Does this acknowledged offset cover the whole log, apart from a trailing acknowledgement request?
     pub fn is_all(&self, acknowledged: ReplOffset) -> bool {
         let end = self.offset();
-        let question = &self.last_question;
-        acknowledged >= end || question.end == end && acknowledged >= question.start
+        let request = &self.last_question;
+        let lacks_only_request = request.end == end && acknowledged >= request.start;
+        acknowledged >= end || lacks_only_request
     }
 
     /// The offset by which other servers rank this replica; zero while the dataset is incomplete.
@@ -228,10 +243,10 @@ impl Replication {
     /// Records that the stream is applied up to its current end, which is durable once the AOF is fsynced up to
     /// `propagated`.
     pub fn note_applied(&mut self, propagated: PropagationOffset) {
-        let end = self.log.end();
-        match self.applied.back_mut().filter(|(at, _)| *at == propagated || self.applied_is_full) {
-            Some(last) => *last = (propagated, end),
-            None => self.applied.push_back((propagated, end)),
+        let applied = AppliedOffset { propagated, stream: self.log.end() };
+        match self.applied.back_mut() {
+            Some(last) if last.propagated == propagated || self.applied_is_full => *last = applied,
+            _ => self.applied.push_back(applied),
         }
         self.applied_is_full = self.applied.len() >= APPLIED_MAX;
     }
@@ -246,8 +261,8 @@ impl Replication {
     /// The replication offset that is durable in the AOF, given that the AOF is fsynced up to the propagation offset
     /// `synced`.
     pub fn fsynced_offset(&mut self, synced: PropagationOffset) -> ReplOffset {
-        while self.applied.front().is_some_and(|&(propagated, _)| propagated <= synced) {
-            self.fsynced = self.applied.pop_front().map_or(ReplOffset::ZERO, |(_, offset)| offset);
+        while let Some(applied) = self.applied.pop_front_if(|applied| applied.propagated <= synced) {
+            self.fsynced = applied.stream;
         }
         self.applied_is_full = self.applied.len() >= APPLIED_MAX;
         self.fsynced
@@ -266,11 +281,12 @@ impl Replication {
         self.keep_second(former);
     }
 
+    /// Makes `former` the second replication ID, valid up to the current offset. The previous second ID is kept too.
     fn keep_second(&mut self, former: String) {
         let second = std::mem::replace(&mut self.replid2, former);
         if self.second_repl_offset >= 0 {
             self.earlier_replids.truncate(EARLIER_REPLIDS_MAX - 1);
-            self.earlier_replids.push_front((second, self.second_repl_offset));
+            self.earlier_replids.push_front(EarlierReplid { replid: second, end: self.second_repl_offset });
         }
         self.second_repl_offset = self.log.end().0 as i64 + 1;
     }
@@ -307,10 +323,12 @@ impl Replication {
     /// The offset, counted from one, of the first byte that was written after `replid` was replaced. None if `replid`
     /// is not a known former ID.
     fn end_of_former(&self, replid: &str) -> Option<i64> {
-        let second = (&self.replid2, self.second_repl_offset);
-        let earlier = self.earlier_replids.iter().map(|(name, end)| (name, *end));
-        // An ID may occur twice, in which case its later end offset applies.
-        [second].into_iter().chain(earlier).find(|(name, _)| replid.eq_ignore_ascii_case(name)).map(|(_, end)| end)
+        // An ID may occur twice. The search starts with the newest, so that its later end offset applies.
+        if replid.eq_ignore_ascii_case(&self.replid2) {
+            return Some(self.second_repl_offset);
+        }
+        let earlier = self.earlier_replids.iter().find(|earlier| replid.eq_ignore_ascii_case(&earlier.replid))?;
+        Some(earlier.end)
     }
 
     /// Checks whether a replica can partially resync from the byte after `offset` of the history `replid`.
@@ -353,10 +371,11 @@ impl Replication {
         // Drop retained offsets that are outside the log, as after a change of history.
         let log = &self.log;
         self.places.retain(|place| log.has(place.offset));
-        let asks = self.master.is_none();
-        let needed = self.replicas.iter().filter_map(|(_, replica)| match backlog_bytes > BACKLOG_MIN {
-            true => replica.needs_from(asks),
-            false => replica.lacks_from(),
+        let requests_acks = self.master.is_none();
+        // With the minimum backlog, sent bytes are not kept for the case that a connection breaks.
+        let keeps_sent_bytes = backlog_bytes > BACKLOG_MIN;
+        let needed = self.replicas.iter().filter_map(|(_, replica)| {
+            if keeps_sent_bytes { replica.needs_from(requests_acks) } else { replica.lacks_from() }
         });
         let needed = needed.chain(self.places.first_offset()).min();
         self.log.forget_before(needed.unwrap_or(backlog).min(backlog));

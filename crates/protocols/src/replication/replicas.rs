@@ -1,4 +1,12 @@
 //! A master's state for each replica: its handshake parameters, sync stage and acknowledged offsets.
+//!
+//! ```text
+//! partial resync             Greeting ──> Online
+//! full sync                  Greeting ──> Waiting ──> Snapshot ──> (Loading) ──> Online
+//! dual channel, the stream   Greeting ──> (Apart) ──> Parallel ──> Online
+//! ```
+//!
+//! `service::replication::master` makes the transitions. The stages in parentheses depend on the replica's protocol.
 
 use std::collections::BTreeMap;
 
@@ -273,6 +281,7 @@ impl Replica {
 
     /// Does this connection receive the replication stream from `cursor` on, either now or after the snapshot?
     fn reads_stream(&self) -> bool {
+        // A snapshot connection holds the cursor until the connection for the stream has joined it.
         let waits_for_partner = self.channel == Channel::Snapshot(None);
         match self.stage {
             Stage::Greeting | Stage::Apart | Stage::Waiting => false,
@@ -297,8 +306,12 @@ impl Replica {
     ///
     /// The window is unbounded for a replica that may never acknowledge, such as a tool that only reads.
     pub fn window_end(&self, asks: bool) -> ReplOffset {
-        let tells = self.capa_russet || asks && self.ack_offset > self.joined_at;
-        match self.resumes_from().filter(|_| tells && self.is_online()) {
+        let has_acknowledged = self.ack_offset > self.joined_at;
+        let will_acknowledge = self.capa_russet || (asks && has_acknowledged);
+        if !will_acknowledge || !self.is_online() {
+            return ReplOffset::MAX;
+        }
+        match self.resumes_from() {
             Some(applied) => applied.saturating_add(self.window),
             None => ReplOffset::MAX,
         }

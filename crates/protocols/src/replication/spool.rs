@@ -38,14 +38,17 @@ pub enum Delivery {
 enum Chunk {
     Memory(Counted),
     /// The offset and length of a chunk in the file.
-    File(u64, usize),
+    File {
+        offset: u64,
+        len: usize,
+    },
 }
 
 impl Chunk {
     fn len(&self) -> usize {
         match self {
             Chunk::Memory(counted) => counted.bytes.len(),
-            Chunk::File(_, len) => *len,
+            Chunk::File { len, .. } => *len,
         }
     }
 }
@@ -80,12 +83,14 @@ impl SpoolSink {
     /// On a disk error, or if no replica is reading any more.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let fits = self.in_memory.load(Ordering::Relaxed) + good_size(bytes.len()) <= MEMORY_MAX;
-        let chunk = if fits || !self.spill(bytes)? {
+        let is_spilled = if fits { false } else { self.spill(bytes)? };
+        let chunk = if is_spilled {
+            let offset = self.file_len;
+            self.file_len += bytes.len() as u64;
+            Chunk::File { offset, len: bytes.len() }
+        } else {
             self.in_memory.fetch_add(good_size(bytes.len()), Ordering::Relaxed);
             Chunk::Memory(Counted { bytes: Shared::new(bytes.to_vec()), in_memory: self.in_memory.clone() })
-        } else {
-            self.file_len += bytes.len() as u64;
-            Chunk::File(self.file_len - bytes.len() as u64, bytes.len())
         };
         self.sender.send(chunk).map_err(|_| io::Error::other("no replica is receiving the snapshot"))?;
         (self.queue.wake())();
@@ -94,7 +99,11 @@ impl SpoolSink {
 
     /// Appends `bytes` to the spill file. Returns false if the bytes must stay in memory instead.
     fn spill(&mut self, bytes: &[u8]) -> io::Result<bool> {
-        let Delivery::Streamed { memory_max } = self.delivery else { return self.file.append(bytes).map(|()| true) };
+        let Delivery::Streamed { memory_max } = self.delivery else {
+            // A snapshot that is delivered whole cannot do without the file.
+            self.file.append(bytes)?;
+            return Ok(true);
+        };
         if !self.has_file_failed {
             let Err(error) = self.file.append(bytes) else { return Ok(true) };
             self.has_file_failed = true;
@@ -204,7 +213,7 @@ impl Spool {
         let Some(chunk) = self.chunks.get(index) else { return Ok(None) };
         let bytes = match chunk {
             Chunk::Memory(counted) => counted.bytes.clone(),
-            &Chunk::File(offset, len) => {
+            &Chunk::File { offset, len } => {
                 if !reader.back.has(offset)? {
                     if !reader.back.is_asked() {
                         let file = self.file.clone();
@@ -222,7 +231,8 @@ impl Spool {
     /// Frees the chunks that all these readers have read.
     pub fn forget_read<'a>(&mut self, readers: impl Iterator<Item = &'a SpoolReader>) {
         let least = readers.map(|reader| reader.next).min().unwrap_or(self.first);
-        while self.first < least && self.chunks.pop_front().is_some() {
+        while self.first < least && !self.chunks.is_empty() {
+            self.chunks.pop_front();
             self.first += 1;
         }
     }

@@ -110,14 +110,7 @@ impl Stream {
             let end = start + length as usize;
             match self.bytes.get(end..end + 2) {
                 None => {
-                    // Reserve the space for a huge argument at once. Growing by doubling would leave as much memory
-                    // again in freed buffers, which stay resident.
-                    if end > self.bytes.capacity()
-                        && length as usize > BYTES_KEPT.max(start)
-                        && end / 16 < self.bytes.len()
-                    {
-                        self.bytes.reserve_exact(end + end / 16 - self.bytes.len());
-                    }
+                    self.reserve_for_argument(start, end);
                     return Ok(());
                 }
                 Some(b"\r\n") => {}
@@ -126,6 +119,17 @@ impl Stream {
             self.args.push(start..end);
             self.parsed = end + 2;
             self.missing = Some(missing - 1);
+        }
+    }
+
+    /// Reserves the space for a huge, incomplete argument at once. Growing by doubling would leave as much memory again
+    /// in freed buffers, which stay resident.
+    fn reserve_for_argument(&mut self, start: usize, end: usize) {
+        let is_huge = end - start > BYTES_KEPT.max(start);
+        // A length alone must not allocate memory, so a sixteenth of the bytes has to arrive first.
+        let is_credible = self.bytes.len() > end / 16;
+        if is_huge && is_credible && end > self.bytes.capacity() {
+            self.bytes.reserve_exact(end + end / 16 - self.bytes.len());
         }
     }
 
@@ -184,6 +188,7 @@ impl Stream {
         if number > COUNT_MAX { Err(Garbled) } else { Ok(Some((number, self.parsed + end + 1))) }
     }
 
+    /// Records the command whose last argument has been parsed, and notes where a transaction begins or ends.
     fn end_command(&mut self) {
         self.missing = None;
         let first = self.commands.last().map_or(0, |last| last.args.end);
@@ -211,7 +216,11 @@ impl Stream {
     /// The first argument of each command that follows, which is usually its key.
     pub fn next_keys(&self, commands_max: usize) -> impl Iterator<Item = &[u8]> {
         let commands = self.commands[self.taken..].iter().take(commands_max);
-        commands.filter_map(|place| Some(&self.bytes[self.args[place.args.clone()].get(1)?.clone()]))
+        commands.filter_map(|command| {
+            let args = &self.args[command.args.clone()];
+            let key = args.get(1)?;
+            Some(&self.bytes[key.clone()])
+        })
     }
 
     /// Passes the unforwarded bytes up to `end`, the end of an applied command, to `hand_on`, and discards them.
@@ -224,6 +233,7 @@ impl Stream {
         }
     }
 
+    /// Removes the applied bytes and commands from the buffers, and shifts the remaining offsets.
     fn compact(&mut self) {
         let done = std::mem::take(&mut self.done);
         let args = self.commands[..self.taken].last().map_or(0, |last| last.args.end);
@@ -233,8 +243,9 @@ impl Stream {
         for range in &mut self.args {
             *range = range.start - done..range.end - done;
         }
-        for place in &mut self.commands {
-            *place = CommandSpan { args: place.args.start - args..place.args.end - args, end: place.end - done };
+        for command in &mut self.commands {
+            command.args = command.args.start - args..command.args.end - args;
+            command.end -= done;
         }
         self.parsed -= done;
         self.multi = self.multi.map(|number| number - self.taken);

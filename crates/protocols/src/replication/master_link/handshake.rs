@@ -85,27 +85,15 @@ impl Master {
         Step::Send(out)
     }
 
+    /// Handles a reply according to the current phase. None if there is nothing to do before the next line.
     pub(super) fn handle_line(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let error = line.strip_prefix('-');
         match &mut self.phase {
-            Phase::Ping => {
-                let tolerated = ["NOAUTH", "NOPERM", "ERR operation not permitted"];
-                // An in-sync member with `replica-serve-stale-data no` replies MASTERDOWN to PING, but still serves its
-                // recovering master.
-                let is_stale_member = greeting.offers.is_recovering && line.starts_with("-MASTERDOWN");
-                if error
-                    .is_some_and(|error| !is_stale_member && !tolerated.iter().any(|start| error.starts_with(start)))
-                {
-                    log::warning(&format!("Error reply to PING from master: '{line}'"));
-                    return Some(Step::GiveUp);
-                }
-                log::notice("Master replied to PING, replication can continue...");
-                let (text, left) = handshake_requests(greeting, self.loads_directly);
-                self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
-                Some(Step::Send(text))
-            }
+            Phase::Ping => Some(self.handle_ping_reply(line, greeting)),
             Phase::Greeted { auth, left } => {
-                if std::mem::take(auth) {
+                // The reply to AUTH comes first.
+                if *auth {
+                    *auth = false;
                     if error.is_some() {
                         log::warning(&format!("Unable to AUTH to MASTER: {line}"));
                         return Some(Step::GiveUp);
@@ -118,18 +106,19 @@ impl Master {
                     log::notice(&format!("(Non critical) Master does not understand an option of REPLCONF: {error}"));
                 }
                 *left -= 1;
-                (*left == 0).then(|| self.identify(greeting))
+                if *left == 0 { Some(self.identify(greeting)) } else { None }
             }
-            Phase::Identifying | Phase::AskingId => self.handle_identity(line, greeting),
+            Phase::Identifying => Some(self.handle_cluster_master_reply(line, greeting)),
+            Phase::AskingId => self.handle_myid_reply(line, greeting),
             Phase::CheckingShard => {
                 self.is_unconfirmed = error.is_some();
-                Some(self.ask(greeting))
+                Some(self.request_sync(greeting))
             }
             Phase::Psync => {
                 if self.refuses_full_sync(line, greeting) {
                     return Some(Step::GiveUp);
                 }
-                let step = self.handle_answer(line, greeting);
+                let step = self.handle_psync_reply(line, greeting);
                 if !greeting.is_failover || step != Some(Step::GiveUp) {
                     return step;
                 }
@@ -140,36 +129,55 @@ impl Master {
             Phase::SnapshotHeader { replid, offset } => {
                 let replid = std::mem::take(replid);
                 let offset = *offset;
-                let header = line.strip_prefix('$');
-                let mark = header.and_then(|header| header.strip_prefix("EOF:"));
-                let (phase, size) = match (mark, header.and_then(|header| header.parse::<u64>().ok())) {
-                    (Some(mark), _) if mark.len() == MARK_BYTES => {
-                        (Phase::SnapshotByMark { mark: mark.as_bytes().to_vec() }, None)
-                    }
-                    (None, Some(left)) => (Phase::SnapshotByLength { left }, Some(left)),
-                    _ => {
-                        log::warning(&format!("MASTER aborted replication with an error: {line}"));
-                        return Some(Step::GiveUp);
-                    }
-                };
-                self.phase = phase;
-                self.snapshot_bytes = (size, 0);
-                Some(Step::FullSync { replid, offset, size })
+                Some(self.handle_snapshot_header(line, replid, offset))
             }
             _ => Some(Step::GiveUp),
         }
+    }
+
+    /// Sends the login and the capabilities, unless the reply to PING shows that the master is not ready.
+    fn handle_ping_reply(&mut self, line: &str, greeting: &Greeting) -> Step {
+        let needs_login =
+            ["-NOAUTH", "-NOPERM", "-ERR operation not permitted"].iter().any(|start| line.starts_with(start));
+        // An in-sync member with `replica-serve-stale-data no` replies MASTERDOWN to PING, but still serves its
+        // recovering master.
+        let is_stale_member = greeting.offers.is_recovering && line.starts_with("-MASTERDOWN");
+        if line.starts_with('-') && !needs_login && !is_stale_member {
+            log::warning(&format!("Error reply to PING from master: '{line}'"));
+            return Step::GiveUp;
+        }
+        log::notice("Master replied to PING, replication can continue...");
+        let (text, left) = handshake_requests(greeting, self.loads_directly);
+        self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
+        Step::Send(text)
+    }
+
+    /// Handles the line before a snapshot: `$LENGTH`, or `$EOF:MARK` if the length is unknown.
+    fn handle_snapshot_header(&mut self, line: &str, replid: String, offset: ReplOffset) -> Step {
+        let size = line.strip_prefix('$').and_then(|digits| digits.parse::<u64>().ok());
+        let mark = line.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
+        if let Some(left) = size {
+            self.phase = Phase::SnapshotByLength { left };
+        } else if let Some(mark) = mark {
+            self.phase = Phase::SnapshotByMark { mark: mark.as_bytes().to_vec() };
+        } else {
+            log::warning(&format!("MASTER aborted replication with an error: {line}"));
+            return Step::GiveUp;
+        }
+        self.snapshot_bytes = (size, 0);
+        Step::FullSync { replid, offset, size }
     }
 
     /// Asks the server at the master's address to confirm that it is the expected cluster node or, outside a cluster,
     /// that it belongs to this replica's shard. If no check is needed, requests the sync directly.
     fn identify(&mut self, greeting: &Greeting) -> Step {
         if self.early.way.is_some() {
-            return self.ask(greeting);
+            return self.request_sync(greeting);
         }
         let Some(cluster) = &greeting.cluster else {
             self.is_unconfirmed = false;
             if greeting.introduction.shard.is_empty() || greeting.is_failover || self.is_operators_choice {
-                return self.ask(greeting);
+                return self.request_sync(greeting);
             }
             self.phase = Phase::CheckingShard;
             let mut out = Vec::new();
@@ -189,44 +197,49 @@ impl Master {
         Step::Send(out)
     }
 
-    fn handle_identity(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
-        let expected = greeting.cluster.as_ref().map_or("", |cluster| &cluster.master_id);
-        let has_pinned = greeting.cluster.as_ref().is_some_and(|cluster| !cluster.pinned.is_empty());
-        let is_master = match self.phase {
-            Phase::Identifying if line.starts_with("-WRONGNODE") => false,
-            // A master that rejects this option does not support pinned databases, and would send the keys of a
-            // database that only this node pins.
-            Phase::Identifying if line != "+OK" && has_pinned => {
-                log::warning(&format!(
-                    "The master {}:{} does not support cluster-pinned-databases ({line}); not syncing from it. Upgrade \
-                     the master, or remove the directive from this node",
-                    self.host, self.port
-                ));
-                return Some(Step::GiveUp);
-            }
-            Phase::Identifying if line != "+OK" => {
-                self.phase = Phase::AskingId;
-                let mut out = Vec::new();
-                write_request(&mut out, &[b"CLUSTER", b"MYID"]);
-                return Some(Step::Send(out));
-            }
-            Phase::Identifying => {
-                self.proves_sync = true;
-                true
-            }
-            _ if line.starts_with('$') => return None,
-            // Tolerate errors: the replication user may lack permission for this check, which Redis does not perform at
-            // all.
-            _ => line == expected || line.starts_with('-') && !line.contains("cluster support disabled"),
-        };
-        if !is_master {
+    /// Handles the reply to `REPLCONF cluster-master`. A server that does not know it is asked for its ID instead.
+    fn handle_cluster_master_reply(&mut self, line: &str, greeting: &Greeting) -> Step {
+        if line == "+OK" {
+            self.proves_sync = true;
+            return self.request_sync(greeting);
+        }
+        if line.starts_with("-WRONGNODE") {
+            return self.refuse_other_node(greeting);
+        }
+        // A master that rejects this option does not support pinned databases, and would send the keys of a database
+        // that only this node pins.
+        if greeting.cluster.as_ref().is_some_and(|cluster| !cluster.pinned.is_empty()) {
             log::warning(&format!(
-                "The server at {}:{} is not node {expected}; not syncing from it",
+                "The master {}:{} does not support cluster-pinned-databases ({line}); not syncing from it. Upgrade the \
+                 master, or remove the directive from this node",
                 self.host, self.port
             ));
-            return Some(Step::GiveUp);
+            return Step::GiveUp;
         }
-        Some(self.ask(greeting))
+        self.phase = Phase::AskingId;
+        let mut out = Vec::new();
+        write_request(&mut out, &[b"CLUSTER", b"MYID"]);
+        Step::Send(out)
+    }
+
+    /// Handles a line of the reply to CLUSTER MYID. None for the length line of the bulk string.
+    fn handle_myid_reply(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
+        if line.starts_with('$') {
+            return None;
+        }
+        // The replication user may lack permission for this check, which Redis does not perform at all.
+        let is_tolerated_error = line.starts_with('-') && !line.contains("cluster support disabled");
+        if line == expected_master_id(greeting) || is_tolerated_error {
+            Some(self.request_sync(greeting))
+        } else {
+            Some(self.refuse_other_node(greeting))
+        }
+    }
+
+    fn refuse_other_node(&self, greeting: &Greeting) -> Step {
+        let expected = expected_master_id(greeting);
+        log::warning(&format!("The server at {}:{} is not node {expected}; not syncing from it", self.host, self.port));
+        Step::GiveUp
     }
 
     /// Whether to refuse this PSYNC reply because it would replace an in-sync member's data with that of a server that
@@ -234,8 +247,13 @@ impl Master {
     /// soon drops this replica from the in-sync set, after which the sync is accepted.
     fn refuses_full_sync(&mut self, line: &str, greeting: &Greeting) -> bool {
         let is_full_sync = line.starts_with('+') && !line.starts_with("+CONTINUE");
-        if !(is_full_sync && self.is_unconfirmed && greeting.is_member) {
-            self.foreign_syncs *= u32::from(self.is_unconfirmed && line.starts_with('-'));
+        let is_refused = is_full_sync && self.is_unconfirmed && greeting.is_member;
+        if !is_refused {
+            // An error from a server that is still unconfirmed does not end a series of refusals.
+            let continues_series = self.is_unconfirmed && line.starts_with('-');
+            if !continues_series {
+                self.foreign_syncs = 0;
+            }
             return false;
         }
         let host = &self.host;
@@ -248,7 +266,8 @@ impl Master {
         true
     }
 
-    fn ask(&mut self, greeting: &Greeting) -> Step {
+    /// Sends PSYNC, or, on the second connection of a dual-channel sync, the request for the snapshot.
+    fn request_sync(&mut self, greeting: &Greeting) -> Step {
         self.phase = Phase::Psync;
         let mut out = Vec::new();
         match self.early.way {
@@ -269,11 +288,14 @@ impl Master {
         Step::Send(out)
     }
 
-    fn handle_answer(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
+    fn handle_psync_reply(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let mut words = line.split_ascii_whitespace();
         self.has_yielded = false;
         self.has_pinning_conflict = line.starts_with("-NOMASTERLINK") && line.contains("cluster-pinned-databases");
-        self.has_complete_stream &= line.starts_with('-');
+        // A master that accepts a sync may have writes beyond the stream that this replica has seen end.
+        if !line.starts_with('-') {
+            self.has_complete_stream = false;
+        }
         match words.next() {
             Some("-YIELDING") => {
                 log::notice("MASTER has restarted with less data than this replica has, and waits for its election");
@@ -305,9 +327,9 @@ impl Master {
             }
             Some("+RDBCHANNELSYNC") if self.early.way.is_none() => {
                 let client = words.next().and_then(|client| client.parse().ok());
-                Some(self.split(client.map(Way::Redis)))
+                Some(self.begin_dual_channel(client.map(Way::Redis)))
             }
-            Some("+DUALCHANNELSYNC") if self.early.way.is_none() => Some(self.split(Some(Way::Valkey))),
+            Some("+DUALCHANNELSYNC") if self.early.way.is_none() => Some(self.begin_dual_channel(Some(Way::Valkey))),
             Some(word) if word.starts_with("$ENDOFF:") => Some(self.ask_for_stream(line)),
             // `+CONTINUE` is valid only in reply to a request for a partial resync.
             Some("+CONTINUE") if greeting.offset.is_some() && self.early.way.is_none() => {
@@ -328,7 +350,7 @@ impl Master {
     }
 
     /// Handles the master's request to transfer the snapshot on a second connection.
-    fn split(&mut self, way: Option<Way>) -> Step {
+    fn begin_dual_channel(&mut self, way: Option<Way>) -> Step {
         let Some(way) = way else { return Step::GiveUp };
         log::notice("PSYNC is not possible, initialize RDB channel.");
         self.early.clear();
@@ -358,6 +380,10 @@ impl Master {
     }
 }
 
+fn expected_master_id(greeting: &Greeting) -> &str {
+    greeting.cluster.as_ref().map_or("", |cluster| &cluster.master_id)
+}
+
 /// The AUTH request, if a password is configured.
 pub(crate) fn login(greeting: &Greeting) -> Option<Vec<&[u8]>> {
     match (greeting.user.is_empty(), greeting.password.is_empty()) {
@@ -375,11 +401,14 @@ fn second_handshake_requests(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) 
         write_request(&mut out, argv);
     }
     let port = greeting.port.to_string();
-    let stream = if let Way::Redis(client) = way { client } else { 0 }.to_string();
+    let main_client_id;
     let mut words: Vec<&[u8]> =
         vec![b"REPLCONF", b"capa", b"eof", b"capa", b"russet", b"rdb-only", b"1", b"rdb-channel", b"1"];
     match way {
-        Way::Redis(_) => words.extend([b"main-ch-client-id", stream.as_bytes()]),
+        Way::Redis(client) => {
+            main_client_id = client.to_string();
+            words.extend([b"main-ch-client-id", main_client_id.as_bytes()]);
+        }
         Way::Valkey => words.extend([&b"version"[..], greeting.version.as_bytes()]),
     }
     words.extend([&b"listening-port"[..], port.as_bytes()]);

@@ -13,9 +13,21 @@ use crate::base::time::MonoTime;
 pub struct Follower {
     latest: Option<Latest>,
     /// The replication offset and the heartbeat timestamp in the last acknowledgement that was sent.
-    sent: Option<(ReplOffset, u64)>,
+    sent: Option<SentAck>,
     /// For each master: the term in which this node granted it a lease, and when the lease expires.
-    leases: BTreeMap<CopyId, (Term, MonoTime)>,
+    leases: BTreeMap<CopyId, Lease>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SentAck {
+    offset: ReplOffset,
+    stamp: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Lease {
+    term: Term,
+    until: MonoTime,
 }
 
 /// The latest heartbeat.
@@ -30,22 +42,29 @@ struct Latest {
 impl Follower {
     /// The initial state after a restart, which assumes that the previous process may have granted leases.
     pub fn after_restart(now: MonoTime) -> Follower {
-        let unknown = (Term { number: u64::MAX, ..Term::default() }, now.plus_us(LEASE_WAIT_US));
+        // With the highest term, no master can release this lease early.
+        let term = Term { number: u64::MAX, ..Term::default() };
+        let unknown = Lease { term, until: now.plus_us(LEASE_WAIT_US) };
         Follower { leases: BTreeMap::from([(CopyId::default(), unknown)]), ..Follower::default() }
     }
 
     /// Notes a heartbeat, and grants its lease. `now` must be read after the heartbeat has arrived.
     pub fn handle_heartbeat(&mut self, now: MonoTime, link: LinkId, master: CopyId, term: Term, stamp: u64) {
         self.latest = Some(Latest { link, master, stamp, at: now });
-        self.leases.retain(|_, (_, until)| *until > now);
-        self.leases.insert(master, (term, now.plus_us(LEASE_WAIT_US)));
+        self.leases.retain(|_, lease| lease.until > now);
+        self.leases.insert(master, Lease { term, until: now.plus_us(LEASE_WAIT_US) });
     }
 
     /// The acknowledgement to send on this link, if the master sends heartbeats on it and the offset or heartbeat has
     /// changed.
     pub fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: ReplOffset) -> Option<Ack> {
         let stamp = self.latest.filter(|latest| latest.link == link)?.stamp;
-        (self.sent.replace((offset, stamp)) != Some((offset, stamp))).then_some(Ack { copy, promised, offset, stamp })
+        let current = SentAck { offset, stamp };
+        if self.sent == Some(current) {
+            return None;
+        }
+        self.sent = Some(current);
+        Some(Ack { copy, promised, offset, stamp })
     }
 
     /// When the latest heartbeat arrived on this link.
@@ -61,13 +80,13 @@ impl Follower {
     /// Ends the lease granted to the former master `master`, which has introduced itself as a replica. The lease stays
     /// if its term is higher than `promised`, the term that the former master has promised.
     pub fn release(&mut self, master: CopyId, promised: Term) {
-        if self.leases.get(&master).is_some_and(|(term, _)| *term <= promised) {
+        if self.leases.get(&master).is_some_and(|lease| lease.term <= promised) {
             self.leases.remove(&master);
         }
     }
 
     /// The earliest time at which this node may serve as a master, after the leases that it granted have expired.
     pub fn free_at(&self) -> MonoTime {
-        self.leases.values().map(|(_, until)| *until).max().unwrap_or_default()
+        self.leases.values().map(|lease| lease.until).max().unwrap_or_default()
     }
 }

@@ -1,5 +1,13 @@
 //! A master's view of its replicas: which writes are committed, how long its lease lasts, and which replicas should
 //! join or leave the set.
+//!
+//! ```text
+//! outsider ── catches up in time ──> joining ── has the earlier writes, and a record names it ──> listed
+//! joining ── is silent or lags ──> outsider
+//! listed ── is silent or lags, and a record without it is stored ──> outsider
+//! ```
+//!
+//! Writes wait for the joining and the listed replicas.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -41,9 +49,15 @@ struct Peer {
     joins_from: Option<ReplOffset>,
     /// The time from which the replica's lag is measured.
     waited_since: MonoTime,
-    /// A past end offset of the log and its time, to measure how quickly the replica catches up.
-    target: Option<(ReplOffset, MonoTime)>,
+    target: Option<CatchUpTarget>,
     may_join_at: MonoTime,
+}
+
+/// A past end of the log, to measure how quickly a replica catches up.
+#[derive(Clone, Copy, Debug)]
+struct CatchUpTarget {
+    offset: ReplOffset,
+    set_at: MonoTime,
 }
 
 /// The replicas of a master, and its uncommitted writes.
@@ -57,6 +71,22 @@ pub struct Members {
 impl Peer {
     fn is_waited_for(&self) -> bool {
         self.is_listed || self.joins_from.is_some()
+    }
+
+    fn has_acknowledged(&self, offset: ReplOffset) -> bool {
+        self.acknowledged.is_some_and(|acknowledged| acknowledged >= offset)
+    }
+
+    /// Does this joining replica have all writes that were committed without it?
+    fn has_joined(&self) -> bool {
+        self.joins_from.is_some_and(|from| self.has_acknowledged(from))
+    }
+
+    /// How long the oldest batch that this replica lacks has waited for it.
+    fn lag_us(&self, now: MonoTime, batches: &VecDeque<Batch>) -> u64 {
+        let first_missing = batches.partition_point(|batch| self.has_acknowledged(batch.end));
+        let Some(batch) = batches.get(first_missing) else { return 0 };
+        now.since(batch.at.max(self.waited_since))
     }
 }
 
@@ -79,19 +109,22 @@ impl Members {
     /// epoch, and the time that was given to `push`.
     pub fn poll_commit(&mut self) -> Option<(CommitEpoch, MonoTime)> {
         let end = self.batches.front()?.end;
-        let has_batch = |peer: &Peer| peer.acknowledged.is_some_and(|offset| offset >= end);
-        let is_committed = self.peers.values().all(|peer| !peer.is_waited_for() || has_batch(peer));
-        let batch = self.batches.pop_front_if(|_| is_committed)?;
+        let is_awaited = |peer: &Peer| peer.is_waited_for() && !peer.has_acknowledged(end);
+        if self.peers.values().any(is_awaited) {
+            return None;
+        }
+        let batch = self.batches.pop_front()?;
         self.committed_end = batch.end;
         Some((batch.epoch, batch.at))
     }
 
     /// Bytes of the replication stream that are not committed.
     pub fn uncommitted_bytes(&self) -> u64 {
-        let first = self.batches.front().map_or(ReplOffset::ZERO, |first| {
-            if self.committed_end == ReplOffset::ZERO { first.end } else { self.committed_end }
-        });
-        self.batches.back().map_or(0, |last| last.end.bytes_since(first))
+        let Some(first) = self.batches.front() else { return 0 };
+        let last = self.batches.back().unwrap_or(first);
+        // Before the first commit, the start of the first batch is unknown, so that batch is not counted.
+        let start = if self.committed_end == ReplOffset::ZERO { first.end } else { self.committed_end };
+        last.end.bytes_since(start)
     }
 
     /// The end of this master's lease, until which no other member can serve as a master.
@@ -111,6 +144,7 @@ impl Members {
             peer.address = address();
         }
         peer.acknowledged = peer.acknowledged.max(Some(ack.offset));
+        // An echo is timely if its lease lasts beyond the next heartbeat.
         let is_timely = now.plus_us(HEARTBEAT_US) < peer.lease_until;
         if is_timely {
             peer.heard_at = now;
@@ -118,12 +152,13 @@ impl Members {
         if peer.is_waited_for() {
             return peer.joins_from.is_some_and(|from| ack.offset >= from);
         }
-        let (target, since) = *peer.target.get_or_insert((end, now));
-        if ack.offset < target {
+        // An outsider starts to join once it reaches a recent end of the log quickly enough.
+        let target = *peer.target.get_or_insert(CatchUpTarget { offset: end, set_at: now });
+        if ack.offset < target.offset {
             return false;
         }
         peer.target = None;
-        if is_timely && now.since(since) <= CATCH_UP_US && now >= peer.may_join_at {
+        if is_timely && now.since(target.set_at) <= CATCH_UP_US && now >= peer.may_join_at {
             peer.joins_from = Some(end);
             peer.waited_since = now;
         }
@@ -153,25 +188,29 @@ impl Members {
     }
 
     /// The replicas that the next record should list: those that keep up, and those that have finished joining.
+    /// It also aborts the joins of replicas that fall behind, and forgets silent outsiders.
     pub fn review(&mut self, now: MonoTime, timeout_us: u64, own_address: &str) -> Vec<Member> {
         let mut wanted = Vec::new();
         let is_current = |peer: &&Peer| now.since(peer.heard_at) <= REPLACED_US;
         let others = self.peers.values().filter(is_current).map(|peer| peer.address.clone());
-        let current: Vec<String> = others.chain([own_address.to_owned()]).collect();
-        self.peers.retain(|copy, peer| {
-            let first_missing = self.batches.partition_point(|batch| peer.acknowledged >= Some(batch.end));
-            let lags_since = self.batches.get(first_missing).map_or(now, |batch| batch.at.max(peer.waited_since));
+        let active_addresses: Vec<String> = others.chain([own_address.to_owned()]).collect();
+        let is_silent = |peer: &Peer| {
             let silence_us = now.since(peer.heard_at);
-            let is_silent = silence_us > timeout_us || silence_us > REPLACED_US && current.contains(&peer.address);
-            if is_silent || now.since(lags_since) > timeout_us {
-                if peer.joins_from.take().is_some() {
-                    peer.may_join_at = now.plus_us(timeout_us);
-                }
-            } else if peer.is_listed || peer.joins_from.is_some() && peer.acknowledged >= peer.joins_from {
+            let is_replaced = silence_us > REPLACED_US && active_addresses.contains(&peer.address);
+            silence_us > timeout_us || is_replaced
+        };
+        for (copy, peer) in &mut self.peers {
+            let keeps_up = !is_silent(peer) && peer.lag_us(now, &self.batches) <= timeout_us;
+            if keeps_up && (peer.is_listed || peer.has_joined()) {
                 wanted.push(Member { copy: *copy, address: peer.address.clone() });
             }
-            peer.is_listed || !is_silent || now < peer.may_join_at
-        });
+            if !keeps_up && peer.joins_from.is_some() {
+                peer.joins_from = None;
+                peer.may_join_at = now.plus_us(timeout_us);
+            }
+        }
+        // A silent replica is remembered while a record lists it, or while it may not join again.
+        self.peers.retain(|_, peer| !is_silent(peer) || peer.is_listed || now < peer.may_join_at);
         wanted
     }
 

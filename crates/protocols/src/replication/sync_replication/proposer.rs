@@ -5,6 +5,12 @@
 //! record, it collects promises for a new term, and stores that record again under the term. From then on it proposes
 //! one change at a time. A master that is not a member does the same if it has all the data of a member (its
 //! `Sponsor`), and adds itself to the record.
+//!
+//! ```text
+//! Surveying ── a quorum has answered ──> Preparing ── a quorum has promised ──> Leading
+//! ```
+//!
+//! It returns to `Surveying` when it learns of a higher term, resigns, or commits a record without members.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +19,8 @@ use super::wire::{COUNTER_MAX, SentinelView};
 use crate::base::time::MonoTime;
 
 /// The initial and the maximum interval between retries of a request to the voters.
-const RETRY_US: (u64, u64) = (50_000, 500_000);
+const RETRY_US_MIN: u64 = 50_000;
+const RETRY_US_MAX: u64 = 500_000;
 /// The interval between requests to the voters while no answer is needed.
 const IDLE_US: u64 = 1_000_000;
 /// A forced takeover waits this long for a quorum, and then proceeds with the voters that have answered.
@@ -130,6 +137,7 @@ impl Proposer {
     /// merge into this node's register, if there is a change.
     pub fn advance(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
         if self.term().is_some_and(|term| register.promised > term) {
+            // A forced takeover survives the loss of its term, and tries a higher one.
             let forced_at = self.forced_at;
             self.resign(facts.now);
             self.forced_at = forced_at;
@@ -144,6 +152,7 @@ impl Proposer {
         }
     }
 
+    /// Starts a new term once the answers show that this node may take the record. Returns its own promise.
     fn survey(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
         if register.active().is_none() && !facts.is_enabled {
             self.asking_since = None;
@@ -169,31 +178,20 @@ impl Proposer {
         Some(Register { promised, record: None })
     }
 
+    /// Proposes the first record of `term` once enough voters have promised that term. Returns the new register.
     fn prepare(&mut self, term: Term, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
-        let has_promised = |answer: &Answer| answer.promised == term;
-        let alone = || vec![facts.myself.clone()];
-        let newest = register.active();
-        let is_overdue = self.forced_at.is_some_and(|at| facts.now.since(at) >= FORCE_WAIT_US);
-        let mut record = match newest {
-            Some(newest) if newest.has_quorum(|voter| self.answer_of(voter).is_some_and(has_promised)) => {
-                newest.clone()
-            }
-            None if self.have_all(facts.electors, has_promised) || is_overdue => Record::default(),
-            Some(newest) if is_overdue => Record { transfers: newest.transfers.clone(), ..Record::default() },
-            _ => return None,
-        };
-        if record.voters.is_empty() {
-            record.members = alone();
-            record.voters = self.answering(facts.electors, has_promised);
-        }
-        if self.forced_at.take().is_some() {
-            record.members = if record.voters.is_empty() { Vec::new() } else { alone() };
+        let mut record = self.inherited_record(term, register, facts)?;
+        if self.is_forced() {
+            self.forced_at = None;
+            // If no voter has answered, the record has no members, which turns synchronous replication off.
+            record.members = if record.voters.is_empty() { Vec::new() } else { vec![facts.myself.clone()] };
             record.transfers.retain(|transfer| transfer.step != TransferStep::Offered);
-        } else if newest.is_some() && !facts.is_member {
+        } else if register.active().is_some() && !facts.is_member {
             let Some(sponsor) = facts.sponsor_in(&record) else {
                 self.resign(facts.now);
                 return None;
             };
+            // Until the sponsor has promised this term, it could still acknowledge writes of an earlier master.
             if sponsor.promised != term {
                 return None;
             }
@@ -202,14 +200,39 @@ impl Proposer {
         }
         debug_assert!(register.version().is_none_or(|newest| newest.term <= term), "a record's term never decreases");
         record.version = Version { term, serial: 0 };
-        self.phase = match record.is_active() {
-            true => Phase::Leading { committed: None, proposed: Some(record.clone()) },
-            false => Phase::Surveying,
+        self.phase = if record.is_active() {
+            Phase::Leading { committed: None, proposed: Some(record.clone()) }
+        } else {
+            Phase::Surveying
         };
         self.ask_now(facts.now);
         Some(Register { promised: term, record: Some(record) })
     }
 
+    /// The record from which `term` starts. None while too few voters have promised the term.
+    fn inherited_record(&self, term: Term, register: &Register, facts: &Candidacy<'_>) -> Option<Record> {
+        let has_promised = |answer: &Answer| answer.promised == term;
+        let newest = register.active();
+        if let Some(newest) = newest
+            && newest.has_quorum(|voter| self.answer_of(voter).is_some_and(has_promised))
+        {
+            return Some(newest.clone());
+        }
+        let is_first_record = newest.is_none() && self.have_all(facts.electors, has_promised);
+        let is_forced_without_quorum = self.forced_at.is_some_and(|at| facts.now.since(at) >= FORCE_WAIT_US);
+        if !is_first_record && !is_forced_without_quorum {
+            return None;
+        }
+        // A new set has only this master as its member, and the nodes that have promised as its voters.
+        Some(Record {
+            members: vec![facts.myself.clone()],
+            voters: self.answering(facts.electors, has_promised),
+            transfers: newest.map(|newest| newest.transfers.clone()).unwrap_or_default(),
+            ..Record::default()
+        })
+    }
+
+    /// Makes the proposed record the committed one, once a quorum has stored it.
     fn commit(&mut self, now: MonoTime) {
         let Some(record) = self.proposed() else { return };
         debug_assert!(self.committed().is_none_or(|last| last.version < record.version), "records commit in order");
@@ -237,7 +260,10 @@ impl Proposer {
     /// A quorum must answer a survey first. An isolated master would otherwise store a record without its replicas,
     /// which would disqualify them from promotion once it reached the voters.
     pub fn propose(&mut self, now: MonoTime, mut wanted: Record) -> Option<Register> {
-        let version = self.committed().filter(|_| self.proposed().is_none())?.version;
+        if self.proposed().is_some() {
+            return None;
+        }
+        let version = self.committed()?.version;
         if self.committed() == Some(&wanted) {
             self.asking_since = None;
             return None;
@@ -266,11 +292,12 @@ impl Proposer {
             return;
         }
         let voter = |elector: &Elector| match self.answers.get(&elector.name) {
-            _ if elector.is_unsupported => None,
             Some(answer) => Some(Voter { name: elector.name.clone(), store: answer.store }),
+            // A silent elector stays a voter if it is one, but cannot become one.
             None => record.voters.iter().find(|voter| voter.name == elector.name).cloned(),
         };
-        let mut voters: Vec<Voter> = electors.iter().filter_map(voter).collect();
+        let mut voters: Vec<Voter> =
+            electors.iter().filter(|elector| !elector.is_unsupported).filter_map(voter).collect();
         voters.sort_unstable();
         if voters != record.voters {
             record.next_voters = voters;
@@ -291,7 +318,7 @@ impl Proposer {
 
     pub fn ask_now(&mut self, now: MonoTime) {
         self.ask_at = now;
-        self.retry_us = RETRY_US.0;
+        self.retry_us = RETRY_US_MIN;
     }
 
     /// Whether a request to the voters is due. With `is_urgent`, requests repeat quickly even if no answer is needed.
@@ -299,8 +326,9 @@ impl Proposer {
         if now < self.ask_at {
             return false;
         }
-        self.ask_at = now.plus_us(if self.is_asking() || is_urgent { self.retry_us.max(RETRY_US.0) } else { IDLE_US });
-        self.retry_us = (self.retry_us * 2).min(RETRY_US.1);
+        let interval_us = if self.is_asking() || is_urgent { self.retry_us.max(RETRY_US_MIN) } else { IDLE_US };
+        self.ask_at = now.plus_us(interval_us);
+        self.retry_us = (self.retry_us * 2).min(RETRY_US_MAX);
         true
     }
 

@@ -125,12 +125,18 @@ impl Register {
 
     /// Merges the newer fields of `other`. Returns true if anything changed.
     pub fn merge(&mut self, other: &Register) -> bool {
-        let before = (self.promised, self.version());
-        if other.version() > self.version() {
+        let has_newer_record = other.version() > self.version();
+        if has_newer_record {
             self.record.clone_from(&other.record);
         }
-        self.promised = self.promised.max(other.promised).max(self.version().unwrap_or_default().term);
-        before != (self.promised, self.version())
+        // Storing a record implies a promise of its term.
+        let record_term = self.version().unwrap_or_default().term;
+        let promised = other.promised.max(record_term);
+        let has_higher_promise = promised > self.promised;
+        if has_higher_promise {
+            self.promised = promised;
+        }
+        has_newer_record || has_higher_promise
     }
 }
 

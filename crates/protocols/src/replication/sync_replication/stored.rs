@@ -77,7 +77,8 @@ impl Stored {
     pub fn merge(&mut self, shard: &str, other: &Register) -> bool {
         match self.registers.get_mut(shard) {
             Some(register) => register.merge(other),
-            None => *other != Register::default() && self.registers.entry(shard.to_owned()).or_default().merge(other),
+            None if *other == Register::default() => false,
+            None => self.registers.entry(shard.to_owned()).or_default().merge(other),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::record::{CopyId, Record, Register, StoreId, Term, TransferStep, Voter};
+use super::record::{CopyId, Record, Register, StoreId, Term, Transfer, TransferStep, Voter};
 use crate::base::commit::ReplOffset;
 use crate::base::slot::SLOTS;
 
@@ -178,26 +178,28 @@ pub fn is_word(text: &str) -> bool {
     (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 
+/// Are all counters, names and slot ranges of a register from a peer or a file within their bounds?
 pub(super) fn is_valid(register: &Register) -> bool {
-    let is_valid_record = |record: &Record| {
-        let is_range = |(first, last): &(u16, u16)| first <= last && usize::from(*last) < SLOTS;
-        record.version.term.number.max(record.version.serial) <= COUNTER_MAX
-            && record.members.iter().all(|member| is_word(&member.address))
-            && record.all_voters().all(|voter| is_word(&voter.name))
-            && record.transfers.iter().all(|transfer| {
-                let is_disjoint = transfer.slots.is_sorted_by(|one, next| one.1 < next.0);
-                let names_version = match transfer.step {
-                    TransferStep::Offered => true,
-                    TransferStep::Taken(version) | TransferStep::Refused(version) => version.serial <= COUNTER_MAX,
-                };
-                is_word(&transfer.name)
-                    && is_word(&transfer.peer)
-                    && transfer.slots.iter().all(is_range)
-                    && is_disjoint
-                    && names_version
-            })
-    };
     register.promised.number <= COUNTER_MAX && register.record.as_ref().is_none_or(is_valid_record)
+}
+
+fn is_valid_record(record: &Record) -> bool {
+    record.version.term.number <= COUNTER_MAX
+        && record.version.serial <= COUNTER_MAX
+        && record.members.iter().all(|member| is_word(&member.address))
+        && record.all_voters().all(|voter| is_word(&voter.name))
+        && record.transfers.iter().all(is_valid_transfer)
+}
+
+fn is_valid_transfer(transfer: &Transfer) -> bool {
+    let has_valid_names = is_word(&transfer.name) && is_word(&transfer.peer);
+    let has_valid_ranges = transfer.slots.iter().all(|&(first, last)| first <= last && usize::from(last) < SLOTS);
+    let are_ranges_disjoint = transfer.slots.is_sorted_by(|(_, last), (next_first, _)| last < next_first);
+    let has_valid_version = match transfer.step {
+        TransferStep::Offered => true,
+        TransferStep::Taken(version) | TransferStep::Refused(version) => version.serial <= COUNTER_MAX,
+    };
+    has_valid_names && has_valid_ranges && are_ranges_disjoint && has_valid_version
 }
 
 #[cfg(test)]
