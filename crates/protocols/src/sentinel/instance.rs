@@ -103,7 +103,7 @@ pub(super) struct Instance {
     pub(super) loading_since: Option<MonoTime>,
     /// Was SCRIPT KILL sent to the busy server?
     pub(super) is_script_killed: bool,
-    /// When a link on which the server had replied ended with a clean EOF. None if it has replied on a newer link.
+    /// When a working subscription link ended with a clean EOF. None if the server has replied on a newer link.
     eof_at: Option<MonoTime>,
     /// The number of consecutive connections for commands that were refused.
     refusals: u32,
@@ -376,7 +376,8 @@ impl Sentinel {
         // A refused connection shows that the hostname did resolve. Do not fall back to its previous address, which may
         // now belong to another server.
         let has_lookup_failed = connection.lookup_since.is_some() && end != LinkEnd::Refused;
-        let is_clean_eof = connection.has_replied && end == LinkEnd::Eof;
+        // `CLIENT KILL TYPE normal` closes the command link of a running server, but not its subscription.
+        let is_clean_eof = channel == Channel::Pubsub && connection.has_replied && end == LinkEnd::Eof;
         *connection = Connection { retry_at: connection.retry_at, has_lookup_failed, ..Connection::default() };
         if is_clean_eof {
             instance.eof_at = Some(now.mono);

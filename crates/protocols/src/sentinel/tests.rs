@@ -790,6 +790,12 @@ fn an_empty_replica_waits_for_a_master_behind_a_reject_rule() {
     // An earlier EOF, as after CLIENT KILL, is no evidence once the master has replied again.
     world.end_links(1, LinkEnd::Eof);
     world.run(2000);
+    // Nor is an EOF on the command link alone.
+    let sentinel = &world.sentinels[0];
+    let master = &sentinel.instances[&sentinel.masters["mymaster"].instance];
+    let command_link = link_id(master.command.link.expect("a link"));
+    world.forget(0, command_link);
+    world.sentinels[0].handle_closed(world.now, command_link, LinkEnd::Eof);
     world.reject(1);
     world.restart(2, "master_link_down_since_seconds:-1 slave_repl_offset:1");
     world.run(4000);
