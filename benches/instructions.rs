@@ -117,7 +117,9 @@ fn check(names: &[&'static str]) -> ExitCode {
     }
     let mut bounds = Bounds::read();
     if environment::flag("RUSSET_REWRITE") {
-        counted.into_iter().for_each(|(name, count)| bounds.set(name, count + count.div_ceil(20)));
+        for (name, count) in counted {
+            bounds.set(name, count + count.div_ceil(20));
+        }
         bounds.write();
         return ExitCode::SUCCESS;
     }

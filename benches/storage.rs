@@ -99,7 +99,9 @@ fn dicts(count: usize, seed: HashSeed, rng: &mut Rng) {
     for round in ["first", "second", "third"] {
         let fields: Vec<&[u8]> = more.by_ref().take(count / 10).collect();
         time(&format!("hash: insert new fields of 24 bytes, {round} tenth"), count / 10, || {
-            fields.iter().for_each(|field| assert!(hash.insert(field, b"value", None)));
+            for field in fields.iter() {
+                assert!(hash.insert(field, b"value", None));
+            }
         });
     }
     time("hash: random", count / 10, || {

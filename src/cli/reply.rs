@@ -51,7 +51,9 @@ impl Reply {
         let mut open = Vec::<(usize, usize)>::new();
         while tokens.is_empty() || !open.is_empty() {
             let token = Token::read(connection).await?;
-            if let Some((_, missing)) = open.last_mut().filter(|_| !token.opens(Aggregate::Attributes)) {
+            if let Some((_, missing)) = open.last_mut()
+                && !token.opens(Aggregate::Attributes)
+            {
                 *missing -= 1;
             }
             if let Token::Open(_, count) = token {

@@ -650,7 +650,9 @@ pub fn expiry_index(data: &[u8]) {
                 let mut due = Vec::new();
                 index.pop_due(at, 5, &mut due);
                 assert!(due.len() == 5 || model.range(..=(at, u64::MAX)).count() == due.len());
-                due.iter().for_each(|record| assert!(record.0 <= at && model.remove(record)));
+                for record in due.iter() {
+                    assert!(record.0 <= at && model.remove(record));
+                }
             }
         }
     }
@@ -795,7 +797,9 @@ fn load_rdb(file: Vec<u8>, checksum: bool) {
     }
     assert!(loader.offset() <= file.len() as u64);
     // What was taken can be written.
-    keys.iter().for_each(|key| drop(encode::dump(key.entry.read())));
+    for key in keys.iter() {
+        drop(encode::dump(key.entry.read()));
+    }
 }
 
 /// Bytes that may be a listpack or an intset: refused, or readable to the end.
@@ -872,7 +876,9 @@ pub fn acl_rules(data: &[u8]) {
         Err(error) => assert!(!error.text().is_empty()),
     }
     if let Ok(users) = acl::file::parse(acl, "file", data, new) {
-        users.iter().for_each(|user| assert!(!user.text().is_empty()));
+        for user in users.iter() {
+            assert!(!user.text().is_empty());
+        }
     }
 }
 
@@ -980,7 +986,9 @@ fn lua_value(choices: &mut Choices<'_>, depth: usize, out: &mut String) {
             let text = choices.text();
             let text = &text[..text.len().min(64)];
             out.push('"');
-            text.iter().for_each(|byte| out.push_str(&format!("\\{byte:03}")));
+            for byte in text.iter() {
+                out.push_str(&format!("\\{byte:03}"));
+            }
             out.push('"');
         }
         8 => out.push_str("shared"),

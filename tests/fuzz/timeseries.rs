@@ -52,7 +52,9 @@ pub fn request(data: &[u8]) {
     let _ = arguments::queries(&args, 2, false);
     for command in ["ts.queryindex", "ts.querylabels", "ts.mget", "ts.mrange", "ts.mrevrange"] {
         let selection = arguments::selection(command, &args).ok();
-        selection.iter().for_each(|selection| _ = selection.filter.matches(&series.labels));
+        if let Some(selection) = &selection {
+            _ = selection.filter.matches(&series.labels);
+        }
         exercise(
             series.clone(),
             selection.and_then(|it| if let Output::Range(query) = it.output { Some(query) } else { None }),

@@ -1334,7 +1334,9 @@ fn commands_of_redis_7_0_are_propagated_as_commands_of_redis_7_0() {
         }
         node.ask("FLUSHALL");
         let (_, steps) = TYPES.iter().find(|(name, _)| name == type_).expect("a known type");
-        steps.iter().for_each(|step| drop(node.ask(step)));
+        for step in steps.iter() {
+            drop(node.ask(step));
+        }
         let before = node.commands_of(INCREMENTAL).len();
         node.ask(request);
         let left = node.commands_of(INCREMENTAL).split_off(before);

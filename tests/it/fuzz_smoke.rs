@@ -84,7 +84,9 @@ fn structures_agree_with_their_models() {
         drivers::vectors,
         drivers::sketch::paged_bytes,
     ];
-    all.into_iter().for_each(|driver| smoke(driver, 40));
+    for driver in all {
+        smoke(driver, 40);
+    }
 }
 
 /// A file as our server writes it, with keys of every encoding.
@@ -211,7 +213,9 @@ fn hybrid_searches_spell_checks_and_catalog_files_are_usable_or_refused() {
     smoke_changed("search_evaluation", drivers::search::evaluation, &requests, 6000);
     let mut node = crate::runner::TestNode::new(&[]);
     node.ask("FT.CREATE i PAYLOAD_FIELD p SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 4 DISTANCE_METRIC IP");
-    ["FT.SYNUPDATE i g a b", "FT.DICTADD d a b", "SAVE"].iter().for_each(|request| drop(node.ask(request)));
+    for request in ["FT.SYNUPDATE i g a b", "FT.DICTADD d a b", "SAVE"].iter() {
+        drop(node.ask(request));
+    }
     let file = russet::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).expect("a file");
     let start = file.windows(14).position(|name| name == b"search-vector-").expect("an AUX field") - 2;
     smoke_changed("search_catalog_file", drivers::search::catalog_file, &[&file[start..]], 4000);
@@ -390,7 +394,9 @@ fn the_replication_handshake_survives_any_master() {
         format!("\x02\x00{ok}+DUALCHANNELSYNC\r\n|+OK\r\n$ENDOFF:7 {id} 0 9\r\n|+OK\r\n+CONTINUE\r\n{stream}|$1\r\nR"),
     ];
     let samples = samples.each_ref().map(String::as_bytes);
-    samples.iter().for_each(|sample| assert_eq!(drivers::handshake::run(sample).commands.len(), 4));
+    for sample in samples.iter() {
+        assert_eq!(drivers::handshake::run(sample).commands.len(), 4);
+    }
     smoke_changed("replication_handshake", |data| drop(drivers::handshake::run(data)), &samples, 5000);
 }
 

@@ -255,7 +255,9 @@ fn expired_keys_and_fields_are_left_out() {
         ("HGETALL hash", each(1..COUNT, |n| format!("{} {n}", name(n)))),
         ("HVALS hash", each(1..COUNT, |n| n.to_string())),
     ];
-    cases.iter().for_each(|(line, _)| start(&mut node, line, line));
+    for (line, _) in cases.iter() {
+        start(&mut node, line, line);
+    }
     *node.host.clock_us.borrow_mut() += 10_000_000;
     run_until_idle(&mut node);
     for (line, elements) in cases {
@@ -303,7 +305,9 @@ fn replies_that_reveal_unsynced_writes_are_held() {
     node.host.holds_jobs.set(true);
     node.send("before", &["LRANGE list 0 -1", "RPUSH list last"].map(request).concat());
     let lines = ["LRANGE list 0 -1", "KEYS m*", "DUMP list"];
-    lines.iter().for_each(|line| start(&mut node, line, line));
+    for line in lines.iter() {
+        start(&mut node, line, line);
+    }
     run_until_idle(&mut node);
     assert!(lines.iter().all(|line| node.read_raw(line).is_empty()));
     let mut replies: Vec<String> = std::iter::from_fn(|| node.read("before")).collect();

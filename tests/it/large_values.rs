@@ -121,7 +121,9 @@ fn a_string_counts_for_maxmemory_clients_only_after_its_key_is_gone() {
             node.turn();
         }
     };
-    ["one", "two", "three"].iter().for_each(|key| drop(ask_with(&mut node, &format!("SET {key} #"), &text(4 * MB))));
+    for key in ["one", "two", "three"].iter() {
+        drop(ask_with(&mut node, &format!("SET {key} #"), &text(4 * MB)));
+    }
     read_each(&mut node, &["one"; 30]);
     read_each(&mut node, &["two", "three", "three"]);
     for (request, evicted) in [("PING", 0), ("DEL one", 0), ("SETBIT three 0 1", 2), ("FLUSHALL", 3)] {

@@ -151,7 +151,9 @@ fn a_key_migrates_once_and_a_blocked_move_does_not_change_it_in_flight() {
 fn a_script_runs_between_the_batches_of_a_migration() {
     let mut node = started(&[]);
     let names: Vec<String> = (0..300).map(|number| format!("k{number}")).collect();
-    names.iter().for_each(|name| assert_eq!(node.ask(&format!("SET {name} v")), "OK"));
+    for name in names.iter() {
+        assert_eq!(node.ask(&format!("SET {name} v")), "OK");
+    }
     run(&mut node, &format!("m> MIGRATE host 7 '' 0 1000 KEYS {}\n(none)", names.join(" ")));
     let link = open(&mut node);
     assert_eq!(sent(&mut node).matches("RESTORE").count(), 256);

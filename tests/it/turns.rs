@@ -187,7 +187,9 @@ fn eviction_notifications_cause_no_further_eviction() {
     for n in 0..300 {
         let key = format!("{n}{}", "x".repeat(1000));
         node.ask(&format!("SET {key} v"));
-        readers.iter().for_each(|reader| node.send(reader, &requests(&[&format!("GET {key}")])));
+        for reader in readers.iter() {
+            node.send(reader, &requests(&[&format!("GET {key}")]));
+        }
     }
     let limit = node.node.server.memory_usage().data - 40_000;
     node.send("a", &requests(&[&format!("CONFIG SET maxmemory {limit}"), "PING", "PING"]));

@@ -159,7 +159,9 @@ struct Episode {
 pub fn isolate(world: &mut World, node: usize, verdict: Verdict, port: Option<u16>) -> Vec<Rule> {
     let pairs = (0..world.nodes()).filter(|other| *other != node).flat_map(|other| [(node, other), (other, node)]);
     let rules: Vec<Rule> = pairs.map(|(from, to)| Rule { from, to, port, verdict }).collect();
-    rules.iter().for_each(|rule| world.network.add_rule(*rule));
+    for rule in rules.iter() {
+        world.network.add_rule(*rule);
+    }
     rules
 }
 
@@ -242,7 +244,9 @@ impl Episode {
             Fault::InboundFirewall(verdict) => {
                 let rules: Vec<Rule> =
                     (0..world.nodes()).map(|from| Rule { from, to: node, port: None, verdict }).collect();
-                rules.iter().for_each(|rule| world.network.add_rule(*rule));
+                for rule in rules.iter() {
+                    world.network.add_rule(*rule);
+                }
                 remove(rules)
             }
             Fault::Pause => {

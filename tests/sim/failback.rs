@@ -10,7 +10,9 @@ const FAILBACK_MS: u64 = 25_000;
 fn restart(scene: &mut Scene, nodes: &[usize]) {
     scene.terminate(nodes);
     scene.run(1000);
-    nodes.iter().for_each(|node| scene.world.start(*node));
+    for node in nodes.iter() {
+        scene.world.start(*node);
+    }
     scene.settle();
 }
 

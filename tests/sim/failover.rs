@@ -191,7 +191,9 @@ fn a_joint_stop_keeps_the_roles_so_that_backups_can_be_restored() {
         let backup = take_backup(&mut scene);
         scene.terminate(nodes);
         scene.world.disk(A).put(Path::new("dump.rdb"), &backup);
-        nodes.iter().for_each(|node| scene.world.start(*node));
+        for node in nodes.iter() {
+            scene.world.start(*node);
+        }
         scene.settle();
         assert!((0..3).all(|node| is_master(&scene.world, node)));
         assert_eq!(scene.ask(A, "GET {b}old"), "1");
@@ -316,7 +318,9 @@ fn a_restored_copy_of_a_whole_directory_is_served() {
     take_backup(&mut scene);
     let files: Vec<_> = scene.world.disk(A).names().into_iter().map(|name| (scene.file(A, &name), name)).collect();
     scene.terminate(&[0, 1, 2, 3, 4, 5]);
-    files.iter().for_each(|(content, name)| scene.world.disk(A).put(Path::new(name), content));
+    for (content, name) in files.iter() {
+        scene.world.disk(A).put(Path::new(name), content);
+    }
     (0..6).for_each(|node| scene.world.start(node));
     scene.settle();
     assert_eq!(scene.ask(A, "GET {b}old"), "1");
@@ -541,7 +545,9 @@ fn a_migrated_stream_keeps_the_pending_entries_of_trimmed_and_deleted_messages()
 fn without_a_majority_a_shutdown_is_prompt_and_a_manual_failover_pauses_five_seconds() {
     let mut scene = Scene::new(Files::Aof);
     let since_us = scene.world.now_us;
-    [1, 2].into_iter().for_each(|node| scene.world.pause(node, 12_000));
+    for node in [1, 2] {
+        scene.world.pause(node, 12_000);
+    }
     assert_eq!(scene.ask(B, "CLUSTER FAILOVER"), "+OK");
     scene.run(7000);
     let gap_ms = scene.history.longest_gap_ms(&scene.world, 0, since_us);

@@ -55,7 +55,9 @@ const CONFIG: &[(&str, &str)] = &[
 
 fn request(words: &[&str]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    words.iter().for_each(|word| bytes.extend(format!("${}\r\n{word}\r\n", word.len()).into_bytes()));
+    for word in words.iter() {
+        bytes.extend(format!("${}\r\n{word}\r\n", word.len()).into_bytes());
+    }
     bytes
 }
 

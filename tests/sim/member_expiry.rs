@@ -59,9 +59,15 @@ fn disturb(world: &mut World, rng: &mut Rng) {
         }
         _ => {
             let nodes: Vec<usize> = (0..6).filter(|&node| !is_master(world, node)).collect();
-            nodes.iter().for_each(|&node| world.kill(node));
-            nodes.iter().for_each(|&node| crate::episodes::remove_data_files(world, node));
-            nodes.iter().for_each(|&node| world.start(node));
+            for &node in nodes.iter() {
+                world.kill(node);
+            }
+            for &node in nodes.iter() {
+                crate::episodes::remove_data_files(world, node);
+            }
+            for &node in nodes.iter() {
+                world.start(node);
+            }
         }
     }
     world.run_for(SETTLE_MS);

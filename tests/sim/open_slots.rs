@@ -185,7 +185,9 @@ fn a_replica_that_was_down_during_a_migration_does_not_take_the_slot_back() {
     world.run_for(3000);
     assert!(ask(&mut world, 0, &["CLUSTER", "BUMPEPOCH"]).unwrap().starts_with("+BUMPED"));
     // The replica hears of its master's new epoch first.
-    [1, 2, 4, 5].into_iter().for_each(|other| world.cut(other, 3));
+    for other in [1, 2, 4, 5] {
+        world.cut(other, 3);
+    }
     world.start(3);
     world.run_for(1500);
     world.heal();

@@ -81,10 +81,14 @@ fn only_a_write_in_flight_fails_with_its_master() {
 fn a_request_fails_after_proxy_timeout_and_is_never_executed() {
     let world = &mut cluster(&[("proxy-timeout", "500")]);
     let client = connect(world);
-    [0, 3].into_iter().for_each(|node| world.kill(node));
+    for node in [0, 3] {
+        world.kill(node);
+    }
     assert_eq!(call(world, client, "INCR b; PING"), "");
     assert_eq!(read(world, client, 600), "-CLUSTERDOWN No master served slot 3300 within proxy-timeout +PONG");
-    [0, 3].into_iter().for_each(|node| world.start(node));
+    for node in [0, 3] {
+        world.start(node);
+    }
     assert!(world.run_until(30_000, is_whole));
     assert_eq!(call(world, client, "EXISTS b"), ":0");
 }
@@ -172,7 +176,9 @@ fn no_reply_reveals_a_write_before_it_is_durable() {
 fn a_dead_shard_costs_a_pipeline_one_timeout_and_delays_no_other_shard() {
     let world = &mut cluster(&[PINNED, &[("proxy-timeout", "1000"), ("cluster-require-full-coverage", "no")]].concat());
     let [client, other] = [(); 2].map(|()| connect(world));
-    [0, 3].into_iter().for_each(|node| world.kill(node));
+    for node in [0, 3] {
+        world.kill(node);
+    }
     // First before, and then after the failure is detected.
     for count in ["1", "2"] {
         let reads: String = (0..200).map(|n| if n % 50 == 0 { "; GET b; PING" } else { "; GET b" }).collect();

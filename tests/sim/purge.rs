@@ -212,7 +212,9 @@ fn a_shard_that_refuses_or_stays_down_is_an_error() {
     }
     assert!(scene.ask_all(0, &["AUTH app any", "CACHE.PURGE old:"])[1].starts_with("-NOPERM"));
     assert_eq!(scene.ask(2, "DBSIZE"), ":6");
-    [2, 5].into_iter().for_each(|node| scene.world.crash(node));
+    for node in [2, 5] {
+        scene.world.crash(node);
+    }
     let purge = scene.begin(0, "CACHE.PURGE old:");
     let reply = scene.reply(purge, 20_000).expect("a reply");
     assert!(reply.starts_with("-CLUSTERDOWN CACHE.PURGE needs every shard: slot 10923"), "{reply}");

@@ -385,7 +385,9 @@ fn an_index_that_an_older_master_rejects_can_be_dropped() {
 fn a_missing_shard_is_an_error() {
     let mut scene = Scene::new(1);
     assert_eq!(scene.ask(0, CREATE), "+OK");
-    [1, 4].into_iter().for_each(|node| scene.world.kill(node));
+    for node in [1, 4] {
+        scene.world.kill(node);
+    }
     for line in ["FT.SEARCH idx *", "FT.AGGREGATE idx *", "FT.INFO idx", "FT.DROPINDEX idx"] {
         let reply = scene.ask(0, line);
         assert!(reply.starts_with("-CLUSTERDOWN Search needs every shard"), "{line}: {reply}");

@@ -56,7 +56,9 @@ fn an_assignment_without_an_import_survives_a_failover() {
     let (mut world, ids) = cluster(6);
     // The replica does not hear its master's claim.
     isolate(&mut world, TARGET, Verdict::Drop, Some(crate::episodes::BUS_PORT));
-    [SOURCE, THIRD, TARGET].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+    for node in [SOURCE, THIRD, TARGET] {
+        set_slot(&mut world, node, "NODE", &ids[TARGET]);
+    }
     assert_eq!(run(&mut world, TARGET, "SET b kept"), "+OK");
     world.run_for(20);
     world.crash(TARGET);
@@ -75,7 +77,9 @@ fn an_assignment_without_an_import_holds_only_once_the_source_releases_the_slot(
         // The replica hears the source's claim, which has the higher epoch.
         world.run_for(1500);
         if owner == REPLICA {
-            [SOURCE, THIRD].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+            for node in [SOURCE, THIRD] {
+                set_slot(&mut world, node, "NODE", &ids[TARGET]);
+            }
         }
         world.crash(TARGET);
         world.run_for(10_000);
@@ -95,7 +99,9 @@ fn a_replica_that_is_promoted_before_the_sources_answer_keeps_the_keys_until_the
         assert_eq!(run(&mut world, TARGET, "SET b kept"), "+OK");
         world.run_for(1500);
         if is_released {
-            [SOURCE, THIRD].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+            for node in [SOURCE, THIRD] {
+                set_slot(&mut world, node, "NODE", &ids[TARGET]);
+            }
         }
         world.crash(TARGET);
         assert_eq!(run(&mut world, REPLICA, "CLUSTER FAILOVER TAKEOVER"), "+OK");
@@ -111,7 +117,9 @@ fn a_replica_that_is_promoted_between_an_assignment_and_its_revocation_leaves_th
     assert_eq!(run(&mut world, SECOND_REPLICA, "CONFIG SET cluster-replica-no-failover yes"), "+OK");
     disconnect_replica(&mut world);
     set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
-    [TARGET, SOURCE, THIRD].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+    for node in [TARGET, SOURCE, THIRD] {
+        set_slot(&mut world, node, "NODE", &ids[TARGET]);
+    }
     // The replica will receive the first of these writes, but not all of the second.
     for bytes in [1, 500_000] {
         assert_eq!(run(&mut world, TARGET, &format!("SET c {}", "x".repeat(bytes))), "+OK");
@@ -171,7 +179,9 @@ fn a_replica_that_replays_an_assignment_does_not_take_the_slot_back() {
         if imports {
             set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
         }
-        [SOURCE, THIRD, TARGET].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+        for node in [SOURCE, THIRD, TARGET] {
+            set_slot(&mut world, node, "NODE", &ids[TARGET]);
+        }
         world.run_for(2000);
         write_and_migrate(&mut world, TARGET, &ids[owner]);
         assert_kept_through_failover(&mut world, owner);

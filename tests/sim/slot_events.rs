@@ -41,11 +41,15 @@ fn migrate(world: &mut World, from: usize, to: usize) {
 /// Observes the master and replica of the first shard, and those of the second.
 fn observe(world: &mut World, action: impl FnOnce(&mut World)) -> [Seen; 4] {
     let clients = [0, 3, 1, 4].map(|node| world.connect(node).expect("a connection"));
-    clients.iter().for_each(|client| world.send(*client, OBSERVE.as_bytes()));
+    for client in clients.iter() {
+        world.send(*client, OBSERVE.as_bytes());
+    }
     world.run_for(100);
     action(world);
     world.run_for(500);
-    clients.iter().for_each(|client| world.send(*client, b"MULTI\r\nEXEC\r\n"));
+    for client in clients.iter() {
+        world.send(*client, b"MULTI\r\nEXEC\r\n");
+    }
     world.run_for(100);
     clients.map(|client| {
         let text = String::from_utf8_lossy(&world.inboxes[&client]);

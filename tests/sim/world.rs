@@ -706,7 +706,9 @@ impl World {
         machine.busy_until = self.now_us + machine.turn_us;
         let wake = Event::Wake(index, machine.wakes);
         self.after(sleep_us, wake);
-        actions.into_iter().for_each(|action| self.execute(index, action));
+        for action in actions {
+            self.execute(index, action);
+        }
         if has_shut_down {
             self.kill(index);
         }

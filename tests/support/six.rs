@@ -62,7 +62,9 @@ impl Six {
     /// Makes nodes known to the cluster of another.
     pub fn introduce(&mut self, nodes: &[usize], member: usize) {
         let port = self.nodes[member].server.port();
-        nodes.iter().for_each(|index| self.ask(*index, &format!("CLUSTER MEET 127.0.0.1 {port}")));
+        for index in nodes.iter() {
+            self.ask::<()>(*index, &format!("CLUSTER MEET 127.0.0.1 {port}"));
+        }
     }
 
     /// Waits until these nodes know each other, and nobody else.
@@ -115,7 +117,9 @@ impl Six {
     pub fn let_go(&mut self, index: usize, others: &[usize]) {
         let id: String = self.ask(index, "CLUSTER MYID");
         self.kill(index);
-        others.iter().for_each(|other| self.ask(*other, &format!("CLUSTER FORGET {id}")));
+        for other in others.iter() {
+            self.ask::<()>(*other, &format!("CLUSTER FORGET {id}"));
+        }
     }
 
     pub fn dir(&self, index: usize) -> &Path {

@@ -37,7 +37,9 @@ fn stdout_of(command: &mut Command) -> String {
 
 fn private_dir(name: &str) -> PathBuf {
     let dir = PathBuf::from(format!("{}/deploy-{name}-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()));
-    ["node", "secret"].iter().for_each(|mount| std::fs::create_dir_all(dir.join(mount)).expect("a directory"));
+    for mount in ["node", "secret"].iter() {
+        std::fs::create_dir_all(dir.join(mount)).expect("a directory");
+    }
     dir
 }
 

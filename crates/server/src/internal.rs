@@ -54,7 +54,7 @@ pub mod cache_stats {
 
     pub fn limit_of(server: &Server) -> Limit {
         Limit {
-            eviction: eviction_policy(server).filter(|_| !is_spared(server)),
+            eviction: if is_spared(server) { None } else { eviction_policy(server) },
             limit_bytes: server.config.maxmemory as usize,
             fixed_bytes: server.startup_memory,
         }

@@ -94,7 +94,7 @@ impl Accumulator {
     pub fn add(&mut self, samples: &[Sample]) {
         let mut state = *self;
         let numbers = samples.iter().filter(|sample| !sample.value.is_nan());
-        let values = numbers.clone().map(|sample| sample.value);
+        let mut values = numbers.clone().map(|sample| sample.value);
         match self.aggregator {
             // A comparison with NaN is false.
             Min | Max | Range => {
@@ -123,12 +123,20 @@ impl Accumulator {
             CountNan => state.value += (samples.len() - values.count()) as f64,
             CountAll => state.value += samples.len() as f64,
             First if state.has_samples => {}
-            First => values.take(1).for_each(|value| state.value = value),
-            Last => values.rev().take(1).for_each(|value| state.value = value),
+            First => {
+                if let Some(first) = values.next() {
+                    state.value = first;
+                }
+            }
+            Last => {
+                if let Some(last) = values.next_back() {
+                    state.value = last;
+                }
+            }
             StdP | StdS | VarP | VarS => {
                 for value in values {
-                    state.value = state.value + value;
-                    state.second = state.second + value * value;
+                    state.value += value;
+                    state.second += value * value;
                     state.count = state.count.wrapping_add(1);
                 }
             }
@@ -140,7 +148,7 @@ impl Accumulator {
         }
         state.has_samples |= match self.aggregator {
             CountNan | CountAll => state.value > 0.0,
-            _ => numbers.take(1).count() > 0,
+            _ => samples.iter().any(|sample| !sample.value.is_nan()),
         };
         *self = state;
     }
@@ -192,7 +200,9 @@ impl Accumulator {
             }
             None => self.covered[0] = sample.time,
         }
-        (self.previous, self.covered[1], self.count) = (Some(sample), sample.time, self.count.wrapping_add(1));
+        self.previous = Some(sample);
+        self.covered[1] = sample.time;
+        self.count = self.count.wrapping_add(1);
     }
 
     fn time_weighted(&self, next: Option<Sample>) -> Option<f64> {

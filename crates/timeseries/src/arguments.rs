@@ -156,7 +156,10 @@ pub fn span(from: &[u8], to: &[u8]) -> Result<(u64, u64), Error> {
 
 /// The aggregator and the buckets of TS.CREATERULE, from the arguments after its keys.
 pub fn rule(args: Args<'_>) -> Result<(Aggregator, Buckets), Error> {
-    let rest = after(args, "AGGREGATION").filter(|_| args.len() <= 4).ok_or(Arity)?;
+    if args.len() > 4 {
+        return Err(Arity);
+    }
+    let rest = after(args, "AGGREGATION").ok_or(Arity)?;
     let (lists, duration_ms) = aggregators(rest, 1)?;
     let [aggregator] = lists[0][..] else { return Err(Text("Unknown aggregation type")) };
     let alignment = rest.get(2).map_or(Some(0), |arg| natural(arg)).ok_or(Text("Couldn't parse alignTimestamp"))?;

@@ -143,7 +143,7 @@ impl Chunk {
             self.first = sample;
         }
         self.end = end;
-        self.count = self.count + 1;
+        self.count += 1;
         true
     }
 
@@ -253,8 +253,8 @@ impl Position {
     fn decompress(&mut self, data: &[u8]) {
         let mut word = peek(data, self.bits);
         if word & 1 == 0 {
-            word = word >> 1;
-            self.bits = self.bits + 1;
+            word >>= 1;
+            self.bits += 1;
         } else {
             let ones = word.trailing_ones().min(6);
             let tag_bits = (ones + 1).min(6);

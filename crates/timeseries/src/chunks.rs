@@ -120,7 +120,9 @@ impl Chunks {
 
     /// Removes chunks other than the last.
     pub fn remove(&mut self, indexes: std::ops::Range<usize>) {
-        if let Some(closed) = self.closed.as_mut().filter(|_| !indexes.is_empty()) {
+        if let Some(closed) = self.closed.as_mut()
+            && !indexes.is_empty()
+        {
             Arc::make_mut(closed).remove(indexes);
         }
     }
@@ -152,15 +154,15 @@ impl Chunks {
 
 impl Closed {
     fn insert(&mut self, index: usize, chunk: Chunk) {
-        self.count = self.count + chunk.count();
-        self.bytes = self.bytes + memory_of(&chunk);
+        self.count += chunk.count();
+        self.bytes += memory_of(&chunk);
         self.chunks.insert(index, Arc::new(chunk));
     }
 
     fn remove(&mut self, indexes: std::ops::Range<usize>) {
         for chunk in self.chunks.drain(indexes) {
-            self.count = self.count - chunk.count();
-            self.bytes = self.bytes - memory_of(&chunk);
+            self.count -= chunk.count();
+            self.bytes -= memory_of(&chunk);
         }
     }
 }

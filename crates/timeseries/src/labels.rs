@@ -114,7 +114,7 @@ impl Matcher {
     }
 
     fn required_values(&self) -> Option<&[Vec<u8>]> {
-        self.values.as_deref().filter(|_| self.is_required)
+        if self.is_required { self.values.as_deref() } else { None }
     }
 }
 

@@ -190,7 +190,8 @@ impl Range {
             let rest = &self.samples[self.consumed..];
             let Some([start, end]) = self.open else {
                 let has_gap = aggregation.reports_empty && (!is_end || self.beyond.is_some());
-                let Some(time) = self.gap.filter(|_| has_gap).or(rest.first().map(|sample| sample.time)) else {
+                let gap = if has_gap { self.gap } else { None };
+                let Some(time) = gap.or(rest.first().map(|sample| sample.time)) else {
                     return;
                 };
                 let [start, end] = *self.open.insert(aggregation.buckets.edges(time));

@@ -164,7 +164,9 @@ fn load_rule(fields: &mut dyn Reader, version: u64) -> Result<Rule> {
             let previous = Sample { time: fields.number()?, value: fields.double()? };
             state.edges = [fields.number()?, fields.number()?];
             state.covered = [fields.number()?, fields.number()?];
-            let (is_first, count, _) = (fields.number()? != 0, fields.number()?, fields.number()?);
+            let is_first = fields.number()? != 0;
+            let count = fields.number()?;
+            let _unused = fields.number()?;
             state.previous = (count > 0 || !is_first).then_some(previous);
             state.count = count;
         }

@@ -35,7 +35,10 @@ impl Rule {
 
     /// The value that the open bucket has so far.
     pub fn latest(&self) -> Option<Sample> {
-        self.open.filter(|_| self.state.has_samples).map(|time| Sample { time, value: self.state.result(None) })
+        if !self.state.has_samples {
+            return None;
+        }
+        self.open.map(|time| Sample { time, value: self.state.result(None) })
     }
 
     /// Follows the addition of the latest sample.
@@ -43,7 +46,8 @@ impl Rule {
         let edges = self.buckets.edges(sample.time);
         let mut closed = None;
         if self.open.is_none_or(|open| open < edges[0]) {
-            let time = self.open.replace(edges[0]).filter(|_| self.state.has_samples);
+            let previous = self.open.replace(edges[0]);
+            let time = if self.state.has_samples { previous } else { None };
             closed = time.map(|time| Compaction::Put(Sample { time, value: self.state.result(Some(sample)) }));
             self.state = Accumulator::new(self.aggregator(), edges, self.state.previous);
         }
@@ -54,7 +58,9 @@ impl Rule {
     /// Follows a change of the samples from `from` to `to`. All samples strictly between these times are gone.
     pub(crate) fn revise(&mut self, samples: Retained<'_>, from: u64, to: u64, mut emit: impl FnMut(Compaction)) {
         let start = |time| self.buckets.edges(time)[0];
-        let (first, last, open) = (start(from), start(to), samples.chunks.last().map(|last| start(last.time)));
+        let first = start(from);
+        let last = start(to);
+        let open = samples.chunks.last().map(|last| start(last.time));
         if first != last {
             emit(Compaction::Delete(first, last));
         }
@@ -66,12 +72,15 @@ impl Rule {
                 false => Compaction::Delete(time, time),
             });
         }
-        if let Some(time) = open.filter(|_| open < self.open) {
+        if let Some(time) = open
+            && open < self.open
+        {
             emit(Compaction::Delete(time, time));
         }
         if Some(last) >= open {
             let empty = Accumulator::new(self.aggregator(), [0; 2], None);
-            (self.open, self.state) = (open, open.map_or(empty, |time| self.aggregate(samples, time).0));
+            self.state = open.map_or(empty, |time| self.aggregate(samples, time).0);
+            self.open = open;
         }
     }
 

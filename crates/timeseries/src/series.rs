@@ -178,7 +178,7 @@ impl Series {
     }
 
     pub(crate) fn retained(&self) -> Retained<'_> {
-        let last = self.last().filter(|_| self.options.retention_ms > 0).map_or(0, |last| last.time);
+        let last = if self.options.retention_ms > 0 { self.last().map_or(0, |last| last.time) } else { 0 };
         Retained { chunks: &self.chunks, oldest: last.saturating_sub(self.options.retention_ms) }
     }
 

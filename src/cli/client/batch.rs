@@ -80,7 +80,9 @@ pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &
         words.push(input);
     }
     for round in 0..u64::try_from(arguments.repeat.unwrap_or(1)).unwrap_or(u64::MAX) {
-        if let Some(interval) = arguments.interval.filter(|_| round > 0) {
+        if let Some(interval) = arguments.interval
+            && round > 0
+        {
             tokio::time::sleep(interval).await;
         }
         link.run(printer, &words).await?;
@@ -98,7 +100,9 @@ pub(super) async fn lines(link: &mut Link, printer: &Printer<'_>) -> Result<()> 
             None => {}
             Some(b"quit" | b"exit") => break,
             Some(_) => {
-                if let Some(name) = node_command(&words).filter(|_| link.address != address) {
+                if let Some(name) = node_command(&words)
+                    && link.address != address
+                {
                     if link.is_in_transaction() {
                         bail!(
                             "line {number}: {name} is meant for {address}, but the transaction is on {}",

@@ -30,7 +30,7 @@ pub(super) async fn run(connection: &mut Connection, arguments: &Arguments) -> R
     }
     key_scan::prepare(connection, is_cluster).await?;
     let bar = bar("Scanning", info.key_count(), "{pos} of {len} keys");
-    let length_of = |kind: &Frame| length_command(kind.bytes()).filter(|_| arguments.bigkeys);
+    let length_of = |kind: &Frame| if arguments.bigkeys { length_command(kind.bytes()) } else { None };
     let mut cursor = Cursor::default();
     let mut types = BTreeMap::<String, Summary>::new();
     let count = arguments.count.to_string();

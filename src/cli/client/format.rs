@@ -65,7 +65,9 @@ impl Level {
 
 impl Printer<'_> {
     pub(super) fn print(&self, command: &[&[u8]], reply: &Reply) -> Result<()> {
-        if let Some(message) = reply.error().filter(|_| self.errors_fail) {
+        if let Some(message) = reply.error()
+            && self.errors_fail
+        {
             bail!("{message}");
         }
         let is_report = |name: &&str| {
@@ -87,7 +89,10 @@ impl Printer<'_> {
         let mut levels = Vec::<Level>::new();
         for (index, token) in tokens.iter().enumerate() {
             if let Token::Close = token {
-                if let Some(level) = levels.pop().filter(|_| self.format == Format::Json) {
+                let closed = levels.pop();
+                if let Some(level) = closed
+                    && self.format == Format::Json
+                {
                     out.push(if level.kind == Aggregate::Map { b'}' } else { b']' });
                 }
             } else {

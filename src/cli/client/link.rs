@@ -133,7 +133,8 @@ impl Link {
             // Redirections are not followed in a transaction, because on another connection the command would run
             // outside it.
             let may_follow = self.follows_redirects && !self.is_in_transaction();
-            let error = reply.error().filter(|_| may_follow).unwrap_or_default();
+            let error = if may_follow { reply.error() } else { None };
+            let error = error.unwrap_or_default();
             let [kind @ ("MOVED" | "ASK"), slot, target] = error.split(' ').collect::<Vec<_>>()[..] else {
                 return Ok(reply);
             };

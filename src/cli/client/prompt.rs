@@ -150,7 +150,7 @@ impl Hinter for Help {
     type Hint = Syntax;
 
     fn hint(&self, line: &str, cursor: usize, _: &Context<'_>) -> Option<Syntax> {
-        Help::hint(self, line).filter(|_| cursor == line.len()).map(Syntax)
+        if cursor == line.len() { Help::hint(self, line).map(Syntax) } else { None }
     }
 }
 

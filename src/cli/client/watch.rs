@@ -65,8 +65,8 @@ pub(super) async fn latency(connection: &mut Connection, arguments: &Arguments) 
         let ms = sent.elapsed().as_secs_f64() * 1000.0;
         min = ms.min(min);
         max = ms.max(max);
-        sum = sum + ms;
-        count = count + 1;
+        sum += ms;
+        count += 1;
         let avg = sum / count as f64;
         let text = match format {
             Format::Terminal => format!("\r\x1b[Kmin: {min:.2}, max: {max:.2}, avg: {avg:.2} ms ({count} samples)"),

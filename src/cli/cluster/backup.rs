@@ -142,7 +142,9 @@ async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Resul
                 Ok(slots) if !slots.is_empty() => {
                     let (entry, slots) = verify(&path, name, &slots, &node.address)?;
                     missing = missing.without(&slots);
-                    deadline = deadline.filter(|_| slots.is_empty());
+                    if !slots.is_empty() {
+                        deadline = None;
+                    }
                     files.push(entry);
                     continue;
                 }

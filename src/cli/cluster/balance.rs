@@ -71,7 +71,9 @@ mod tests {
         let moves = balance(&owners.iter().zip(weights.iter().copied()).collect::<Vec<_>>(), loads, scope);
         for ((source, target), slots) in &moves {
             owners[*source] = owners[*source].without(slots);
-            slots.iter().for_each(|slot| owners[*target].insert(slot));
+            for slot in slots.iter() {
+                owners[*target].insert(slot);
+            }
         }
         assert_eq!(owners.iter().map(SlotSet::len).sum::<usize>(), SLOTS);
         moves.values().map(SlotSet::len).sum()

@@ -148,7 +148,10 @@ fn to_json(reply: &Reply) -> Value {
         match token {
             Token::Open(..) => starts.push(values.len()),
             Token::Close => {
-                if let Some(start) = starts.pop().filter(|_| starts.len() < JSON_DEPTH_MAX) {
+                let start = starts.pop();
+                if let Some(start) = start
+                    && starts.len() < JSON_DEPTH_MAX
+                {
                     let elements = values.split_off(start);
                     values.push(Value::Array(elements));
                 }

@@ -98,7 +98,7 @@ pub(in crate::cli) async fn promote(
                 );
             }
             client.call(&replica.address, command).await?;
-            attempts = attempts + 1;
+            attempts += 1;
             deadline = Deadline::after(ATTEMPT_SECONDS);
         }
     }

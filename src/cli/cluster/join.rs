@@ -194,7 +194,8 @@ pub(super) async fn join(
                 Some(node) if !node.is_cluster_up() => Some(format!("{address} does not serve yet")),
                 // Disagreements count only if all nodes are reachable, because new nodes learn nothing reliable about
                 // unreachable nodes.
-                Some(node) => survey.disagreement(node).filter(|_| survey.reachable().count() == survey.nodes.len()),
+                Some(node) if survey.reachable().count() == survey.nodes.len() => survey.disagreement(node),
+                Some(_) => None,
             }
         }))
     };

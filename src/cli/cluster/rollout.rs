@@ -113,16 +113,18 @@ impl<'a> Rollout<'a> {
 
     /// Notes the nodes whose command line or included files will override these directives at the next start.
     pub(super) fn note_overrides(&mut self, names: &[&str]) {
-        for name in names.iter().filter(|_| self.subject.is_some()) {
-            for (field, cause) in [
-                ("command_line_directives", format!("the option --{name}")),
-                ("included_directives", format!("{name} in an included file")),
-            ] {
-                let is_set = |node: &&Node| node.info.text(field).split(',').any(|own| own == *name);
-                let nodes = self.survey.nodes.iter().filter(is_set).map(|node| node.address.to_string());
-                self.overrides.extend(nodes.reduce(|all, node| format!("{all}, {node}")).map(|nodes| {
-                    format!("warning: {cause} restores the old value at the next start of {nodes}; remove it first")
-                }));
+        if self.subject.is_some() {
+            for name in names.iter() {
+                for (field, cause) in [
+                    ("command_line_directives", format!("the option --{name}")),
+                    ("included_directives", format!("{name} in an included file")),
+                ] {
+                    let is_set = |node: &&Node| node.info.text(field).split(',').any(|own| own == *name);
+                    let nodes = self.survey.nodes.iter().filter(is_set).map(|node| node.address.to_string());
+                    self.overrides.extend(nodes.reduce(|all, node| format!("{all}, {node}")).map(|nodes| {
+                        format!("warning: {cause} restores the old value at the next start of {nodes}; remove it first")
+                    }));
+                }
             }
         }
     }

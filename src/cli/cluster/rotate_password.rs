@@ -140,7 +140,7 @@ fn plan(
     }
     if arguments.revoke_old {
         plan.push("revoke the user's other passwords; open connections stay logged in".to_owned());
-        let file = options.config.as_ref().filter(|_| !arguments.rollout.no_persist);
+        let file = if arguments.rollout.no_persist { None } else { options.config.as_ref() };
         plan.extend(file.map(|path| format!("replace the user's password in {}", path.display())));
         if !is_announced {
             plan.push(

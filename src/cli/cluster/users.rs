@@ -71,7 +71,9 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let words: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
     let words = crate::acl::rules::merge(&words).map_err(|_| "a selector lacks its closing parenthesis".to_owned())?;
-    if let Some(index) = invalid_rule(&target.name, &words).filter(|_| rollout.is_same_release()) {
+    if let Some(index) = invalid_rule(&target.name, &words)
+        && rollout.is_same_release()
+    {
         bail!("the rule {:?} is invalid", without_secret(&String::from_utf8_lossy(&words[index])));
     }
     let edited = rollout.preview(&|settings| settings.edit_user(name, &pending_rules(settings, name, &words)))?;
@@ -117,7 +119,9 @@ pub(super) async fn delete(session: &Session<'_>, target: &Target) -> Result<Out
 }
 
 fn without_secret(rule: &str) -> String {
-    match rule.find(['>', '<', '#', '!']).filter(|_| !rule.starts_with(['~', '%', '&'])) {
+    let is_pattern = rule.starts_with(['~', '%', '&']);
+    let secret_marker = if is_pattern { None } else { rule.find(['>', '<', '#', '!']) };
+    match secret_marker {
         Some(index) => format!("{}***", &rule[..=index]),
         None => rule.to_owned(),
     }

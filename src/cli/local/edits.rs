@@ -79,7 +79,8 @@ pub(super) fn adopt_credentials(deployment: &Deployment, shared: &mut Config) {
 /// Loads a node's configuration file, or returns the defaults if it does not exist. Paths in it are relative to the
 /// node's directory.
 fn load(dir: &Path, name: &str, role: Role) -> Result<Loaded> {
-    let (path, dir) = (dir.join(name), std::path::absolute(dir).at(dir)?);
+    let path = dir.join(name);
+    let dir = std::path::absolute(dir).at(dir)?;
     let options = [b"dir ", &quote_if_needed(dir.as_os_str().as_bytes())[..], b"\n"].concat();
     config_file::load(path.exists().then_some(&path), &options, role)
         .map_err(|error| format!("{}: {error}", path.display()).into())

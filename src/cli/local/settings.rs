@@ -225,12 +225,14 @@ pub(super) fn lines_by_name(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool)
         }
     }
     for (name, entries) in [("user", &loaded.users), ("rename-command", &loaded.rename_commands)] {
-        for entry in entries.iter().filter(|_| is_selected(name)) {
-            let words: Vec<Vec<u8>> = entry.words.iter().skip(1).map(|word| quote_if_needed(word)).collect();
-            let user = words.first().filter(|_| name == "user");
-            let name = if entry.words[0] == b"role" { "role" } else { name };
-            let key = user.map_or(name.to_owned(), |user| format!("{name} {}", user.escape_ascii()));
-            push_line(lines.entry(key).or_default(), name, &words.join(&b' '));
+        if is_selected(name) {
+            for entry in entries.iter() {
+                let words: Vec<Vec<u8>> = entry.words.iter().skip(1).map(|word| quote_if_needed(word)).collect();
+                let user = if name == "user" { words.first() } else { None };
+                let name = if entry.words[0] == b"role" { "role" } else { name };
+                let key = user.map_or(name.to_owned(), |user| format!("{name} {}", user.escape_ascii()));
+                push_line(lines.entry(key).or_default(), name, &words.join(&b' '));
+            }
         }
     }
     lines

@@ -223,7 +223,7 @@ fn next_steps(deployment: &Deployment, config: &Config, port: u16) -> String {
     let layout = &deployment.layout;
     let address = own_address(config, port);
     let tool = if layout.is_cluster() { "cluster" } else { "sentinel" };
-    let url = http::url(deployment, config, port).filter(|_| config.http_console != ProtectedFrom::No);
+    let url = if config.http_console == ProtectedFrom::No { None } else { http::url(deployment, config, port) };
     let console = url.map(|url| format!("Console:  {url}\n")).unwrap_or_default();
     let url = proxy::url(deployment, config, port);
     let proxy = url.map(|url| format!("Proxy:    any other client, at {url}\n")).unwrap_or_default();

@@ -95,7 +95,8 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
 
 /// Describes what is required to migrate this shard back to its old servers later.
 pub(super) fn rollback_requirements(migration: &Migration<'_>, shard: &Shard) -> Vec<String> {
-    let (old, Some(new)) = (&shard.master, shard.successor()) else { return Vec::new() };
+    let old = &shard.master;
+    let Some(new) = shard.successor() else { return Vec::new() };
     let (product, release) = old.product();
     let info = &old.info;
     let mut needs = Vec::new();

@@ -39,17 +39,19 @@ pub(super) fn require_separate(arguments: &Arguments, old: &[Files<'_>], targets
     for target in targets.iter().filter(|target| arguments.rewrites_files() && target.config_file().is_some()) {
         require_rewritable_users(target.node)?;
     }
-    for (index, target) in targets.iter().enumerate().filter(|_| !arguments.skips("dir")) {
-        for other in old.iter().chain(&targets[..index]).filter(|other| target.shares_machine(other)) {
-            if let Some(path) = target.shared_path(arguments, other) {
-                bail!(
-                    "{} and {} both use {}, and would overwrite each other's files; nothing was changed\n\
+    if !arguments.skips("dir") {
+        for (index, target) in targets.iter().enumerate() {
+            for other in old.iter().chain(&targets[..index]).filter(|other| target.shares_machine(other)) {
+                if let Some(path) = target.shared_path(arguments, other) {
+                    bail!(
+                        "{} and {} both use {}, and would overwrite each other's files; nothing was changed\n\
                      Stop the new server with SHUTDOWN NOSAVE, and give it its own directory and configuration file. \
                      If the servers have separate file systems, pass --skip dir.",
-                    other.node.address,
-                    target.node.address,
-                    path.display()
-                );
+                        other.node.address,
+                        target.node.address,
+                        path.display()
+                    );
+                }
             }
         }
     }

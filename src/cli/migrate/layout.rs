@@ -113,7 +113,7 @@ impl Layout {
 impl Shard {
     /// The target that has yet to be promoted.
     pub(super) fn successor(&self) -> Option<&Node> {
-        self.targets.first().filter(|_| !self.is_switched)
+        if self.is_switched { None } else { self.targets.first() }
     }
 
     pub(super) fn new_master(&self) -> &Node {
@@ -244,7 +244,9 @@ async fn standalone(
     for target in &targets {
         require_unused(target)?;
         let mut known = targets.iter().filter(|other| is_master(other)).chain(&old_replicas).chain([&master]);
-        if let Some(address) = upstream(target).filter(|_| !known.any(|known| follows(target, known))) {
+        if let Some(address) = upstream(target)
+            && !known.any(|known| follows(target, known))
+        {
             bail!("{} is a replica of another server, {address}; a target must be empty\n{SWAP_HINT}", target.address);
         }
     }

@@ -154,15 +154,17 @@ impl Migration<'_> {
         if !plan.is_empty() && !arguments.no_compare {
             plan.push("compare the data, which pauses writes briefly".to_owned());
         }
-        for shard in layout.shards.iter().filter(|_| !arguments.no_switch) {
-            plan.push(match shard.successor() {
-                Some(successor) => {
-                    format!("promote {}, and make {} its replica", successor.address, shard.master.address)
+        if !arguments.no_switch {
+            for shard in layout.shards.iter() {
+                plan.push(match shard.successor() {
+                    Some(successor) => {
+                        format!("promote {}, and make {} its replica", successor.address, shard.master.address)
+                    }
+                    None => format!("keep {}, which already is the master", shard.master.address),
+                });
+                if layout.has_elections() && shard.has_new_replica() && shard.old_servers().count() > 0 {
+                    plan.push(format!("exclude {} from automatic failover", list(shard.old_servers())));
                 }
-                None => format!("keep {}, which already is the master", shard.master.address),
-            });
-            if layout.has_elections() && shard.has_new_replica() && shard.old_servers().count() > 0 {
-                plan.push(format!("exclude {} from automatic failover", list(shard.old_servers())));
             }
         }
         if !arguments.no_persist {

@@ -60,7 +60,8 @@ pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> R
 }
 
 pub(super) async fn promote(migration: &Migration<'_>, shard: &Shard) -> Result<()> {
-    let (session, Some(successor)) = (migration.session, shard.successor()) else { return Ok(()) };
+    let session = migration.session;
+    let Some(successor) = shard.successor() else { return Ok(()) };
     let result = swap_roles(migration, shard, successor).await;
     if result.is_err() && migration.layout.sentinel.is_some() && shard.current_master(session).await.is_ok() {
         restore_priorities(session, shard).await;

@@ -67,7 +67,9 @@ async fn current_master(client: &Client, FindArguments { group, bootstrap }: &Fi
         bail!("a failover is in progress");
     }
     let newest = views.iter().max_by_key(|(_, view)| view.number("config-epoch")).map(|(_, view)| view.text("ip"));
-    if let Some(host) = newest.filter(|_| views.len() > usize::from(group.sentinel_count / 2)) {
+    if let Some(host) = newest
+        && views.len() > usize::from(group.sentinel_count / 2)
+    {
         return Ok(host.to_owned());
     }
     let servers = ask_all(client, &group.servers, group.server_count, SERVER_NAME, &["INFO", "replication"]).await;

@@ -148,7 +148,9 @@ pub fn requests() -> Requests {
         let longs: Vec<Vec<u8>> = (0..5).map(|n| bytes(&mut rng, 9000 * n)).collect();
         to.elements("RPUSH", &format!("list:long:{n}"), &longs);
         let bits = [n.to_string(), (n * 10_000).to_string(), (n * 13 + 7).to_string()];
-        bits.iter().for_each(|bit| to.say(&format!("SETBIT bits:{n} {bit} 1")));
+        for bit in bits.iter() {
+            to.say(&format!("SETBIT bits:{n} {bit} 1"));
+        }
         let counted = elements(&mut rng, 40 << (2 * n));
         to.elements("PFADD", &format!("hll:{n}"), &counted);
     }

@@ -631,7 +631,9 @@ fn accept_slot_link(node: &mut TestNode, replies: &[&str]) -> LinkId {
     let link = links.find(|link| link.owner == LinkOwner::Slots).expect("a link");
     let ip = std::net::Ipv4Addr::LOCALHOST.into();
     node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
-    replies.iter().for_each(|reply| node.node.link_received(link, reply.as_bytes()));
+    for reply in replies.iter() {
+        node.node.link_received(link, reply.as_bytes());
+    }
     node.turn();
     link
 }

@@ -72,7 +72,9 @@ fn key_specs_and_key_arguments_agree() {
             }
         }
     }
-    all().iter().for_each(|(name, info, _)| visit(name, info.arguments, info.keys.len()));
+    for (name, info, _) in all().iter() {
+        visit(name, info.arguments, info.keys.len());
+    }
 }
 
 /// What the real servers say, one command a line; see `line_of`. Left out is what is prose there, and in words of our own here or

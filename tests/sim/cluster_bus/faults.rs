@@ -108,7 +108,9 @@ fn masters_that_die_together_are_all_replaced() {
     for seed in 0..10 {
         let mut network = Network::create(7, 1, seed, |_| {});
         network.run(1000);
-        [0, 1, 2].into_iter().for_each(|place| network.kill(place));
+        for place in [0, 1, 2] {
+            network.kill(place);
+        }
         let took_ms = network.run_until(20_000, "all are replaced", |network| {
             [0, 1, 2].into_iter().all(|place| network.alive().any(|(_, cluster)| cluster.serves(slot(place * 2341))))
         });

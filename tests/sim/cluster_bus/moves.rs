@@ -105,7 +105,9 @@ fn a_master_that_is_gone_is_replaced_though_another_node_has_its_address() {
         (settings.node_timeout_ms, settings.fail_on_refused) = (2000, false);
     });
     network.run(1000);
-    [0, 5].into_iter().for_each(|place| network.kill(place));
+    for place in [0, 5] {
+        network.kill(place);
+    }
     network.machines[5].ip = network.machines[0].ip;
     network.machines[0].ip = new_ip(0);
     network.restart(5);
@@ -131,7 +133,9 @@ fn a_master_that_shuts_down_fails_over_to_its_best_replica() {
     network.run_until(3000, "no slot is left here", |network| !network.cluster(heir).is_handing_over());
     assert!(network.cluster(heir).nodes().myself().is_replica());
     network.run(3000);
-    [1, 2].into_iter().for_each(|place| network.kill(place));
+    for place in [1, 2] {
+        network.kill(place);
+    }
     network.run(200);
     assert!(!network.ask(0, |cluster, now| cluster.hand_over(now)), "nobody could vote");
 }

@@ -150,7 +150,9 @@ impl Episode {
                 .into_iter()
                 .map(|(from, to)| network::Rule { from, to, port: None, verdict: Verdict::Drop })
                 .collect();
-            rules.iter().for_each(|rule| world.network.add_rule(*rule));
+            for rule in rules.iter() {
+                world.network.add_rule(*rule);
+            }
             rules
         };
         let others = (0..world.nodes()).filter(move |other| *other != node);

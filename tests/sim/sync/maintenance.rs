@@ -114,7 +114,9 @@ fn reuse_the_address(scene: &mut Scene) {
     scene.run(15_000);
     assert_eq!(scene.ask(successor, "EXISTS theirs"), ":0");
     assert_eq!(scene.world.node(stranger).map(|node| node.server.keyspace.total_keys()), Some(1));
-    [other, other_replica, other_sentinel].into_iter().for_each(|node| scene.world.kill(node));
+    for node in [other, other_replica, other_sentinel] {
+        scene.world.kill(node);
+    }
     scene.world.swap_addresses(master, stranger);
 }
 
@@ -196,7 +198,9 @@ fn terminate_during_a_full_sync(scene: &mut Scene) {
     scene.run_at_most(2000);
     scene.world.terminate(master);
     scene.run_at_most(2000);
-    replicas.iter().for_each(|replica| scene.world.hold_job(*replica, None));
+    for replica in replicas.iter() {
+        scene.world.hold_job(*replica, None);
+    }
     scene.expect("the master exits", 9000, |scene| scene.world.node(master).is_none());
     scene.successor(master, 1000);
 }
@@ -268,7 +272,9 @@ fn an_operator_can_move_a_member_to_another_shard() {
 #[test]
 fn ckquorum_reports_that_most_voters_are_gone() {
     let mut scene = Scene::sentinels(1, Files::None, 1);
-    [2, 3].into_iter().for_each(|node| scene.replace_sentinel(node, Ipv4Addr::new(10, 0, 0, 1)));
+    for node in [2, 3] {
+        scene.replace_sentinel(node, Ipv4Addr::new(10, 0, 0, 1));
+    }
     scene.run(6000);
     let reply = scene.ask_sentinel(4, "CKQUORUM mymaster");
     assert!(reply.starts_with("-NOQUORUM 3 usable Sentinels") && reply.contains("in-sync set"), "{reply}");

@@ -31,7 +31,9 @@ fn with_migrated_list(replicas: usize) -> Scene {
 #[test]
 fn a_restarted_replica_that_is_promoted_still_redirects_to_migrated_keys() {
     let mut scene = with_migrated_list(1);
-    [0, 3].into_iter().for_each(|node| scene.world.kill(node));
+    for node in [0, 3] {
+        scene.world.kill(node);
+    }
     scene.world.start(3);
     scene.run(6000);
     assert!(scene.ask(3, "LLEN b").starts_with("-ASK 3300"));

@@ -165,7 +165,11 @@ fn slots_change_their_owner_through_the_records() {
             let exports = &world.node(0).expect("the source").server.slot_moves.exports;
             let is_granted = exports.values().any(|export| export.about.state == MoveState::Granted);
             if is_granted {
-                [0, 2, 3, 5].into_iter().for_each(|other| [1, 4].into_iter().for_each(|node| world.cut(node, other)));
+                for other in [0, 2, 3, 5] {
+                    for node in [1, 4] {
+                        world.cut(node, other);
+                    }
+                }
             }
             !is_granted
         }));

@@ -338,7 +338,9 @@ fn a_master_that_restarts_from_a_recent_copy_of_its_aof_yields_to_its_replica() 
         let backup: Vec<_> = disk.names().into_iter().map(copy).collect();
         scene.run(100);
         scene.world.kill(0);
-        backup.iter().for_each(|(bytes, name)| scene.world.disk(0).put(Path::new(name), bytes));
+        for (bytes, name) in backup.iter() {
+            scene.world.disk(0).put(Path::new(name), bytes);
+        }
         scene.world.start(0);
         assert_eq!(scene.finish(), Ok(()));
     }

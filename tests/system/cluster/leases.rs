@@ -98,7 +98,9 @@ fn migrations_failovers_and_restarts_invalidate_tokens_and_markers() {
     let changes: [(&str, Change); 5] = [
         ("an aborted migration", |six| {
             six.open_slot(SECOND_SLOT, 1, 2);
-            [1, 2].into_iter().for_each(|node| six.ask(node, &format!("CLUSTER SETSLOT {SECOND_SLOT} STABLE")));
+            for node in [1, 2] {
+                six.ask::<()>(node, &format!("CLUSTER SETSLOT {SECOND_SLOT} STABLE"));
+            }
         }),
         ("an atomic migration and back", |six| {
             six.move_slots((SECOND_SLOT, SECOND_SLOT), 1, 2);

@@ -54,9 +54,15 @@ fn search_features_survive_a_failover_a_restart_from_a_save_and_a_rebalance() {
     assert_unchanged(&mut six, &[1, 3]);
 
     let survivors = [1, 2, 3, 4, 5];
-    survivors.iter().for_each(|&node| six.ask::<()>(node, "SAVE"));
-    survivors.iter().for_each(|&node| six.signal(node, "STOP"));
-    survivors.iter().for_each(|&node| six.kill(node));
+    for &node in survivors.iter() {
+        six.ask::<()>(node, "SAVE");
+    }
+    for &node in survivors.iter() {
+        six.signal(node, "STOP");
+    }
+    for &node in survivors.iter() {
+        six.kill(node);
+    }
     (0..6).rev().for_each(|node| six.restart(node));
     six.until("every shard has a replica", |six| (0..6).filter(|&node| six.is_replica_in_step(node)).count() == 3);
     assert_unchanged(&mut six, &[0, 1, 2, 3, 4, 5]);

@@ -207,7 +207,9 @@ fn an_rdb_file_of_redis_is_restored() {
     }
     assert_eq!(lab.json("cluster restore @0 3 --yes")["expired_keys"], 1);
     assert_eq!(lab.call::<u64>(0, "EXPIRETIME b"), 4_102_444_800);
-    ["MOVE b 5", "SAVE"].into_iter().for_each(|line| lab.call(3, line));
+    for line in ["MOVE b 5", "SAVE"] {
+        lab.call::<()>(3, line);
+    }
     lab.fails("cluster restore @0 3/dump.rdb --flush --yes", "database 5");
     assert_eq!(lab.key_count(), 101);
 }

@@ -59,7 +59,9 @@ fn a_small_sample_accounts_for_every_large_key() {
         );
         expect(lab.tool("cli @0 -e EVAL").args([&script, "0"]), 0, "");
     }
-    ["DEBUG POPULATE 20000", "DEBUG POPULATE 5 large 900000", "SAVE"].into_iter().for_each(|line| lab.call(0, line));
+    for line in ["DEBUG POPULATE 20000", "DEBUG POPULATE 5 large 900000", "SAVE"] {
+        lab.call::<()>(0, line);
+    }
     let (expected, live) =
         (number(&lab.json("estimate 0/dump.rdb"), "plain_bytes"), lab.json("estimate @0 --samples 1000"));
     assert!(number(&live, "plain_bytes").abs_diff(expected) < expected / 20, "{expected}: {live}");

@@ -522,7 +522,9 @@ fn run(lab: &Lab, node: u16, lines: &[&str]) {
 
 #[track_caller]
 fn assert_equal(lab: &Lab, one: u16, other: u16, lines: &[&str]) {
-    lines.iter().for_each(|line| assert_eq!(lab.call::<Value>(one, line), lab.call::<Value>(other, line), "{line}"));
+    for line in lines.iter() {
+        assert_eq!(lab.call::<Value>(one, line), lab.call::<Value>(other, line), "{line}");
+    }
 }
 
 #[test]

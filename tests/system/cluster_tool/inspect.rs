@@ -108,7 +108,9 @@ fn a_loading_server_is_live_but_not_ready() {
     let mut lab = Lab::new();
     lab.start(0, RUSSET, "--cluster-enabled no --unixsocket socket");
     lab.ok("ping --socket 0/socket --ready --wait 60");
-    ["DEBUG POPULATE 20000", "SAVE"].into_iter().for_each(|line| lab.call(0, line));
+    for line in ["DEBUG POPULATE 20000", "SAVE"] {
+        lab.call::<()>(0, line);
+    }
     lab.fails("cluster status @0", "cluster support disabled");
     lab.stop(0, Signal::KILL);
     lab.fails("ping @0 --live", "Connection refused");

@@ -144,7 +144,9 @@ fn a_change_names_the_missed_node_and_is_completed_by_repeating_it() {
     assert_eq!(lab.ok("cli @0 -a old CONFIG GET masterauth"), "masterauth\nold\n");
     lab.launch(1, lab.tool("1/conf"));
     lab.ok("ping @1 -a old --ready --wait 60");
-    changes.iter().for_each(|line| assert!(lab.ok(&command(line)).contains("2 of 2")));
+    for line in changes.iter() {
+        assert!(lab.ok(&command(line)).contains("2 of 2"));
+    }
     lab.restart(0..2);
     lab.ok(&command("check @0 --ignore few-masters --wait 60"));
     assert_eq!(lab.ok("cli @1 --user shop -a second ACL USERS"), "default\nshop\n");

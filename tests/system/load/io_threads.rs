@@ -15,7 +15,9 @@ fn start(threads: &str, options: &[&str]) -> Server {
 }
 
 pub fn with_each_count(options: &[&str], test: impl Fn(&Server)) {
-    ["1", "4"].into_iter().for_each(|threads| test(&start(threads, options)));
+    for threads in ["1", "4"] {
+        test(&start(threads, options));
+    }
 }
 
 pub fn bulk(bytes: &[u8]) -> Vec<u8> {

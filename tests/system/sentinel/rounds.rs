@@ -99,7 +99,9 @@ fn killed_or_suspended_masters_are_replaced_repeatedly() {
     }
     let mut groups: Vec<Group> =
         kinds.iter().map(|(_, server, sentinels)| Group::start(server, sentinels, 2)).collect();
-    groups.iter().for_each(|group| group.hurry(1000));
+    for group in groups.iter() {
+        group.hurry(1000);
+    }
     for blow in [Blow::Kill, Blow::Stop] {
         let mut waits = vec![Vec::new(); groups.len()];
         // The groups alternate, so that other load on the machine affects all equally.

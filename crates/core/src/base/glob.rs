@@ -46,7 +46,7 @@ pub fn is_match(pattern: &[u8], text: &[u8], case: Case) -> bool {
             let (is_equal, next) = match_one(pattern, p, text[t], case);
             if is_equal {
                 p = next;
-                t = t + 1;
+                t += 1;
                 continue;
             }
         }

@@ -164,7 +164,9 @@ fn match_len(input: &[u8], from: usize, position: usize) -> usize {
 /// Writes the first `count` bytes of `input` as literals. Returns the new length of the stream.
 #[inline(always)]
 fn write_literals(out: &mut [u8], mut written: usize, input: &[u8], count: usize) -> usize {
-    if let Some(block) = input.first_chunk::<BLOCK>().filter(|_| count <= LITERALS_MAX) {
+    if let Some(block) = input.first_chunk::<BLOCK>()
+        && count <= LITERALS_MAX
+    {
         let item = &mut out[written..][..=BLOCK];
         item[0] = (count as u8).wrapping_sub(1);
         item[1..].copy_from_slice(block);

@@ -303,7 +303,7 @@ impl Translation<'_> {
                 break;
             }
             code = code << 4 | digit;
-            count = count + 1;
+            count += 1;
             self.rest = &self.rest[1..];
         }
         if is_long && !self.take(b"}") {

@@ -88,7 +88,9 @@ mod tests {
         for _ in 0..10_000 {
             let chosen = rng.distinct_below(3, 10);
             assert_eq!(chosen.len(), 3);
-            chosen.iter().for_each(|&n| counts[n] += 1);
+            for &n in chosen.iter() {
+                counts[n] += 1;
+            }
         }
         assert!(counts.iter().all(|&n| (2700..3300).contains(&n)), "{counts:?}");
         assert_eq!(rng.distinct_below(4, 4).len(), 4);

@@ -224,7 +224,8 @@ pub fn parse_command_line(arguments: &[&[u8]]) -> CommandLine {
             line.reads_stdin = true;
             continue;
         }
-        let Some(name) = argument.strip_prefix(b"--").filter(|_| may_begin_name) else {
+        let name = if may_begin_name { argument.strip_prefix(b"--") } else { None };
+        let Some(name) = name else {
             line.options.extend(quote(argument));
             line.options.push(b' ');
             may_begin_name = true;

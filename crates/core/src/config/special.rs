@@ -283,7 +283,10 @@ impl Setting for Percentiles {
         }
         for word in words {
             let refused = "Invalid latency-tracking-info-percentiles parameters";
-            let value = parse_f64(word).filter(|_| self.0.len() < Percentiles::COUNT_MAX).ok_or(refused)?;
+            if self.0.len() >= Percentiles::COUNT_MAX {
+                return Err(refused.into());
+            }
+            let value = parse_f64(word).ok_or(refused)?;
             if !(0.0..=100.0).contains(&value) {
                 return Err("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]".to_owned());
             }

@@ -342,8 +342,8 @@ fn write_header(tail: &mut Vec<u8>, kind: u8, number: i64) {
     let mut rest = number.unsigned_abs();
     loop {
         line[start] = b'0' + (rest % 10) as u8;
-        start = start - 1;
-        rest = rest / 10;
+        start -= 1;
+        rest /= 10;
         if rest == 0 {
             break;
         }

@@ -103,8 +103,8 @@ impl EntryCopy<'_> {
 
 impl Drop for EntryCopies {
     fn drop(&mut self) {
-        // SAFETY: these are copies, and the list that lends them out is dropped here.
         for entry in self.iter() {
+            // SAFETY: these are copies, and the list that lends them out is dropped here.
             unsafe { entry.drop_copied_object() };
         }
     }

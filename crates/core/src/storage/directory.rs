@@ -61,7 +61,9 @@ struct Node<S: Segment> {
 impl<S: Segment> Clone for Node<S> {
     fn clone(&self) -> Node<S> {
         // Without prefetching, each of up to 256 reference count increments would wait for a cache miss.
-        self.children.iter().for_each(Child::prefetch_refs);
+        for child in self.children.iter() {
+            child.prefetch_refs();
+        }
         Node {
             depth: self.depth,
             bits: self.bits,

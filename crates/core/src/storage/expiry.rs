@@ -256,7 +256,9 @@ impl ExpiryIndex {
         let total: usize = self.leaves.iter().map(|leaf| leaf.records.len()).sum();
         assert_eq!(total, self.len);
         assert!(self.joined.iter().all(|other| other.len > 0 && other.joined.is_empty()));
-        self.joined.iter().for_each(ExpiryIndex::check_invariants);
+        for index in self.joined.iter() {
+            index.check_invariants();
+        }
     }
 }
 
@@ -368,9 +370,13 @@ mod tests {
         let mut index = ExpiryIndex::default();
         // A split gives the second half of the first time block its own leaf, whose span extends into the next block.
         let times: Vec<i64> = (0..600).map(|n| n * (BLOCK / 600)).chain([BLOCK + 1, BLOCK * 2 - 1]).collect();
-        times.iter().for_each(|&at| index.insert(at, 7));
+        for &at in times.iter() {
+            index.insert(at, 7);
+        }
         index.check_invariants();
-        times.iter().for_each(|&at| assert!(index.remove(at, 7), "{at}"));
+        for &at in times.iter() {
+            assert!(index.remove(at, 7), "{at}");
+        }
         assert!(index.is_empty());
     }
 
@@ -380,7 +386,9 @@ mod tests {
         let count = if cfg!(miri) { 2000 } else { 100_000 };
         let mut left: Vec<(i64, u64)> = (0..count).map(|n| (n * 1000, rng.below(1 << HASH_BITS))).collect();
         left.sort_by_key(|&(_, hash)| hash);
-        left.iter().for_each(|&(at, hash)| index.insert(at, hash));
+        for &(at, hash) in left.iter() {
+            index.insert(at, hash);
+        }
         while left.len() > count as usize / 50 {
             let (at, hash) = left.swap_remove(rng.below(left.len() as u64) as usize);
             assert!(index.remove(at, hash));

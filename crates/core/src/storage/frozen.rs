@@ -58,7 +58,10 @@ impl Shared<Vec<u8>> {
 
     /// The offsets of the bytes that will never be overwritten. None unless the string is frozen.
     pub fn frozen_range(&self) -> Option<Range<usize>> {
-        PAGER.get().filter(|_| self.is_frozen()).map(|pager| whole_pages(self, pager.page_bytes))
+        if !self.is_frozen() {
+            return None;
+        }
+        PAGER.get().map(|pager| whole_pages(self, pager.page_bytes))
     }
 }
 

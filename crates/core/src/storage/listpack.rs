@@ -291,7 +291,7 @@ pub fn push_back_all<'e, R: ByteRegion>(region: &mut R, elements: impl Iterator<
         let end = at + entry_bytes(element);
         write_entry(&mut lp[at..end], element);
         at = end;
-        added = added + 1;
+        added += 1;
     }
     lp[at] = END;
     let total = lp.len();
@@ -415,7 +415,7 @@ pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> 
         }
         write_entry(&mut lp[len..end], element);
         len = end;
-        count = count + 1;
+        count += 1;
     }
     finish(lp, len, count)
 }
@@ -437,7 +437,7 @@ pub(crate) fn from_packed(items: &[u8]) -> Vec<u8> {
             entry[..BLOCK].copy_from_slice(block);
             entry[0] = 0x80 | block[0];
             entry[usize::from(body)] = body;
-            at = at + usize::from(body);
+            at += usize::from(body);
             len = len + usize::from(body) + 1;
             continue;
         }

@@ -117,7 +117,10 @@ impl Loan {
     /// Saves the pages of `string` that overlap `range`, unless they have changed before.
     fn save(&mut self, string: &[u8], range: Range<usize>) {
         let end = range.end.min(self.len);
-        for start in (range.start / PAGE_BYTES * PAGE_BYTES..end).step_by(PAGE_BYTES).filter(|_| range.start < end) {
+        if range.start >= end {
+            return;
+        }
+        for start in (range.start / PAGE_BYTES * PAGE_BYTES..end).step_by(PAGE_BYTES) {
             self.originals.entry(start).or_insert_with(|| string[start..self.len.min(start + PAGE_BYTES)].into());
         }
     }

@@ -157,7 +157,7 @@ impl PagedBytes {
         while !out.is_empty() {
             let (part, rest) = out.split_at_mut(out.len().min(EXTENT_BYTES - offset % EXTENT_BYTES));
             large.extents[offset / EXTENT_BYTES].read(offset % EXTENT_BYTES, part);
-            offset = offset + part.len();
+            offset += part.len();
             out = rest;
         }
     }
@@ -171,7 +171,7 @@ impl PagedBytes {
         while !bytes.is_empty() {
             let (part, rest) = bytes.split_at(bytes.len().min(EXTENT_BYTES - offset % EXTENT_BYTES));
             large.extents[offset / EXTENT_BYTES].write(offset % EXTENT_BYTES, part);
-            offset = offset + part.len();
+            offset += part.len();
             bytes = rest;
         }
     }
@@ -269,7 +269,10 @@ impl Extent {
         if is_cheaper && !self.base.is_unique() {
             let empty = || Shared::new(Patches { count: 0, pages: vec![Vec::new(); len.div_ceil(PAGE_BYTES)] });
             let patches = self.patches.get_or_insert_with(empty).make_mut();
-            return bytes.iter().zip(offset..).for_each(|(&byte, offset)| patches.insert(offset, byte));
+            for (&byte, offset) in bytes.iter().zip(offset..) {
+                patches.insert(offset, byte);
+            }
+            return;
         }
         let base = self.base.make_mut();
         if let Some(patches) = self.patches.take() {

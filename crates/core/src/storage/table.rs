@@ -509,7 +509,9 @@ impl Drop for Table {
                 break;
             }
         }
-        self.directories.segments().into_iter().for_each(SegmentPtr::free);
+        for segment in self.directories.segments() {
+            segment.free();
+        }
         if let Directories::BySlot(slots) = &self.directories {
             slots.vacant().free();
         }

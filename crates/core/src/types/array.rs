@@ -108,7 +108,9 @@ mod tests {
         for letter in "abcdefg".bytes() {
             push_to_ring(&mut array, &[letter], 5, LIMITS);
         }
-        gone.iter().for_each(|index| assert!(array.remove(*index, LIMITS)));
+        for index in gone.iter() {
+            assert!(array.remove(*index, LIMITS));
+        }
         fit_to_ring(&mut array, size, LIMITS);
         let index = push_to_ring(&mut array, b"Z", size, LIMITS);
         format!("{} {index}", text(&array))

@@ -77,7 +77,7 @@ fn combine_block<'a>(
             for other in others {
                 for ((once, any), byte) in block.iter_mut().zip(scratch.iter_mut()).zip(other) {
                     *once = *once & !byte | byte & !*any;
-                    *any = *any | byte;
+                    *any |= byte;
                 }
             }
         }

@@ -446,7 +446,9 @@ mod tests {
             assert!(codec.take_new_dictionary());
             assert_eq!(codec.totals.dictionaries.load(Relaxed), 1);
         }
-        (0..2).for_each(|_| codec.free_idle_classes());
+        for _ in 0..2 {
+            codec.free_idle_classes();
+        }
         assert_eq!((codec.totals.dictionaries.load(Relaxed), codec.ledger.bytes_of(Account::Compression)), (0, 0));
     }
 

@@ -148,8 +148,8 @@ pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
                 *value = run.value.max(*value);
             }
         }
-        at = at + run.bytes;
-        index = index + run.len;
+        at += run.bytes;
+        index += run.len;
     }
     if index == REGISTERS { Ok(()) } else { Err(Invalid::Corrupted) }
 }

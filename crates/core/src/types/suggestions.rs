@@ -57,8 +57,9 @@ impl Suggestions {
         let folded = fold(text);
         let (page, at) = self.seek(|entry| entry.order() < (folded.as_bytes(), text));
         let old = self.pages.get(page).and_then(|page| page.get(at)).filter(|entry| entry.text() == text);
-        let weight = weight + old.filter(|_| increments).map_or(0.0, |old| old.weight);
-        let payload = old.filter(|_| payload.is_empty()).map_or(payload, Suggestion::payload);
+        let old_weight = if increments { old.map_or(0.0, |old| old.weight) } else { 0.0 };
+        let weight = weight + old_weight;
+        let payload = if payload.is_empty() { old.map_or(payload, Suggestion::payload) } else { payload };
         let own = if text == folded.as_bytes() { &[][..] } else { text };
         let folded_len = folded.len() as u16;
         let end = (folded.len() + own.len()) as u16;
@@ -112,7 +113,7 @@ impl Suggestions {
         let (mut page, mut at) = if is_fuzzy { (0, 0) } else { self.seek(|entry| entry.folded() < folded.as_bytes()) };
         while let Some(entries) = self.pages.get(page) {
             let Some(entry) = entries.get(at) else {
-                page = page + 1;
+                page += 1;
                 at = 0;
                 continue;
             };

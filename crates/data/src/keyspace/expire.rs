@@ -61,7 +61,7 @@ impl Keyspace {
         if self.occupied.0.len() <= POLLED_DATABASES_MAX {
             return self.next_due();
         }
-        self.sampled_next_due.filter(|_| self.policy.on_due == OnDue::Delete)
+        if self.policy.on_due == OnDue::Delete { self.sampled_next_due } else { None }
     }
 
     /// Estimates the share of the keys with an expiry that have expired but are not deleted yet.
@@ -75,8 +75,8 @@ impl Keyspace {
                 let mut due = 0;
                 let mut seen = 0;
                 db.table().sample_expiring(&mut rng, 64, |entry| {
-                    due = due + u32::from(is_due(entry.expire_at(), self.now.0));
-                    seen = seen + 1;
+                    due += u32::from(is_due(entry.expire_at(), self.now.0));
+                    seen += 1;
                 });
                 expired += db.expiring() as f64 * f64::from(due) / f64::from(seen.max(1));
             }

@@ -149,7 +149,9 @@ impl State {
     fn advance(&mut self, table: &Table, keys_max: usize) {
         let mut count = 0;
         let mut skipped = Vec::new();
-        while let Some(from) = self.next.filter(|_| count < keys_max) {
+        while let Some(from) = self.next
+            && count < keys_max
+        {
             let hashes = table.segment_hashes(from);
             skipped.clear();
             while self.examined.first().is_some_and(|first| first <= hashes.end()) {

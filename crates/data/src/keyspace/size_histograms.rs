@@ -50,7 +50,7 @@ impl SizeHistograms {
                 return;
             }
             if table.is_empty() {
-                *db = *db + 1;
+                *db += 1;
                 *cursor = 0;
                 continue;
             }

@@ -134,7 +134,9 @@ impl SnapshotState {
         db: DbIndex,
         hash: u64,
     ) {
-        if let Some(walk) = self.slot.as_mut().filter(|_| self.within.is_none()) {
+        if let Some(walk) = self.slot.as_mut()
+            && self.within.is_none()
+        {
             walk.take_before_change(retention, keys, db, hash);
         }
         if !self.key_scans.is_empty() && self.within.is_none() {
@@ -197,8 +199,8 @@ impl Keyspace {
                 size.has_field_expiry |= state.with_expiring_fields() > state.expiring_sets();
                 match size.dbs.iter_mut().find(|(known, ..)| *known == db) {
                     Some(known) => {
-                        known.1 = known.1 + keys;
-                        known.2 = known.2 + expiring;
+                        known.1 += keys;
+                        known.2 += expiring;
                     }
                     None => size.dbs.push((db, keys, expiring)),
                 }

@@ -83,7 +83,7 @@ impl DbState {
             self.table.sample(index * (u64::MAX / SAMPLES), 4, |entry| {
                 let value = if let Value::Object(object) = entry.value() { object.memory_bytes() } else { 0 };
                 bytes = bytes + entry.allocated_bytes() + value;
-                keys = keys + 1;
+                keys += 1;
             });
         }
         let entries = (bytes / keys.max(1)).saturating_mul(self.table.len());

@@ -178,7 +178,9 @@ mod tests {
         unsynced.set_active(true, CommitEpoch(1));
         for epoch in 1..40 {
             let hashes: Vec<u64> = (0..1500).map(|_| rng.below(20_000)).collect();
-            hashes.iter().for_each(|hash| unsynced.note_change(*hash));
+            for hash in hashes.iter() {
+                unsynced.note_change(*hash);
+            }
             unsynced.forget_fresh();
             hashes[..1000].iter().for_each(|hash| unsynced.note_change(*hash));
             model.extend(hashes[..1000].iter().map(|hash| (*hash, CommitEpoch(epoch))));

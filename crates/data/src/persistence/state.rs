@@ -229,6 +229,6 @@ impl Persistence {
         let may_try = self.last_bgsave_ok || self.last_try_at.is_none_or(|at| seconds_since(at) > RETRY_SECONDS);
         let elapsed = seconds_since(self.last_save_at);
         let point = points.0.iter().find(|point| changes >= point.changes && elapsed > point.seconds);
-        point.filter(|_| may_try).map(|point| (point.changes, point.seconds))
+        if may_try { point.map(|point| (point.changes, point.seconds)) } else { None }
     }
 }

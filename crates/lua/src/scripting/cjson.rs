@@ -642,7 +642,7 @@ fn hex_len(text: &[u8]) -> Option<usize> {
     let mut count = end;
     if text.get(end) == Some(&b'.') {
         let fraction = digits(end + 1, u8::is_ascii_hexdigit);
-        count = count + fraction;
+        count += fraction;
         end = end + 1 + fraction;
     }
     if count == 0 {

@@ -319,7 +319,7 @@ fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
     let is_nothing = limit == 0 || start < 0 && end < 0 && start > end;
-    let mut bits = bitmap::bit_range(bytes.len(), start, end, unit).filter(|_| !is_nothing).unwrap_or_default();
+    let mut bits = if is_nothing { 0..0 } else { bitmap::bit_range(bytes.len(), start, end, unit).unwrap_or_default() };
     let mark = cx.reply.mark();
     let mut count = 0;
     while let Some(offset) = bitmap::position(&bytes, bits.clone(), wanted) {
@@ -329,7 +329,7 @@ fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
         }
         cx.reply.int(offset as i64);
         bits.start = offset + 1;
-        count = count + 1;
+        count += 1;
         if count == limit {
             // In bytes, the limit does not split a byte, so that the next request can start at the next one.
             bits.end = if unit == Unit::Byte { bits.start.next_multiple_of(8) } else { bits.start };
@@ -444,7 +444,7 @@ fn bitcount(cx: &mut DataContext<'_>) -> CommandResult {
     let (start, end, unit) = range.unwrap_or((0, -1, Unit::Byte));
     // Two negative offsets in reverse order give an empty range, regardless of clamping. (BITPOS clamps them.)
     let is_nothing = start < 0 && end < 0 && start > end;
-    let range = bitmap::bit_range(bytes.len(), start, end, unit).filter(|_| !is_nothing);
+    let range = if is_nothing { None } else { bitmap::bit_range(bytes.len(), start, end, unit) };
     let count = range.map_or(0, |range| bitmap::count(&bytes, range));
     cx.reply.int(count as i64);
     Ok(Outcome::Done)

@@ -275,7 +275,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some(ValueFeature { feature, .. }) = value_feature {
         cx.propagation.note_feature(feature);
     }
-    let at = expire.filter(|_| !options.absolute).map(|at| at.to_string());
+    let at = if options.absolute { None } else { expire.map(|at| at.to_string()) };
     if at.is_some() || older_payload.is_some() {
         let mut argv = cx.argv.to_vec();
         argv[3] = older_payload.as_deref().unwrap_or(payload);

@@ -404,10 +404,8 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     sync_replication::master::yield_if_behind(cx.server, cx.client, cx.argv[1], parse_i64(cx.argv[2]).unwrap_or(-1));
     let replid = String::from_utf8_lossy(cx.argv[1]).into_owned();
     // The offset on the wire is that of the first byte wanted, counted from one.
-    let offset = parse_i64(cx.argv[2])
-        .and_then(|next| u64::try_from(next).ok()?.checked_sub(1))
-        .map(ReplOffset)
-        .filter(|_| replid != "?");
+    let offset = parse_i64(cx.argv[2]).and_then(|next| u64::try_from(next).ok()?.checked_sub(1)).map(ReplOffset);
+    let offset = if replid == "?" { None } else { offset };
     let event = sync_replication::recovery::handle_psync(&mut SyncContext::of(cx.server), cx.client, &replid, offset);
     commit::route(cx.server, event);
     if !may_sync(cx)? {
@@ -512,7 +510,9 @@ fn role(cx: &mut ServerContext<'_>) -> CommandResult {
     let offset = cx.server.repl_offset().0 as i64;
     let replication = &cx.server.replication;
     let reply = &mut cx.reply;
-    if let Some(master) = replication.master.as_ref().filter(|_| is_direct) {
+    if let Some(master) = replication.master.as_ref()
+        && is_direct
+    {
         reply.array(5);
         reply.bulk(b"slave");
         reply.bulk(master.host.as_bytes());

@@ -220,7 +220,11 @@ impl Subkeys {
 
     /// Removes these subkeys because their new expiry time is in the past, and the key if none remains.
     pub(super) fn remove(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
-        cx.db.change_hash(key, |entry| names.iter().for_each(|name| _ = subkey::remove(entry, name)));
+        cx.db.change_hash(key, |entry| {
+            for name in names.iter() {
+                subkey::remove(entry, name);
+            }
+        });
         self.record_removed(cx, key, names);
         delete_if_emptied(cx, key);
     }

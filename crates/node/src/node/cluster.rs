@@ -155,7 +155,9 @@ impl Node {
     /// restart as a replica and discard those writes in a resync.
     fn pause_writes_until_saved(&mut self) {
         let is_voter = self.server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter());
-        if let Some(file) = self.nodes_conf.as_mut().filter(|_| is_voter) {
+        if let Some(file) = self.nodes_conf.as_mut()
+            && is_voter
+        {
             file.pauses_writes = true;
             self.server.pause(PauseCause::Promotion, MonoTime(u64::MAX), true);
         }
@@ -218,7 +220,11 @@ impl Node {
                 voting::handle_bus_message(&mut SyncContext::of(server), sender, payload)
             }
             Event::NodeStarted { id } => voting::handle_restart(&mut SyncContext::of(server), id),
-            Event::ClaimChanged => self.nodes_conf.iter_mut().for_each(NodesConf::note_claim),
+            Event::ClaimChanged => {
+                if let Some(file) = &mut self.nodes_conf {
+                    file.note_claim();
+                }
+            }
             _ => {}
         }
         handle_event(&mut self.server, event);

@@ -127,7 +127,11 @@ impl Node {
         };
         let is_late = client.flags.has(ClientFlags::RATE_LIMITED)
             || self.server.overload.users.is_newest_first(client.user_index, self.server.now.mono);
-        let (id, Some(input)) = (client.id, is_late.then(|| client.unexecuted_input()).flatten()) else { return };
+        if !is_late {
+            return;
+        }
+        let id = client.id;
+        let Some(input) = client.unexecuted_input() else { return };
         if let Some((Class::BlockingPop, _)) =
             request_class::parse_first(&self.server, &mut self.scheduler.parser, index, &input)
         {

@@ -68,7 +68,7 @@ impl Node {
                 if !class.is_discardable() && class != Class::ReadOnlyScript {
                     return (offset, true);
                 }
-                offset = offset + length;
+                offset += length;
                 rest = &rest[length..];
             }
             if window.len() < WINDOW_BYTES || rest.len() == WINDOW_BYTES {

@@ -101,7 +101,7 @@ impl Node {
     /// Must further input of this client stay in its socket? If so, `poll_readable` returns the client when that ends.
     pub fn pause_reading(&mut self, index: ClientIndex) -> bool {
         let accepts_input = self.accepts_input(index);
-        let client = self.server.clients.at(index).filter(|_| !accepts_input);
+        let client = if accepts_input { None } else { self.server.clients.at(index) };
         client.map(|client| client.flags = client.flags.or(ClientFlags::READ_PAUSED)).is_some()
     }
 
@@ -130,7 +130,10 @@ impl Node {
     #[inline(never)]
     pub(super) fn must_queue(&mut self, index: ClientIndex) -> bool {
         let Server { clients, overload, now, .. } = &mut self.server;
-        let Some(client) = clients.at(index).filter(|_| self.scheduler.serving != Some(index)) else { return false };
+        let Some(client) = clients.at(index) else { return false };
+        if self.scheduler.serving == Some(index) {
+            return false;
+        }
         if client.flags.has(ClientFlags::QUEUED) || overload.is_scheduling && client.flags.has(ClientFlags::INPUT_LEFT)
         {
             return true;
@@ -259,7 +262,8 @@ impl Node {
             // Long pipelines are served round-robin, unless the client may have timed out: its old writes must not
             // execute after its retries.
             let may_be_retried = client.flags.has(ClientFlags::EOF) || users.is_newest_first(user, now);
-            let kept = client.queued.get_or_insert_default().executing.filter(|_| may_be_retried);
+            let queued = client.queued.get_or_insert_default();
+            let kept = if may_be_retried { queued.executing } else { None };
             let arrival = kept.or(old.map(|ticket| ticket.arrival)).unwrap_or_else(|| users.arrive(now));
             Some(Ticket { user, lane: Lane::Ordered, arrival })
         } else {

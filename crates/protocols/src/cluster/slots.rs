@@ -101,7 +101,7 @@ fn ones(mut words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         while word == 0 {
             word = words.next()?;
-            end = end + 64;
+            end += 64;
         }
         let position = end - 64 + word.trailing_zeros() as usize;
         // Clear the lowest set bit.

@@ -136,7 +136,8 @@ impl Sentinel {
                 }
             }
             ("config-epoch" | "leader-epoch", [name, epoch]) => {
-                let (epoch, is_config) = (epoch_of(epoch), words[0].eq_ignore_ascii_case("config-epoch"));
+                let epoch = epoch_of(epoch);
+                let is_config = words[0].eq_ignore_ascii_case("config-epoch");
                 let master = self.masters.get_mut(*name).ok_or(NO_MASTER)?;
                 if is_config {
                     master.config_epoch = epoch;

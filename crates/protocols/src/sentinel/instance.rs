@@ -275,7 +275,10 @@ impl Sentinel {
             return;
         }
         let is_unresolved = connection.has_lookup_failed || self.slow_lookups.values().any(|slow| *slow == host);
-        let host = self.names.last_ip(&host).filter(|_| is_unresolved).cloned().unwrap_or(host);
+        let host = match self.names.last_ip(&host) {
+            Some(ip) if is_unresolved => ip.clone(),
+            _ => host,
+        };
         let lookup_since = host.parse::<IpAddr>().is_err().then_some(now);
         self.next_number += 1;
         let number = self.next_number;
@@ -442,7 +445,8 @@ impl Sentinel {
         }
         // SUBSCRIBE was refused, so nothing will arrive on this link.
         if let Reply::Error(_) = reply {
-            return self.close_link(key, Channel::Pubsub);
+            self.close_link(key, Channel::Pubsub);
+            return;
         }
         let Reply::Array(parts) = reply else { return };
         let [kind, _, Reply::Bulk(text)] = parts.as_slice() else { return };
@@ -500,7 +504,10 @@ impl Sentinel {
     pub(super) fn ask(&mut self, key: InstanceKey, question: RequestKind, words: &[&[u8]]) -> bool {
         let renamed = self.renamed(key);
         let Some(instance) = self.instances.get_mut(&key) else { return false };
-        let Some(number) = instance.command.link.filter(|_| instance.command.is_open) else { return false };
+        let Some(number) = instance.command.link else { return false };
+        if !instance.command.is_open {
+            return false;
+        }
         if instance.command.asked.len() >= ASKED_MAX {
             return false;
         }

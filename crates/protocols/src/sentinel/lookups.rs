@@ -61,7 +61,9 @@ impl Sentinel {
             let is_used = self.instances.values().any(|instance| instance.address == *address)
                 || self.masters.values().any(|master| master.duplicates.contains_key(address));
             if !is_used || now > recheck.until {
-                self.masters.values_mut().for_each(|master| _ = master.duplicates.remove(address));
+                for master in self.masters.values_mut() {
+                    master.duplicates.remove(address);
+                }
                 return false;
             }
             self.next_number += 1;

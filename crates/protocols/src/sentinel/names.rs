@@ -87,7 +87,11 @@ impl Sentinel {
         for master in self.masters.values_mut() {
             replace(&mut master.address);
             master.duplicates.clear();
-            master.failover.iter_mut().filter_map(|failover| failover.promoted.as_mut()).for_each(replace);
+            if let Some(failover) = &mut master.failover
+                && let Some(promoted) = &mut failover.promoted
+            {
+                replace(promoted);
+            }
             for witness in master.sentinels.values_mut() {
                 replace(&mut witness.address);
             }

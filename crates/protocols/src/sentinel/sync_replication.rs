@@ -52,7 +52,9 @@ impl Sentinel {
     /// replication without retiring the set, as after a rollback or the loss of its directory.
     pub(super) fn in_sync_shard<'a>(&self, master: &'a Master) -> Option<&'a str> {
         let server = self.instances.get(&master.instance).filter(|server| server.info_at.is_some());
-        master.in_sync_shard.as_deref().filter(|_| server.is_none_or(|server| server.info.is_sync_on == Some(true)))
+        let shard = master.in_sync_shard.as_deref()?;
+        let is_sync_on = server.is_none_or(|server| server.info.is_sync_on == Some(true));
+        is_sync_on.then_some(shard)
     }
 
     /// Records a quorum request from the server `instance`, which reports the size of its in-sync set (`members`) and

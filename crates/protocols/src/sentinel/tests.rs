@@ -878,7 +878,9 @@ fn links_follow_names_that_led_to_each_others_server() {
         let mut world = named_group();
         world.run(310_000);
         world.records.extend(["a", "b"].into_iter().zip(stale));
-        [1, 2].into_iter().for_each(|port| world.break_links(port));
+        for port in [1, 2] {
+            world.break_links(port);
+        }
         world.run(30_000);
         world.records.extend([first_corrected]);
         world.run(30_000);

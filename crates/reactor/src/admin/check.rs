@@ -430,7 +430,9 @@ impl Checker<'_> {
         let names: BTreeSet<&String> = all.iter().flat_map(|settings| settings.users.0.keys()).collect();
         for name in names {
             let groups = group_by(all, &|settings| Some(settings.users.text(name).to_owned()));
-            if let Some(minority) = groups.values().min_by_key(|nodes| nodes.len()).filter(|_| groups.len() > 1) {
+            if groups.len() > 1
+                && let Some(minority) = groups.values().min_by_key(|nodes| nodes.len())
+            {
                 let message = format!("user {name:?} differs between {} and the other nodes", list(minority));
                 let remedy = "Users are not replicated. Compare them with `russet cluster call ADDR ACL LIST`, and \
                               correct them with `russet cluster set-user`.";

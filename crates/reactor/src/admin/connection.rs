@@ -122,7 +122,7 @@ impl Connection {
             let kind = self.input[offset];
             let number = parse_i64(self.input[offset + 1..end].trim_ascii_end());
             offset = end;
-            elements = elements + 1;
+            elements += 1;
             match (kind, number) {
                 (b'+' | b'-' | b':', _) | (b'$' | b'*', Some(-1)) => {}
                 (b'$', Some(length @ 0..)) => offset += length.min(REPLY_BYTES_MAX as i64) as usize + 2,

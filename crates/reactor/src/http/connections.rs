@@ -54,7 +54,9 @@ impl Listeners {
         for (_, task) in sockets.connections.drain(..) {
             task.abort();
         }
-        sockets.acceptor.iter().for_each(Waker::wake_by_ref);
+        if let Some(acceptor) = &sockets.acceptor {
+            acceptor.wake_by_ref();
+        }
         Ok(())
     }
 

@@ -44,7 +44,8 @@ pub(super) fn bind_thread(directive: &str, list: &str) {
         return;
     }
     let Some(processors) = parse_cpu_list(list) else {
-        return log::warning(&format!("{directive}: invalid CPU list: {list}"));
+        log::warning(&format!("{directive}: invalid CPU list: {list}"));
+        return;
     };
     if let Err(error) = sys::bind_thread_to(&processors) {
         log::warning(&format!("{directive}: {}", reason(&error)));

@@ -380,7 +380,9 @@ mod tests {
     fn exchange(initiator: Policy, responder: Policy, message: &[u8]) -> ([Session; 2], [Vec<u8>; 2]) {
         let mut ends = [Session::initiator(initiator, [1; _]), Session::responder(responder, [2; _])];
         let mut wire = [Vec::new(), Vec::new()];
-        ends.iter_mut().for_each(|end| assert!(end.send(message)));
+        for end in ends.iter_mut() {
+            assert!(end.send(message));
+        }
         for from in [0, 1, 0, 1] {
             let bytes = Vec::from(std::mem::take(&mut ends[from].outgoing));
             bytes.chunks(3).for_each(|chunk| ends[1 - from].handle_received(chunk));

@@ -86,7 +86,8 @@ impl Mount {
             numbers("memory.limit_in_bytes").collect()
         };
         let limit = limits.into_iter().filter(|limit| (1..UNLIMITED_MIN).contains(limit)).min()?;
-        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat: stat_path.filter(|_| self.is_unified) })
+        let socket_stat = if self.is_unified { stat_path } else { None };
+        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat })
     }
 }
 

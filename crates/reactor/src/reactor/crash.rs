@@ -85,7 +85,8 @@ fn handle_signal(signal: &FatalSignal) -> ! {
         emergency(format_args!("Russet crashed by signal: {} ({name}), si_code: {}", signal.number, signal.code));
         // The standard library aborts after a failed allocation.
         let is_own_abort = signal.number == libc::SIGABRT && signal.sender == Some(std::process::id());
-        match (alloc::last_failure_bytes().filter(|_| is_own_abort), signal.sender) {
+        let failed_bytes = if is_own_abort { alloc::last_failure_bytes() } else { None };
+        match (failed_bytes, signal.sender) {
             (Some(bytes), _) => emergency(format_args!("Out of memory allocating {bytes} bytes")),
             (None, Some(pid)) => emergency(format_args!("Killed by PID: {pid}")),
             (None, None) => emergency(format_args!("Accessing address: {:#x}", signal.address)),

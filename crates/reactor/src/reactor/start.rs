@@ -193,7 +193,8 @@ fn start(
     let _ = set_oom_score(&config, false);
     set_background_thread(&config);
     let config_file = config_file.map(|path| path.display().to_string()).unwrap_or_default();
-    let title = title_area.filter(|_| config.set_proc_title).map(|area| Title::new(area, called, &config_file));
+    let title =
+        if config.set_proc_title { title_area.map(|area| Title::new(area, called, &config_file)) } else { None };
     if let Some(title) = &title {
         title.show(&config);
     }
@@ -356,10 +357,11 @@ fn warn_of_unwritable_dir(config: &Config) {
             let dir = dir.display();
             let why = reason(&error);
             let user = sys::user_id();
-            return log::warning(&format!(
+            log::warning(&format!(
                 "WARNING: The directory {dir} is not writable: {why}. {effect}. Make it writable for user {user} \
                  (chown -R {user} on the directory or its volume), or set 'dir' to another directory."
             ));
+            return;
         }
     }
 }

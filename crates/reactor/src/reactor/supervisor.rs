@@ -80,7 +80,10 @@ impl Supervisor {
     }
 
     fn notify(&self, state: &str) {
-        let Some(address) = self.notify_socket.as_ref().filter(|_| self.name() == "systemd") else { return };
+        let Some(address) = self.notify_socket.as_ref() else { return };
+        if self.name() != "systemd" {
+            return;
+        }
         if let Err(error) = send(address.as_bytes(), state) {
             log::warning(&format!("systemd supervision error: can't send to NOTIFY_SOCKET: {}", reason(&error)));
         }

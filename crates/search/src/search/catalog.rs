@@ -190,7 +190,9 @@ impl Catalog {
                 Arc::ptr_eq(extension, old_extension) || extension.extends(old_extension, old.schema.fields.len())
             });
             if let Some(changed) = old.filter(|old| !is_same(&old.schema, &new.schema) || !is_extended) {
-                match new.schema.alter_arguments_with(extension, &changed.schema).filter(|_| is_extended) {
+                let alteration =
+                    if is_extended { new.schema.alter_arguments_with(extension, &changed.schema) } else { None };
+                match alteration {
                     Some(arguments) => schemas.push(Change::Alter.words(name, arguments)),
                     None => {
                         removals.push(Change::Drop.words(name, []));

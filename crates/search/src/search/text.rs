@@ -32,7 +32,8 @@ pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<us
             }
             let end = text.len() - rest.len();
             let is_ideograph = language == Language::Chinese && starts_with_ideograph(&word);
-            let gap = ideograph_end.take().filter(|_| is_ideograph).map(|previous| previous..start);
+            let previous_end = ideograph_end.take();
+            let gap = if is_ideograph { previous_end.map(|previous| previous..start) } else { None };
             if let Some(gap) = gap.filter(|gap| text[gap.clone()].iter().any(|byte| !matches!(byte, b' ' | b'\t'))) {
                 rest = &text[start..];
                 return Some((gap, CLAUSE_END.into()));
@@ -108,7 +109,7 @@ fn take_chinese_word<'a>(rest: &mut &'a [u8]) -> Cow<'a, [u8]> {
         match character {
             Some('\\') if tail.get(1).is_some_and(u8::is_ascii) => {
                 bytes = &tail[1..2];
-                len = len + 1;
+                len += 1;
             }
             None | Some('_' | '\u{300}'..='\u{36f}') => {}
             Some(wide @ ('０'..='９' | 'Ａ'..='Ｚ' | 'ａ'..='ｚ')) => {

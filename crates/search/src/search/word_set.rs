@@ -57,8 +57,8 @@ impl WordSet {
             words.shrink_to_fit();
             self.chunks.insert(chunk + 1, Arc::new(upper));
         }
-        self.len = self.len + 1;
-        self.bytes = self.bytes + word.len();
+        self.len += 1;
+        self.bytes += word.len();
         true
     }
 
@@ -71,8 +71,8 @@ impl WordSet {
         if words.is_empty() {
             self.chunks.remove(chunk);
         }
-        self.len = self.len - 1;
-        self.bytes = self.bytes - word.len();
+        self.len -= 1;
+        self.bytes -= word.len();
         true
     }
 

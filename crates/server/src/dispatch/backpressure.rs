@@ -85,7 +85,10 @@ pub(super) fn delays_write(server: &mut Server, index: ClientIndex, id: CommandI
         "exec" => gates::any_queued(server, index, adds),
         _ => !flags.has(ClientFlags::MULTI) && adds(server, info, argv),
     };
-    if must_wait && let Some(client) = server.clients.at(index).filter(|_| !flags.has(ClientFlags::DELAYED)) {
+    if must_wait
+        && let Some(client) = server.clients.at(index)
+        && !flags.has(ClientFlags::DELAYED)
+    {
         client.flags = client.flags.or(ClientFlags::DELAYED);
         server.memory.delayed.push(client.id);
         server.stats.delayed_writes += 1;

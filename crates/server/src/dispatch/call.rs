@@ -94,7 +94,8 @@ pub(super) fn call(
     let mut refusable = None;
     if server.keyspace.unsynced.is_active() && mode != Mode::Script {
         server.keyspace.unsynced.take_seen();
-        refusable = server.persistence.aof.refusal().filter(|_| !muted).map(|_| client.out.mark());
+        let is_refusable = server.persistence.aof.refusal().is_some() && !muted;
+        refusable = is_refusable.then(|| client.out.mark());
     }
     let mut dirty_before = server.keyspace.dirty;
     server.keyspace.now = server.now.unix();
@@ -183,7 +184,7 @@ pub(super) fn call(
             server.keyspace.unsynced.see_all();
         }
         draft.has_changed = wrote || server.keyspace.dirty != dirty_before || server.keyspace.events.has_vanished();
-        draft.mark = refusable.filter(|_| matches!(called, Called::Done | Called::Block(_)));
+        draft.mark = if matches!(called, Called::Done | Called::Block(_)) { refusable } else { None };
     }
     let call = Call { id, argv, mode, client_id, db, flags, dirty_before, out_before, us, failed, wrote, has_script };
     complete_reply(server, index, draft, |server, refused| record(server, index, &call, &mut called, refused));
@@ -307,7 +308,8 @@ fn note_hotkeys(
     us: u64,
     out_before: usize,
 ) {
-    let Some(client) = server.clients.at(index).filter(|_| mode != Mode::Script) else {
+    let client = if mode == Mode::Script { None } else { server.clients.at(index) };
+    let Some(client) = client else {
         hotkeys::pass(&mut server.metrics, &server.config, server.now.mono);
         return;
     };
@@ -527,7 +529,9 @@ fn continue_with_server(
     let reply = Reply::new(&mut out, client.proto);
     let client = client.id;
     let result = run(&mut ServerContext { server, client, argv, reply, now, command, deny_blocking });
-    if let Some(client) = server.clients.at(index).filter(|_| !is_muted) {
+    if let Some(client) = server.clients.at(index)
+        && !is_muted
+    {
         let mut messages = std::mem::replace(&mut client.out, out);
         client.out.append(&mut messages);
     }

@@ -71,7 +71,7 @@ pub(super) fn send_pending_invalidations(server: &mut Server, acting: Option<Cli
             tracking::invalidate_all(server);
         }
         if let Some(Touched { key, by_client, .. }) = touched.get(at) {
-            let by = acting.filter(|_| *by_client);
+            let by = if *by_client { acting } else { None };
             tracking::invalidate(server, key, by);
         }
     }
@@ -93,7 +93,10 @@ fn drain_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
     const KEPT: usize = 4;
     let is_enabled = propagation.enabled;
     let are_members = keyspace.take_expired_members();
-    for (index, (db, key, why)) in keyspace.events.vanished.drain(..).filter(|_| is_enabled).enumerate() {
+    if !is_enabled {
+        keyspace.events.vanished.clear();
+    }
+    for (index, (db, key, why)) in keyspace.events.vanished.drain(..).enumerate() {
         let lazy = match why {
             Vanished::Expired => keyspace.policy.lazyfree_lazy_expire,
             Vanished::Evicted => keyspace.policy.lazyfree_lazy_eviction,

@@ -90,7 +90,10 @@ pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, 
 /// The slot of the request's key, if the request is a RESTORE-ASKING, with which another master migrates a key to this
 /// master.
 pub(super) fn restored_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> Option<Slot> {
-    let key = argv.get(1).filter(|_| info.name == "restore-asking" && !server.is_replica())?;
+    let key = argv.get(1)?;
+    if info.name != "restore-asking" || server.is_replica() {
+        return None;
+    }
     Some(server.keyspace.slot_in(server.clients.get_at(index)?.db, key))
 }
 

@@ -108,7 +108,11 @@ pub(super) fn retried_slot(
     verdict: &Verdict,
 ) -> Option<Slot> {
     let link = server.clients.get_at(index).filter(|client| client.flags.has(ClientFlags::PROXY_LINK));
-    slot_of(server, link.filter(|_| is_retryable(verdict))?, id, argv)
+    let link = link?;
+    if !is_retryable(verdict) {
+        return None;
+    }
+    slot_of(server, link, id, argv)
 }
 
 /// Fences `slot`, which `retried_slot` returned for a refused request, and writes the marker that precedes the error.
@@ -122,7 +126,7 @@ pub(super) fn mark_refusal(
     let is_new = proxy.guards.entry(client.id).or_default().fenced.insert(slot);
     client.flags = client.flags.or(ClientFlags::PROXY_GUARDED);
     let is_ask = matches!(verdict, Verdict::Redirect(Refusal::Ask(..)));
-    let importer = cluster.filter(|_| is_ask).and_then(|cluster| cluster.migrating_to(slot));
+    let importer = if is_ask { cluster.and_then(|cluster| cluster.migrating_to(slot)) } else { None };
     let importer = importer.map_or("", |node| node.id.as_str());
     let line = format!("{}{slot} {} {importer}\r\n", char::from(REFUSAL_MARKER), u8::from(is_new));
     client.out.tail().extend_from_slice(line.as_bytes());

@@ -134,7 +134,9 @@ impl<'a> KeyAccess<'a> {
             }
         }
         // A script need not declare the keys of a pinned database.
-        if let Some(slot) = self.pinned_slot.filter(|_| info.flags.has(Flags::SCRIPT_RUNNER)) {
+        if let Some(slot) = self.pinned_slot
+            && info.flags.has(Flags::SCRIPT_RUNNER)
+        {
             self.add_slot(slot);
         }
         self.writes |= flags.has(Flags::WRITE);
@@ -249,7 +251,7 @@ fn decide(
     // pinned. In that case the database stays empty.
     let is_pinned = access.pinned_slot == Some(slot);
     let leaves_to = cluster.migrating_to(slot);
-    let comes_from = cluster.importing_from(slot).filter(|_| !is_pinned);
+    let comes_from = if is_pinned { None } else { cluster.importing_from(slot) };
     if is_pinned && leaves_to.is_some() {
         return Some(Refusal::TryAgain);
     }
@@ -259,7 +261,9 @@ fn decide(
     let mut count_missing = || access.keys.iter().filter(|key| !cx.keyspace.db(db).exists(key)).count();
     let reads_here = access.names_channels || flags.has(ClientFlags::READONLY) && !access.writes;
     let is_here = owner_key == MYSELF || reads_here && cluster.nodes().myself().master == Some(owner_key);
-    if let Some(target) = leaves_to.filter(|_| is_here) {
+    if let Some(target) = leaves_to
+        && is_here
+    {
         return match count_missing() {
             0 => (access.writes && cluster.is_in_doubt(slot)).then_some(Refusal::InDoubt),
             missing if missing < access.keys.len() => Some(Refusal::TryAgain),
@@ -368,7 +372,10 @@ pub fn redirect_blocked(server: &mut Server) {
 /// Redirects a client that waits in CACHE.GET if this node no longer serves its key, or passes requests for missing keys
 /// to the target of a migration. Returns whether the wait has ended.
 pub(super) fn redirect_lease_waiter(server: &mut Server, id: ClientId) -> bool {
-    let Some(client) = server.clients.get(id).filter(|_| server.cluster.is_some()) else { return false };
+    let Some(client) = server.clients.get(id) else { return false };
+    if server.cluster.is_none() {
+        return false;
+    }
     let Some(request) = client.blocked.as_ref().map(|blocked| blocked.argv.clone()) else { return false };
     let Some((index, command)) = server.clients.index_of(id).zip(client.last_command) else { return false };
     let argv: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();

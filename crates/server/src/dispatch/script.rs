@@ -65,13 +65,8 @@ pub(super) fn run(
         ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP).or(ClientFlags::REPLY_SKIP_NEXT),
     );
     let client = client.id;
-    let slot = request
-        .run
-        .keys
-        .iter()
-        .next()
-        .filter(|_| server.cluster.is_some())
-        .map(|key| server.keyspace.slot_in(before.db, key));
+    let first_key = if server.cluster.is_some() { request.run.keys.iter().next() } else { None };
+    let slot = first_key.map(|key| server.keyspace.slot_in(before.db, key));
     let step = engine.start(request.run.clone());
     let is_read_only = request.by_read_only || request.flags.is_some_and(|flags| flags.has(ScriptFlags::NO_WRITES));
     let may_park = call.is_some();
@@ -170,7 +165,9 @@ fn drive(
             }
             Step::MayCall(call) => running.engine.permit(may_call(server, index, &call)),
             Step::Tick => {
-                if let Some(why) = running.killed.filter(|_| !running.is_told) {
+                if let Some(why) = running.killed
+                    && !running.is_told
+                {
                     running.is_told = true;
                     running.engine.kill(why)
                 } else if std::mem::take(&mut is_resumed) {
@@ -460,7 +457,7 @@ fn may_execute(
             index,
             id,
             argv,
-            running.slot.filter(|_| is_bound),
+            if is_bound { running.slot } else { None },
         )
         .map_err(|error| (Some(id), error))?;
         running.slot = running.slot.or(slot);

@@ -28,7 +28,10 @@ const SHUTDOWN_WINDOW_BYTES: usize = 4 * 1024 * 1024;
 pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply, argv: &[&[u8]], handler_us: u64) {
     let Some(client) = server.clients.at(index) else { return };
     let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
-    let Some(command) = client.last_command.filter(|_| !is_muted) else { return };
+    let Some(command) = client.last_command else { return };
+    if is_muted {
+        return;
+    }
     let must_complete = server.keyspace.for_script
         || client.flags.has(ClientFlags::PEER)
         || client.out.piece_count().max(server.sliced_replies.runnable()) >= QUEUED_MAX;
@@ -108,7 +111,8 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
     entry.stats.usec += call.sliced_us;
     cx.stats.eventloop_duration_cmd_sum_us += call.sliced_us;
     // Skip commands that a script calls, because the script is charged for them as a whole.
-    let key = argv.get(1).filter(|_| !entry.info().keys.is_empty() && !cx.keyspace.for_script);
+    let has_key = !entry.info().keys.is_empty() && !cx.keyspace.for_script;
+    let key = if has_key { argv.get(1) } else { None };
     if let Some(key) = key {
         hotkeys::note_sliced(
             cx.keyspace,

@@ -26,7 +26,8 @@ const UNFLAGGED: [&str; 5] =
 #[inline]
 pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let Some(sync) = server.sync_replication.as_deref().filter(|sync| sync.admission.is_limited) else { return false };
-    let (admission, Some(client)) = (&sync.admission, server.clients.get_at(index)) else { return false };
+    let admission = &sync.admission;
+    let Some(client) = server.clients.get_at(index) else { return false };
     // The clock is read after the request has arrived: the process may have been suspended since the turn began.
     let may_run = (client.flags.has(ClientFlags::ASYNC_REPLICATION) || server.host.mono_us() < admission.lease_until.0)
         && sync.members.uncommitted_bytes() < UNCOMMITTED_BYTES_MAX

@@ -124,7 +124,7 @@ fn finish(
     if slot_stats::is_on(server) {
         let mut usage = std::mem::take(&mut server.metrics.slot_stats.transaction);
         let end = server.clients.at(index).map_or(position, |client| client.out.position());
-        usage.cpu_us = usage.cpu_us + us;
+        usage.cpu_us += us;
         usage.bytes_out = end.saturating_sub(position);
         server.metrics.slot_stats.charge(usage);
     }

@@ -61,7 +61,10 @@ pub fn is_in_lease_deadlock(clients: &Clients, keyspace: &mut Keyspace, now: Mon
 /// The holder of the lease that a client waits for, if the client has queued requests.
 fn awaited_lease_holder(clients: &Clients, keyspace: &mut Keyspace, now: MonoTime, id: ClientId) -> Option<ClientId> {
     let blocked = clients.get(id).filter(|client| client.partial.is_some())?.blocked.as_deref()?;
-    let key = blocked.block.keys.first().filter(|_| blocked.block.timeout_reply == TimeoutReply::CacheMiss)?;
+    if blocked.block.timeout_reply != TimeoutReply::CacheMiss {
+        return None;
+    }
+    let key = blocked.block.keys.first()?;
     keyspace.db(blocked.db).lease_holder(key, now).map(ClientId)
 }
 

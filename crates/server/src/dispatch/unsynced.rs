@@ -76,7 +76,10 @@ fn refuse_unsynced(server: &mut Server, index: ClientIndex, mark: Mark, changed:
     let aof = &server.persistence.aof;
     let waits = aof.holds_replies
         && (changed || (seen > CommitEpoch::NONE && !aof.is_released(seen, server.propagation.ended_epoch())));
-    let Some(error) = gates::append_only_refusal(server).filter(|_| waits) else { return false };
+    let Some(error) = gates::append_only_refusal(server) else { return false };
+    if !waits {
+        return false;
+    }
     if let Some(client) = server.clients.at(index) {
         client.out.truncate(mark);
     }
@@ -107,11 +110,14 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
     let mut count = doomed.len();
     // The clients of running searches are affected too, because a search may have read writes that are now lost.
     let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
-    for client in searching.filter(|_| !server.is_all_committed()).collect::<Vec<_>>() {
+    let affected: Vec<_> = if server.is_all_committed() { Vec::new() } else { searching.collect() };
+    for client in affected {
         count += usize::from(server.clients.get(client).is_some_and(|client| !client.is_gone()));
         server.close_client(client, false);
     }
-    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| count > 0) {
+    if let Some(sync) = server.sync_replication.as_deref_mut()
+        && count > 0
+    {
         sync.stats.clients_closed += count as u64;
         log::warning(&format!("Closing {count} client connections without a reply: {why}"));
     }

@@ -444,7 +444,9 @@ mod tests {
         propagation.settle(DbIndex(0), &[], true);
         propagation.end_unit();
         let (mut expected, mut drained) = (Vec::new(), Vec::new());
-        commands.iter().for_each(|argv| write_command(&mut expected, argv));
+        for argv in commands.iter() {
+            write_command(&mut expected, argv);
+        }
         drain_in_chunks(propagation.gathered().bytes, |chunk| drained.extend_from_slice(chunk));
         propagation.clear();
         assert!(drained == expected && propagation.memory_bytes() <= BYTES_KEPT);

@@ -206,7 +206,10 @@ impl Task {
 
     /// Serializes one slice.
     pub(crate) fn produce(&mut self, keyspace: &mut Keyspace) {
-        let Some(source) = self.source.as_mut().filter(|_| !self.is_abandoned) else { return };
+        let Some(source) = self.source.as_mut() else { return };
+        if self.is_abandoned {
+            return;
+        }
         let mut slice = Output::default();
         slice.lend(Vec::with_capacity(SLICE_BYTES + SLICE_BYTES / 4));
         self.step = (source.producer)(keyspace, &mut Reply::new(&mut slice, self.proto));

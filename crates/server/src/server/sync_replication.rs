@@ -270,9 +270,11 @@ impl Server {
     /// Whether this shard has an in-sync set and this server lacks the lease, so that another server may be serving the
     /// data now.
     pub(crate) fn lacks_lease(&self) -> bool {
-        self.sync_replication.as_ref().filter(|_| self.has_in_sync_set()).is_some_and(|sync| {
-            self.is_replica() || !sync.admission.is_open || self.host.mono_us() >= sync.admission.lease_until.0
-        })
+        let Some(sync) = self.sync_replication.as_ref() else { return false };
+        if !self.has_in_sync_set() {
+            return false;
+        }
+        self.is_replica() || !sync.admission.is_open || self.host.mono_us() >= sync.admission.lease_until.0
     }
 
     /// Does this node's shard have an in-sync set?

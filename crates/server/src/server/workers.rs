@@ -113,7 +113,10 @@ impl LongWorks {
 
     /// The next completed reply.
     pub fn poll(&mut self) -> Option<Found> {
-        let (_, found) = self.found.as_ref().filter(|_| self.is_busy())?;
+        let (_, found) = self.found.as_ref()?;
+        if !self.is_busy() {
+            return None;
+        }
         let found = found.try_recv().ok()?;
         self.done += 1;
         if let Some(worker) = found.worker {

@@ -55,7 +55,9 @@ pub(super) fn end(server: &mut Server) {
     };
     let may_pin = server.cluster.is_some() && server.keyspace.databases() > 1;
     let takes_commands = aof.takes_commands();
-    if let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) {
+    if let Some(writer) = aof.writer.as_mut()
+        && takes_commands
+    {
         let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
         let position = position(&server.replication, selected);
         let is_stream = !server.replication.has_diverged;
@@ -114,5 +116,6 @@ fn request_acks(replication: &mut Replication, propagation: &mut Propagation) {
 /// command is a SELECT.
 pub(super) fn position(replication: &Replication, selected: Option<DbIndex>) -> Option<(&str, u64, u16)> {
     let (replid, offset, db) = replication.position()?;
-    Some((replid, offset.0, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))
+    let selected = if replication.master.is_none() { selected } else { None };
+    Some((replid, offset.0, selected.map_or(db, |db| db.0)))
 }

@@ -273,12 +273,6 @@ fn outage(server: &Server) -> Option<CommandError> {
     if server.cluster.as_ref().is_some_and(|cluster| !cluster.is_ok()) {
         return Some(CommandError::coded("CLUSTERDOWN The cluster is down"));
     }
-    server
-        .sync_replication
-        .as_ref()?
-        .admission
-        .refusal
-        .clone()
-        .filter(|_| server.lacks_lease())
-        .map(CommandError::coded)
+    let refusal = server.sync_replication.as_ref()?.admission.refusal.clone()?;
+    server.lacks_lease().then(|| CommandError::coded(refusal))
 }

@@ -91,7 +91,9 @@ fn describe(survey: &Survey) -> String {
 
 /// Checks for every known cause of a failed restore, and returns a description of the plan.
 async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<Vec<String>> {
-    if let Some(path) = source.overlapping.as_ref().filter(|_| !arguments.merge) {
+    if let Some(path) = source.overlapping.as_ref()
+        && !arguments.merge
+    {
         bail!(
             "{} shares slots with an earlier file; with --merge, later files overwrite keys of the same name",
             path.display()
@@ -218,7 +220,7 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
     let marker_address = &marker_owner(survey)?.address;
     // The master that holds the marker key is flushed first, so that even a partly flushed cluster is marked as having
     // an incomplete restore.
-    let mut flushed: Vec<&Node> = masters().filter(|_| arguments.flush).collect();
+    let mut flushed: Vec<&Node> = if arguments.flush { masters().collect() } else { Vec::new() };
     flushed.sort_by_key(|master| master.address != *marker_address);
     for master in flushed {
         session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await?;

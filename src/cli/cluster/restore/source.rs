@@ -111,7 +111,7 @@ impl Source {
                 self.expired_keys += u64::from(entry.expire_at().is_some());
                 continue;
             }
-            self.keys = self.keys + 1;
+            self.keys += 1;
             self.highest_db = self.highest_db.max(key.db.0);
             self.occupied.insert(slot);
             if earlier.has(slot) {

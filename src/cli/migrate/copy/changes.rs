@@ -80,7 +80,7 @@ impl Changes {
             b"hexpired" | b"sexpired" => self.shrunk_key = Some(key.to_vec()),
             b"del" if self.shrunk_key.as_deref() == Some(key) => {}
             _ => {
-                self.writes = self.writes + 1;
+                self.writes += 1;
                 self.shrunk_key = None;
             }
         }

@@ -258,7 +258,7 @@ impl Copier<'_> {
                     if let Task::Sweep = task {
                         let foreign = keys.extract_if(.., |key| !job.progress.borrow().owns(Name::key(to, key)));
                         for key in foreign.filter(|key| job.scope.has_key(key)) {
-                            scanned.foreign_keys = scanned.foreign_keys + 1;
+                            scanned.foreign_keys += 1;
                             scanned.foreign_key = describe(to, &key);
                         }
                     } else {
@@ -342,7 +342,9 @@ impl Copier<'_> {
         });
         let written = join_all(runs).await.into_iter().collect::<Result<Vec<_>>>()?.concat();
         if let Some(unverified) = &mut self.unverified {
-            written.iter().for_each(|key| _ = unverified.insert(Some(from), key));
+            for key in written.iter() {
+                unverified.insert(Some(from), key);
+            }
         }
         Ok(written.first().map(|key| describe(from, key)))
     }
@@ -411,8 +413,10 @@ impl Copier<'_> {
 async fn next_round(job: &Job<'_>, scan: &mut Scan, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
     let Some(mut keys) = scan.next(database).await? else { return Ok(None) };
     // Use a single page under a rate limit, because a long round would delay the changed keys.
-    for _ in (1..ROUND_PAGES).filter(|_| job.arguments.copy.rate.is_none()) {
-        keys.extend(scan.next(database).await?.unwrap_or_default());
+    if job.arguments.copy.rate.is_none() {
+        for _ in 1..ROUND_PAGES {
+            keys.extend(scan.next(database).await?.unwrap_or_default());
+        }
     }
     job.throttle.spend(keys.iter().map(|key| key.len() as u64).sum()).await;
     Ok(Some(keys))

@@ -104,7 +104,7 @@ impl Feed {
         // Include all nodes of the source, because a node that was a master during an earlier, killed run may be a
         // replica now, and still have the notifications enabled.
         let nodes = masters.iter().map(|node| &node.address).chain(&addresses[0]);
-        let enabled_on = nodes.filter(|_| is_ours).cloned().collect();
+        let enabled_on = if is_ours { nodes.cloned().collect() } else { Default::default() };
         Ok(Feed { method, notifications, can_replicate, enabled_on: RefCell::new(enabled_on) })
     }
 
@@ -137,29 +137,31 @@ impl Feed {
     pub(super) async fn start(&self, job: &Job<'_>, masters: &[Node]) -> Result<Readers> {
         let shared = Shared { changes: Changes::new(job.scope.clone()), positions: vec![0; masters.len()], barrier: 0 };
         let mut readers = Readers { method: self.method, shared: Arc::new(shared.into()), tasks: JoinSet::new() };
-        for (index, node @ Node { address, .. }) in masters.iter().enumerate().filter(|_| self.method != Method::None) {
-            let mut connection = job.source.session.transfer_connection(address).await?;
-            if self.method == Method::Replication {
-                if let ("Valkey", version) = node.product() {
-                    // Valkey fails to write field TTLs into the snapshot for a replica of unknown version.
-                    optional(connection.call(&["REPLCONF", "version", version]).await)?;
+        if self.method != Method::None {
+            for (index, node @ Node { address, .. }) in masters.iter().enumerate() {
+                let mut connection = job.source.session.transfer_connection(address).await?;
+                if self.method == Method::Replication {
+                    if let ("Valkey", version) = node.product() {
+                        // Valkey fails to write field TTLs into the snapshot for a replica of unknown version.
+                        optional(connection.call(&["REPLCONF", "version", version]).await)?;
+                    }
+                    let offset = attach(&mut connection).await.map_err(|error| match is_unavailable(&error) {
+                        true => error,
+                        false => error.with_hint("--changes selects another method."),
+                    })?;
+                    readers.lock().positions[index] = offset;
+                } else {
+                    if self.notifications == Notifications::Off
+                        && directive(&job.source.session.client, address).await?.as_deref() == Some("")
+                    {
+                        job.progress.borrow_mut().record_notifications_enabled()?;
+                        self.enabled_on.borrow_mut().insert(address.clone());
+                        connection.call(&["CONFIG", "SET", DIRECTIVE, ALL_EVENTS]).await?;
+                    }
+                    connection.call(&SUBSCRIBE).await?;
                 }
-                let offset = attach(&mut connection).await.map_err(|error| match is_unavailable(&error) {
-                    true => error,
-                    false => error.with_hint("--changes selects another method."),
-                })?;
-                readers.lock().positions[index] = offset;
-            } else {
-                if self.notifications == Notifications::Off
-                    && directive(&job.source.session.client, address).await?.as_deref() == Some("")
-                {
-                    job.progress.borrow_mut().record_notifications_enabled()?;
-                    self.enabled_on.borrow_mut().insert(address.clone());
-                    connection.call(&["CONFIG", "SET", DIRECTIVE, ALL_EVENTS]).await?;
-                }
-                connection.call(&SUBSCRIBE).await?;
+                readers.tasks.spawn(read(connection, self.method, index, readers.shared.clone()));
             }
-            readers.tasks.spawn(read(connection, self.method, index, readers.shared.clone()));
         }
         Ok(readers)
     }

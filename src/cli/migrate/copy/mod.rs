@@ -102,7 +102,8 @@ struct Job<'a> {
 }
 
 pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outcome> {
-    let (copy, [target]) = (&arguments.copy, &arguments.targets[..]) else {
+    let copy = &arguments.copy;
+    let [target] = &arguments.targets[..] else {
         bail!("--copy takes one target: a master, or any node of a complete cluster");
     };
     let scope = Arc::new(Scope::new(copy)?);

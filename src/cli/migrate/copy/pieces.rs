@@ -78,7 +78,9 @@ fn push_page(target: &mut Database<'_>, key: &[u8], kind: &[u8], page: &[Frame],
             }
         }
         b"zset" => {
-            words.chunks_mut(2).for_each(<[_]>::reverse);
+            for pair in words.chunks_mut(2) {
+                pair.reverse();
+            }
             target.push("ZADD", key, &words);
         }
         b"hash" => {

@@ -31,7 +31,9 @@ fn node_with_edits(config: &[(&str, &str)]) -> TestNode {
     let mut node = TestNode::new(config);
     node.ask(CREATE);
     fill(&mut node, 2000);
-    EDITS.iter().for_each(|request| assert!(!node.ask(request).starts_with("(error)"), "{request}"));
+    for request in EDITS.iter() {
+        assert!(!node.ask(request).starts_with("(error)"), "{request}");
+    }
     node
 }
 
@@ -82,7 +84,9 @@ fn deletions_are_propagated_apart_from_the_drop_unless_the_client_has_a_transact
         fill(&mut node, 1);
         let file = "appendonlydir/appendonly.aof.1.incr.aof";
         let before = node.commands_of(file).len();
-        requests.iter().for_each(|request| drop(node.ask(request)));
+        for request in requests.iter() {
+            drop(node.ask(request));
+        }
         node.commands_of(file).split_off(before)
     };
     assert_eq!(written_by(&["FT.DROPINDEX idx DD"]), ["DEL doc:1", "FT.DROPINDEX idx"]);

@@ -119,7 +119,9 @@ fn a_cursor_does_not_outlive_the_documents_of_its_index() {
         node.ask(CREATE);
         fill(&mut node, 10);
         let id = cursor_of(&node.ask("FT.AGGREGATE idx * LOAD 1 @size WITHCURSOR COUNT 4"));
-        requests.iter().for_each(|request| assert_eq!(ask(&mut node, request), "OK"));
+        for request in requests.iter() {
+            assert_eq!(ask(&mut node, request), "OK");
+        }
         let reply = node.ask(&format!("FT.CURSOR READ idx {id}"));
         assert_eq!(reply.starts_with("(error) Cursor not found"), !is_readable, "{requests:?}: {reply}");
     }
@@ -169,7 +171,9 @@ fn the_deletion_of_documents_obeys_a_pause_and_stops_with_its_index_or_role() {
         (0..10).for_each(|_| node.advance_ms(20));
         assert_eq!(key_count(&mut node), before);
         node.ask("CLIENT UNPAUSE");
-        requests.iter().for_each(|request| drop(node.ask(request)));
+        for request in requests.iter() {
+            drop(node.ask(request));
+        }
         let before = key_count(&mut node);
         assert!(reply_of_b(&mut node).starts_with(error), "{requests:?}");
         (0..10).for_each(|_| node.advance_ms(20));

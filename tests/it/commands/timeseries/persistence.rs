@@ -22,9 +22,9 @@ fn sample() -> Vec<String> {
 
 fn node_after(config: &[(&str, &str)], requests: &[impl AsRef<str>]) -> TestNode {
     let mut node = TestNode::new(config);
-    requests
-        .iter()
-        .for_each(|request| assert!(!node.ask(request.as_ref()).contains("(error)"), "{}", request.as_ref()));
+    for request in requests.iter() {
+        assert!(!node.ask(request.as_ref()).contains("(error)"), "{}", request.as_ref());
+    }
     node
 }
 
@@ -67,7 +67,9 @@ fn every_stored_form_keeps_the_data_whatever_the_settings_of_its_reader() {
                 "CONFIG SET ts-duplicate-policy block",
             ],
         );
-        requests.iter().for_each(|request| drop(node.ask(request)));
+        for request in requests.iter() {
+            drop(node.ask(request));
+        }
         if rewrites {
             node.ask("BGREWRITEAOF");
             node.finish_snapshot();

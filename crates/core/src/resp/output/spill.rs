@@ -149,7 +149,10 @@ pub fn spill_excess_reply(reply: &mut Reply<'_>) {
 
 /// Spills the oldest buffers of an output until `wanted_bytes` of memory are freed. Returns the freed bytes.
 pub fn spill_output(out: &mut Output, wanted_bytes: usize) -> usize {
-    let Some(spill) = out.spill.as_mut().filter(|_| wanted_bytes > 0).map(Arc::make_mut) else { return 0 };
+    if wanted_bytes == 0 {
+        return 0;
+    }
+    let Some(spill) = out.spill.as_mut().map(Arc::make_mut) else { return 0 };
     // If `next_piece` has been sent or truncated since, the scan restarts.
     let examined = Some(spill.next_piece.wrapping_sub(out.first_piece) as usize).filter(|&at| at <= out.pieces.len());
     // Skip the first piece if it is partly sent: it stays in memory.
@@ -332,7 +335,9 @@ mod tests {
     }
 
     fn write_megabyte(out: &mut Output) {
-        (0..1000).for_each(|index| Reply::new(out, Proto::Resp2).raw(&[index as u8; 1000]));
+        for index in 0..1000 {
+            Reply::new(out, Proto::Resp2).raw(&[index as u8; 1000]);
+        }
     }
 
     fn send(out: &mut Output, len_max: usize, is_detached: bool) -> Vec<u8> {

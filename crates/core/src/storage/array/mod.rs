@@ -139,8 +139,8 @@ impl Array {
         assert!(index <= INDEX_MAX);
         let (number, place) = self.slice_and_offset(index);
         if let Some(bytes) = cell.heap_bytes() {
-            self.long = self.long + 1;
-            self.long_bytes = self.long_bytes + bytes as u64;
+            self.long += 1;
+            self.long_bytes += bytes as u64;
         }
         let size = self.slice_size as usize;
         let old = match self.slices.get_mut(&number) {
@@ -320,7 +320,7 @@ impl Array {
 /// Subtracts a removed element from the totals.
 fn forget(cell: &Cell, long: &mut u64, long_bytes: &mut u64) {
     if let Some(bytes) = cell.heap_bytes() {
-        *long = *long - 1;
-        *long_bytes = *long_bytes - bytes as u64;
+        *long -= 1;
+        *long_bytes -= bytes as u64;
     }
 }

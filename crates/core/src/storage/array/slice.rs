@@ -258,7 +258,7 @@ impl<'a> Iterator for Run<'a> {
             }
             Run::Dense(place, cells) => loop {
                 let (first, rest) = cells.split_first()?;
-                *place = *place + 1;
+                *place += 1;
                 *cells = rest;
                 if !first.is_empty() {
                     return Some((*place - 1, first));

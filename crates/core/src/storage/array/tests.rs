@@ -69,7 +69,9 @@ fn arrays_agree_with_a_map() {
                 _ if rng.below(4) == 0 => {
                     let gone: Vec<u64> = model.range(index..=other).map(|(index, _)| *index).collect();
                     assert_eq!(array.remove_range(index..=other, LIMITS), gone.len() as u64);
-                    gone.iter().for_each(|index| drop(model.remove(index)));
+                    for index in gone.iter() {
+                        model.remove(index);
+                    }
                 }
                 _ => {
                     let mut back = Vec::new();

@@ -381,7 +381,9 @@ mod tests {
         let seed = HashSeed::new(4);
         let count = if cfg!(miri) { 300 } else { 20_000 };
         let mut fields: Vec<(u64, String)> = (0..count).map(|n| (0, format!("field:{n}"))).collect();
-        fields.iter_mut().for_each(|(hash, field)| *hash = seed.hash(field.as_bytes()));
+        for (hash, field) in fields.iter_mut() {
+            *hash = seed.hash(field.as_bytes());
+        }
         fields.sort();
         for backwards in [false, true] {
             let mut dict = Dict::new(seed);
@@ -423,7 +425,9 @@ mod tests {
                     let at = some_expiry(&mut rng);
                     let there = model.get_mut(&field);
                     assert_eq!(dict.set_expire(&field, at), there.is_some());
-                    there.into_iter().for_each(|entry| entry.1 = at);
+                    if let Some(entry) = there {
+                        entry.1 = at;
+                    }
                 }
                 15 => {
                     let there = model.get_mut(&field).map(|entry| &mut entry.0[..]);
@@ -504,7 +508,9 @@ mod tests {
         for round in 0..6 {
             let mut dict = Dict::new(HashSeed::new(round));
             let stays: Vec<Vec<u8>> = (0..size).map(|n| format!("stays:{n}").into_bytes()).collect();
-            stays.iter().for_each(|field| assert!(dict.insert(field, b"", None)));
+            for field in stays.iter() {
+                assert!(dict.insert(field, b"", None));
+            }
             let (mut seen, mut cursor, mut calls) = (BTreeMap::new(), 0, 0);
             loop {
                 let mut batch = 0;

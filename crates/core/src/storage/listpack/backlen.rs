@@ -33,7 +33,7 @@ pub fn widened(bytes: &[u8]) -> Option<Vec<u8>> {
             wide.extend_from_slice(&bytes[copied..backlen_at]);
             wide.extend_from_slice(&[0, 0xff]);
             copied = backlen_at + 1;
-            at = at - 1;
+            at -= 1;
         }
     }
     if wide.is_empty() {

@@ -199,7 +199,9 @@ fn a_packed_sequence_becomes_the_listpack_of_its_elements() {
     for count in 0..if cfg!(miri) { 3 } else { 200 } {
         let text = |n: usize| if rng.below(2) == 0 { random_text(&mut rng) } else { vec![b'x'; n % 70] };
         let (texts, mut items) = ((0..count).map(text).collect::<Vec<_>>(), packed::EMPTY.to_vec());
-        texts.iter().for_each(|text| _ = packed::push_back(&mut items, &[packed::Item::from_text(text)]));
+        for text in texts.iter() {
+            _ = packed::push_back(&mut items, &[packed::Item::from_text(text)]);
+        }
         assert_eq!(from_packed(&items), from_elements(texts.iter().map(|text| Element::from_text(text))));
     }
 }

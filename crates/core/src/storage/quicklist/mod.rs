@@ -516,7 +516,9 @@ impl Quicklist {
                 let result = change(slots, at, offset);
                 if was_compressed {
                     // The change may have split the node in three, or merged it with a neighbour.
-                    slots.iter_mut().take(at + 3).skip(at.saturating_sub(1)).for_each(Slot::compress);
+                    for slot in slots.iter_mut().take(at + 3).skip(at.saturating_sub(1)) {
+                        slot.compress();
+                    }
                 }
                 result
             });
@@ -542,13 +544,17 @@ impl Quicklist {
     #[cold]
     fn refill_head(&mut self) {
         self.head = self.spine.pop_front();
-        self.head.iter_mut().for_each(spine::decompress);
+        if let Some(head) = &mut self.head {
+            spine::decompress(head);
+        }
     }
 
     #[cold]
     fn refill_tail(&mut self) {
         self.tail = self.spine.pop_back();
-        self.tail.iter_mut().for_each(spine::decompress);
+        if let Some(tail) = &mut self.tail {
+            spine::decompress(tail);
+        }
     }
 
     /// After removals, decompresses the first and the last node. Merges them if no others are left, and they fit into one.

@@ -111,7 +111,9 @@ fn change(list: &mut Quicklist, model: &mut Model, rng: &mut Rng, limits: NodeLi
             hits.truncate(n);
             assert_eq!(list.remove_values(&value, n, order, limits), hits.len());
             hits.sort_unstable_by(|a, b| b.cmp(a));
-            hits.into_iter().for_each(|i| drop(model.remove(i)));
+            for i in hits {
+                model.remove(i);
+            }
         }
         _ if rng.below(30) == 0 => {
             let count = rng.below(model.len() as u64 + 1) as usize;

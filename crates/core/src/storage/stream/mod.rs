@@ -226,7 +226,7 @@ impl Stream {
         let mut next = self.nodes.first().map(|(id, _)| *id);
         // Entries that a group has not read are still needed, so trimming stops there.
         let needed = self.groups().map(|(_, group)| group.last_id).min();
-        let needed = needed.filter(|_| trim.references == References::Acknowledged);
+        let needed = if trim.references == References::Acknowledged { needed } else { None };
         while let Some(first) = next.filter(|first| needed.is_none_or(|needed| *first <= needed)) {
             let Some(node) = self.nodes.get(&first) else { break };
             let count = node.count();

@@ -118,7 +118,9 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                 copies.push((stream.clone(), model.clone()));
             }
         }
-        copies.iter().for_each(|(stream, model)| check_against(stream, model));
+        for (stream, model) in copies.iter() {
+            check_against(stream, model);
+        }
     }
 }
 

@@ -380,12 +380,12 @@ impl Slots {
                 if nth < sum {
                     break;
                 }
-                nth = nth - sum;
-                chosen = chosen + 8;
+                nth -= sum;
+                chosen += 8;
             }
             while let Some(count) = counts.get(chosen).filter(|&&count| count <= nth) {
-                nth = nth - count;
-                chosen = chosen + 1;
+                nth -= count;
+                chosen += 1;
             }
             chosen % counts.len()
         };

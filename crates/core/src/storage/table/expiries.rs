@@ -301,7 +301,9 @@ mod tests {
     fn expire(table: &mut Table, now: i64, limit: usize) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         table.take_expired(now, limit, |entry| keys.push(entry.key().to_vec()));
-        keys.iter().for_each(|key| assert!(table.remove(table.hash(key), key).is_some()));
+        for key in keys.iter() {
+            assert!(table.remove(table.hash(key), key).is_some());
+        }
         assert!(keys.len() <= limit);
         keys
     }
@@ -342,7 +344,9 @@ mod tests {
                 if now % 499 == 0 {
                     check_bounds(&table);
                     while table.next_due().is_some_and(|at| at <= now) {
-                        expire(&mut table, now, 5).iter().for_each(|key| assert!(model.remove(key).is_some()));
+                        for key in expire(&mut table, now, 5).iter() {
+                            assert!(model.remove(key).is_some());
+                        }
                     }
                     assert!(model.values().flatten().all(|&at| at > now));
                 }

@@ -41,7 +41,9 @@ impl Table {
         }));
         self.segment_count = 1 << depth;
         self.bucket_count = usize::from(size) << depth;
-        old.into_iter().for_each(SegmentPtr::free);
+        for segment in old {
+            segment.free();
+        }
     }
 
     pub(super) fn grow(&mut self, hash: u64) {

@@ -42,7 +42,7 @@ impl Table {
         self.bucket_count += buckets;
         other.segment_count -= segments.len();
         other.bucket_count -= buckets;
-        let mut next = Some(first_hash_of(slot)).filter(|_| keys > 0);
+        let mut next = if keys > 0 { Some(first_hash_of(slot)) } else { None };
         while let Some(hash) = next {
             let (segment, depth) = self.directories.find(hash);
             other.unlist(segment, hash);
@@ -50,7 +50,9 @@ impl Table {
             next = next_in_slot(hash, depth);
         }
         if self.parity != other.parity {
-            segments.into_iter().for_each(flip_parity);
+            for segment in segments {
+                flip_parity(segment);
+            }
         }
     }
 

@@ -128,7 +128,9 @@ fn keys_may_come_in_the_order_of_their_hashes() {
         let mut table = table(8, order);
         let count = if cfg!(miri) { 600 } else { 30_000 };
         let mut keys: Vec<(u64, String)> = (0..count).map(|n| (0, format!("{{tag}}:{n}"))).collect();
-        keys.iter_mut().for_each(|(hash, key)| *hash = table.hash(key.as_bytes()));
+        for (hash, key) in keys.iter_mut() {
+            *hash = table.hash(key.as_bytes());
+        }
         keys.sort();
         if backwards {
             keys.reverse();
@@ -210,7 +212,9 @@ fn a_table_does_not_degrade_under_churn() {
         let mut used = table(7, order);
         let size = if cfg!(miri) { 100 } else { 5000 };
         let mut keys: Vec<u64> = (0..size).collect();
-        keys.iter().for_each(|&n| add(&mut used, &name(n), 0));
+        for &n in keys.iter() {
+            add(&mut used, &name(n), 0);
+        }
         for n in size..size * if cfg!(miri) { 4 } else { 40 } {
             add(&mut used, &name(n), 0);
             let gone = name(std::mem::replace(&mut keys[rng.below(size) as usize], n));
@@ -218,7 +222,9 @@ fn a_table_does_not_degrade_under_churn() {
         }
         used.check_invariants();
         let mut fresh = table(7, order);
-        keys.iter().for_each(|&n| add(&mut fresh, &name(n), 0));
+        for &n in keys.iter() {
+            add(&mut fresh, &name(n), 0);
+        }
         let [used, fresh] = [used, fresh].map(|table| (table.capacity().1, buckets_passed(&table)));
         assert!(used.0 <= fresh.0 * 5 / 4 && used.1 <= fresh.1 * 5 / 4, "{used:?}, fresh {fresh:?}");
     }

@@ -79,7 +79,11 @@ impl Table {
             for (raw, tag) in bucket.slots.iter().zip(bucket.tags) {
                 // In the home bucket, the entries without `AWAY` belong there. In later buckets, only the hash shows an
                 // entry's home.
-                let Some(raw) = raw.filter(|_| (tag & AWAY == 0) == is_home) else { continue };
+                let Some(raw) = *raw else { continue };
+                let is_in_home_bucket = tag & AWAY == 0;
+                if is_in_home_bucket != is_home {
+                    continue;
+                }
                 // SAFETY: entries in slots are live.
                 let entry = unsafe { EntryRef::from_raw(raw) };
                 if is_home || segment.home(self.hasher.hash_near(hash, entry.key()), depth) == home {
@@ -231,8 +235,8 @@ impl Table {
                 entries.push((near, *raw));
             }
         }
-        // SAFETY: entries in slots are live.
         for &(near, raw) in &entries {
+            // SAFETY: entries in slots are live.
             visit(near, unsafe { EntryRef::from_raw(raw) });
         }
     }

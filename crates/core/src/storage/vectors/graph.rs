@@ -166,7 +166,8 @@ impl VectorSet {
                 break;
             }
             visited.visit(self.links(next.id(), level), &mut batch);
-            let farthest = found.peek().filter(|_| found.len() >= ef && matches!(self.kernel, Kernel::F32(_)));
+            let is_full = found.len() >= ef;
+            let farthest = if is_full && matches!(self.kernel, Kernel::F32(_)) { found.peek() } else { None };
             for other in batch.iter().map(|&id| self.vectors.get(id)) {
                 fetch(if farthest.is_some() { &other[..other.len() / 2] } else { other });
             }
@@ -392,7 +393,9 @@ impl VectorSet {
                 };
                 let near = |&other: &u32| Near::new(self.distance_to(vector, other), other);
                 let nearest = others.filter(can_link).map(near).min();
-                if let Some(nearest) = nearest.filter(|_| self.has_free_link(orphan, level)) {
+                if let Some(nearest) = nearest
+                    && self.has_free_link(orphan, level)
+                {
                     self.link(orphan, nearest.id(), level);
                 }
             }

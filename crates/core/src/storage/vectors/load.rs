@@ -39,7 +39,10 @@ impl Loader {
             u32::try_from(short).ok().filter(|&short| short != NONE)
         };
         let levels = 1..=LOADED_LEVEL_MAX + 1;
-        let Some(place) = short(number).filter(|_| levels.contains(&neighbours.len())) else { return false };
+        let Some(place) = short(number) else { return false };
+        if !levels.contains(&neighbours.len()) {
+            return false;
+        }
         if self.set.is_full() || self.set.find(name).is_some() {
             return false;
         }

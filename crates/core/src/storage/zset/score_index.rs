@@ -218,7 +218,9 @@ impl IndexSegment {
         let words = self.block.bytes()[HEAD..].as_chunks().0;
         let mut at = from;
         // The last sixteen words may extend beyond the fingerprints.
-        while let Some(sixteen) = words.get(at..)?.first_chunk().filter(|_| at < count) {
+        while let Some(sixteen) = words.get(at..)?.first_chunk()
+            && at < count
+        {
             match simd::equal_words(sixteen, wanted) {
                 0 => at += 16,
                 mask => return Some(at + mask.trailing_zeros() as usize).filter(|&index| index < count),

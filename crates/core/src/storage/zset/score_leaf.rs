@@ -77,8 +77,8 @@ impl ScoreLeaf {
             if is_full(count, bytes + member_bytes) {
                 break;
             }
-            count = count + 1;
-            bytes = bytes + member_bytes;
+            count += 1;
+            bytes += member_bytes;
             width = if is_narrow(score) { width } else { 8 };
         }
         let mut leaf = ScoreLeaf::with_capacity(count, bytes, width);

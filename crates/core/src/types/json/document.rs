@@ -77,7 +77,10 @@ impl Document {
         // Each range removal copies one packed run, so if there are more ranges than runs, it is cheaper to rebuild the
         // array once.
         if !matches!(self.0, Node::Tree(_)) || ranges().count() <= 1 + self.size() / packed::BYTES_MAX {
-            return ranges().rev().for_each(|range| self.remove_range(range[0]..range[0] + range.len()));
+            for range in ranges().rev() {
+                self.remove_range(range[0]..range[0] + range.len());
+            }
+            return;
         }
         let mut leaves = Vec::new();
         let mut pending = Vec::new();

@@ -94,7 +94,8 @@ impl Number {
     pub fn apply_in_array(self, operator: Operator, other: Number) -> Result<Number, Error> {
         let is_unsigned = matches!(self, Number::Uint(_)) || matches!(other, Number::Uint(_));
         let integers = self.to_integer().zip(other.to_integer());
-        let Some((left, right)) = integers.filter(|_| is_unsigned && operator != Operator::Divide) else {
+        let integers = if is_unsigned && operator != Operator::Divide { integers } else { None };
+        let Some((left, right)) = integers else {
             return self.apply(operator, other);
         };
         let result = operator.on_integers(left, right).ok_or(Error::IntegerOverflow)?;

@@ -338,7 +338,7 @@ pub(super) fn push_runs(leaves: &mut Vec<Child>, kind: Kind, mut items: &[u8]) {
                 break;
             }
             rest = next;
-            len = len + 1;
+            len += 1;
         }
         leaves.push(Child::Run { len: len as u16, items: items[..items.len() - rest.len()].into() });
         items = rest;
@@ -372,7 +372,9 @@ pub(super) fn edit_run(
     let mut leaves = Vec::new();
     let mut pending = Vec::with_capacity(items.len() + 64);
     let mut next = Some(position);
-    while let Some(position) = next.filter(|_| leaves.is_empty() && pending.len() <= 2 * packed::BYTES_MAX)
+    while let Some(position) = next
+        && leaves.is_empty()
+        && pending.len() <= 2 * packed::BYTES_MAX
         && let mut rest @ [_, ..] = packed::skip(kind, items, position - first)
     {
         pending.extend_from_slice(&items[..items.len() - rest.len()]);

@@ -213,7 +213,10 @@ impl Document {
         if let Value::Object(object) = self.value() {
             let names = positions.iter().filter_map(|position| object.items_from(*position).next());
             let names: Vec<Vec<u8>> = names.map(|(name, _)| name.to_vec()).collect();
-            return names.iter().for_each(|name| self.remove_member(name));
+            for name in names.iter() {
+                self.remove_member(name);
+            }
+            return;
         }
         positions.sort_unstable();
         self.remove_elements(&positions);

@@ -108,7 +108,10 @@ impl Cuckoo {
         let count = header.next::<8>()?;
         let parameters =
             CuckooParameters::parse(buckets, header.next::<2>()?, header.next::<2>()?, header.next::<2>()?);
-        let parameters = parameters.filter(|_| header.0.is_empty()).ok_or(CreateError::Invalid)?;
+        if !header.0.is_empty() {
+            return Err(CreateError::Invalid);
+        }
+        let parameters = parameters.ok_or(CreateError::Invalid)?;
         Ok(Cuckoo { items, deletes, ..Cuckoo::with_layers(parameters, count, budget)? })
     }
 
@@ -392,7 +395,10 @@ impl Sketch for Cuckoo {
             _ => [0, 2, 20, 1],
         };
         let parameters = CuckooParameters::parse(buckets, bucket_size, max_iterations, expansion);
-        let parameters = parameters.filter(|_| (1..=LAYERS_MAX as u64).contains(&count)).ok_or(MALFORMED)?;
+        if !(1..=LAYERS_MAX as u64).contains(&count) {
+            return Err(MALFORMED);
+        }
+        let parameters = parameters.ok_or(MALFORMED)?;
         let mut layers = Vec::with_capacity(count as usize);
         for index in 0..count {
             let buckets = parameters.buckets_of(index).ok_or(MALFORMED)?;

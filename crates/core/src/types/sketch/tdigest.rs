@@ -163,9 +163,9 @@ impl TDigest {
         let mut weight = 0.0;
         for centroid in self.centroids() {
             let overlap = (to.min(start + centroid.weight) - from.max(start)).max(0.0);
-            start = start + centroid.weight;
-            sum = sum + centroid.mean * overlap;
-            weight = weight + overlap;
+            start += centroid.weight;
+            sum += centroid.mean * overlap;
+            weight += overlap;
         }
         sum / weight
     }
@@ -214,7 +214,10 @@ impl TDigest {
         let centroids = self.centroids.take().unwrap_or_else(|| self.merged());
         self.nodes.clear();
         self.nodes.extend_from_slice(&centroids);
-        (self.merged_nodes, self.merged_weight, self.unmerged_weight) = (centroids.len(), self.weight(), 0.0);
+        let weight = self.weight();
+        self.merged_nodes = centroids.len();
+        self.merged_weight = weight;
+        self.unmerged_weight = 0.0;
         self.merges = self.merges.saturating_add(1);
     }
 

@@ -224,7 +224,7 @@ fn power(mut base: f64, mut exponent: u32) -> f64 {
             result *= base;
         }
         base = base * base;
-        exponent = exponent / 2;
+        exponent /= 2;
     }
     result
 }

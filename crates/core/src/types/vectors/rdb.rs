@@ -91,7 +91,10 @@ pub(super) fn read(reader: &mut dyn FieldReader, salt: u64) -> Result<VectorSet,
         let matrix = reader.string(blob)?;
         let is_whole = input <= DIM_MAX && matrix.len() == input * dim * 4;
         let matrix = matrix.as_chunks().0.iter().map(|number| f32::from_le_bytes(*number)).collect();
-        projection = Projection::of_matrix(input, matrix).filter(|_| is_whole);
+        projection = Projection::of_matrix(input, matrix);
+        if !is_whole {
+            projection = None;
+        }
         if projection.is_none() {
             return Err("incomplete projection matrix in a vector set");
         }

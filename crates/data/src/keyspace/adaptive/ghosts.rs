@@ -94,7 +94,9 @@ mod tests {
         assert_eq!((ghosts.remove(1), ghosts.sample(16, &mut rng).count()), (None, 0));
         (0..63).for_each(|_| ghosts.grow(30_000_000));
         let hashes: Vec<u64> = (0..1000).map(|_| rng.next_u64()).collect();
-        hashes.iter().for_each(|&hash| ghosts.insert(hash, history));
+        for &hash in hashes.iter() {
+            ghosts.insert(hash, history);
+        }
         (0..3).for_each(|_| ghosts.grow(30_000_000));
         ghosts.shrink(0, 1);
         assert_eq!(ghosts.slots(), 65 * PAGE_SLOTS);

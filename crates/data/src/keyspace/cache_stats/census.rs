@@ -30,7 +30,10 @@ pub(super) fn add_to(report: &mut Report, keyspace: &mut Keyspace) {
 /// Calls `count` for each sampled key, with the number of keys that it stands for.
 fn sample<'a>(tables: impl Iterator<Item = &'a Table>, total: usize, count: &mut dyn FnMut(EntryRef<'_>, usize)) {
     if total <= EXACT_KEYS_MAX {
-        return tables.for_each(|table| table.for_each(|entry| count(entry, 1)));
+        for table in tables {
+            table.for_each(|entry| count(entry, 1));
+        }
+        return;
     }
     // Use a fixed seed, so that the figures stay the same while the keys do not change.
     let mut rng = Rng::new(0);

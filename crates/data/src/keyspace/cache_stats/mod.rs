@@ -387,7 +387,9 @@ impl Keyspace {
         {
             stats.prefixes.note_idle_time(row, lru::idle_ms(entry.lru(), self.now), events);
         }
-        if let Some(used_at) = used_at.filter(|_| !has_access_times) {
+        if let Some(used_at) = used_at
+            && !has_access_times
+        {
             let row = stats.row_of(entry.key(), 0);
             stats.prefixes.note_idle_time(row, (self.now.seconds() - used_at).max(0) as u64 * 1000, 1);
         }

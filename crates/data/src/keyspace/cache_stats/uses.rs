@@ -122,7 +122,8 @@ impl Uses {
     /// The expected hit ratio by memory limit. None if eviction is disabled.
     pub(super) fn curve(&self) -> Option<Curve> {
         let setup = self.setup.filter(|setup| setup.eviction.is_some() && setup.limit_bytes > 0)?;
-        let advice = self.sizing.advice().filter(|_| !self.is_obsolete);
+        let advice = self.sizing.advice();
+        let advice = if self.is_obsolete { None } else { advice };
         let (hit_ratios, reads, is_reliable) =
             advice.map(|advice| (advice.hit_ratios, advice.reads, advice.is_reliable)).unwrap_or_default();
         Some(Curve { maxmemory: setup.limit_bytes as u64, hit_ratios, reads, is_reliable })
@@ -134,7 +135,10 @@ impl Uses {
     }
 
     fn apply_setup(&mut self) {
-        let Some(setup) = self.setup.filter(|_| self.is_started) else { return };
+        let Some(setup) = self.setup else { return };
+        if !self.is_started {
+            return;
+        }
         self.sizing.configure(setup);
         let threshold = self.sizing.threshold();
         // Reset the tables when the sample grows: keys that rejoin it may have been used or removed since they left it.

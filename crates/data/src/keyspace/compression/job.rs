@@ -118,7 +118,9 @@ impl Item {
             (Source::Untrained(old), Value::Compressed(new)) => old.read() == new,
             _ => false,
         };
-        self.result.filter(|_| is_unchanged && may_replace(entry))
+        let result = self.result?;
+        let is_usable = is_unchanged && may_replace(entry);
+        is_usable.then_some(result)
     }
 
     /// The memory of the item's copy of the value and of its compressed result.

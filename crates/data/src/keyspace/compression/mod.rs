@@ -256,9 +256,11 @@ impl Keyspace {
     pub fn send_compression_batch(&mut self) -> bool {
         let state = &mut self.compression;
         let has_space = state.worker.as_ref().is_some_and(|worker| worker.bytes_in_flight < IN_FLIGHT_BYTES_MAX);
-        let Some(codec) = state.codec.as_ref().filter(|_| has_space && state.has_batch()).cloned() else {
+        let Some(codec) = state.codec.as_ref() else { return false };
+        if !has_space || !state.has_batch() {
             return false;
-        };
+        }
+        let codec = codec.clone();
         let mut items = Vec::new();
         let mut plain_bytes = 0;
         for _ in 0..state.pending.len().min(BATCH_KEYS) {
@@ -271,7 +273,9 @@ impl Keyspace {
         }
         let state = &mut self.compression;
         state.sends_partial_batch &= !state.pending.is_empty();
-        if let Some(worker) = state.worker.as_mut().filter(|_| !items.is_empty()) {
+        if let Some(worker) = state.worker.as_mut()
+            && !items.is_empty()
+        {
             let bytes = items.capacity() * size_of::<Item>() + items.iter().map(Item::memory_bytes).sum::<usize>();
             worker.send(Batch {
                 codec,

@@ -222,7 +222,10 @@ impl Setup {
 
 impl Simulation {
     fn new(setup: Setup, rate: f64) -> Option<Box<Simulation>> {
-        let eviction = setup.eviction.filter(|_| setup.limit_bytes > setup.fixed_bytes)?;
+        if setup.limit_bytes <= setup.fixed_bytes {
+            return None;
+        }
+        let eviction = setup.eviction?;
         let sample = Sample::new(RECORDS_MAX);
         let mut simulation = Box::new(Simulation {
             setup,

@@ -111,7 +111,9 @@ fn arbitrary_events_keep_the_structures_consistent() {
             }
         }
         let Simulation { miniatures, cx, .. } = sizing.0.as_deref().unwrap();
-        miniatures.iter().for_each(|miniature| miniature.check_invariants(&cx.sample));
+        for miniature in miniatures.iter() {
+            miniature.check_invariants(&cx.sample);
+        }
         assert!(sizing.advice().unwrap().hit_ratios.iter().all(|ratio| (0.0..=1.0).contains(ratio)));
     }
 }

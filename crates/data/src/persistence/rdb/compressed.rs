@@ -108,7 +108,7 @@ impl ZstdFrame<'_> {
             let mut input = InBuffer::around(&self.pending[self.consumed..]);
             let wanted = self.context.decompress_stream(&mut output, &mut input);
             let wanted = wanted.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
-            self.consumed = self.consumed + input.pos();
+            self.consumed += input.pos();
             self.has_ended = wanted == 0;
             if output.pos() > 0 {
                 return Ok(output.pos());

@@ -393,7 +393,10 @@ impl<'a> RdbLoader<'a> {
         let mut len = 0;
         let mut bytes = 0usize;
         for _ in 0..keys_max {
-            let Some(more) = super::skip::key(&mut ahead).filter(|_| bytes < bytes_max) else { break };
+            let Some(more) = super::skip::key(&mut ahead) else { break };
+            if bytes >= bytes_max {
+                break;
+            }
             len = ahead.offset() as usize;
             bytes = bytes.saturating_add(more);
         }

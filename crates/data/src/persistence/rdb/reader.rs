@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
         self.checksum();
         let window = self.window.to_mut();
         window.drain(..self.at);
-        self.start = self.start + self.at as u64;
+        self.start += self.at as u64;
         self.at = 0;
         self.summed = 0;
         while window.len() < count {
@@ -340,8 +340,8 @@ impl<'a> Reader<'a> {
                 return Err(self.bad(CORRUPT));
             };
             visit(part);
-            stored = stored - used;
-            plain = plain - part.len();
+            stored -= used;
+            plain -= part.len();
             self.at -= count - used;
         }
         if plain == 0 { Ok(()) } else { Err(self.bad(CORRUPT)) }

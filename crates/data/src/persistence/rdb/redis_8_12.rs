@@ -41,6 +41,9 @@ pub fn is_newer_payload(payload: &[u8]) -> bool {
 
 /// Like `decode::has_valid_footer`, for any version.
 pub fn is_intact_payload(payload: &[u8], skip_checksum: bool) -> bool {
-    let Some((body, checksum)) = payload.split_last_chunk::<8>().filter(|_| payload.len() >= 10) else { return false };
+    if payload.len() < 10 {
+        return false;
+    }
+    let Some((body, checksum)) = payload.split_last_chunk::<8>() else { return false };
     skip_checksum || *checksum == [0; 8] || crc::crc64(0, body).to_le_bytes() == *checksum
 }

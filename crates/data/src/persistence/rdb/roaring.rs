@@ -76,10 +76,13 @@ impl Bits<'_> {
         let range = usize::try_from(first / 8).ok()?..=usize::try_from(last / 8).ok()?;
         let head = 0xff >> (first % 8);
         let tail = 0xff << (7 - last % 8);
-        match self.string.get_mut(range).filter(|_| first >= self.next)? {
+        if first < self.next {
+            return None;
+        }
+        match self.string.get_mut(range)? {
             [only] => *only |= head & tail,
             [start, middle @ .., end] => {
-                *start = *start | head;
+                *start |= head;
                 *end = tail;
                 middle.fill(0xff);
             }

@@ -167,7 +167,8 @@ fn additions(reader: &mut Reader<'_>, stream: &mut Stream) -> Result<(), BadForm
             additions.remember(&producer, &id, entry, 0, maxsize as usize);
         }
     }
-    (additions.added, additions.duplicates) = (reader.number()?, reader.number()?);
+    additions.added = reader.number()?;
+    additions.duplicates = reader.number()?;
     if additions.added > 0 || additions.producers(0).next().is_some() {
         stream.additions = Some(Box::new(additions));
     }

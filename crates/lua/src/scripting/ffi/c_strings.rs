@@ -108,7 +108,7 @@ fn short_decimal(text: &[u8]) -> Option<c_double> {
         match byte {
             b'0'..=b'9' => {
                 digits = digits * 10 + i64::from(byte - b'0');
-                scale = scale * 10;
+                scale *= 10;
             }
             b'.' if scale == 0 => scale = 1i64,
             _ => return None,

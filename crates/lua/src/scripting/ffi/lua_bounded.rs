@@ -191,7 +191,7 @@ fn comparisons(text_len: usize, pattern: &[u8], caret: Caret) -> Option<u64> {
                         _ => {}
                     }
                     is_first = false;
-                    parts = parts + 1;
+                    parts += 1;
                 }
             }
             _ => {}

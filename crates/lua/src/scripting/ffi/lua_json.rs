@@ -183,7 +183,7 @@ unsafe fn array_len(state: *mut ffi::lua_State) -> Option<i64> {
                 ffi::lua_settop(state, -2);
                 return (index <= BYTES_MAX as f64).then_some(0);
             }
-            count = count + 1;
+            count += 1;
             last = last.max(index as i64);
         }
     }

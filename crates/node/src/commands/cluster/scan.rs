@@ -54,7 +54,10 @@ fn parse_cursor(cursor: &[u8]) -> Result<Option<Cursor<'_>>, CommandError> {
     let (Some(open), Some(close)) = (memchr::memmem::find(cursor, b"-{"), memchr::memmem::rfind(cursor, b"}-")) else {
         return Err(invalid);
     };
-    let offset = cursor.get(close + 2..).filter(|_| open + 2 <= close).and_then(parse_u64).ok_or(invalid)?;
+    if open + 2 > close {
+        return Err(invalid);
+    }
+    let offset = cursor.get(close + 2..).and_then(parse_u64).ok_or(invalid)?;
     Ok(Some(Cursor { slot: Slot::of_key(cursor), offset, fingerprint: &cursor[..open] }))
 }
 
@@ -114,7 +117,8 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
     let cursor = advance(cx, &mut walk, slot, offset, end);
     let next = match Slot::new(cursor >> TABLE_OFFSET_BITS).filter(|slot| slot.index() < end) {
         Some(slot) => format!("{own}-{{{}}}-{}", slot.tag(), cursor & ((1 << TABLE_OFFSET_BITS) - 1)),
-        None => start_cursor(Slot::new(end as u64).filter(|_| only.or(of_pattern).is_none())),
+        None if only.or(of_pattern).is_none() => start_cursor(Slot::new(end as u64)),
+        None => start_cursor(None),
     };
     finish(cx, walk, &next)
 }

@@ -587,7 +587,8 @@ const CLIENT_UNBLOCK: Command = Command {
 };
 fn client_unblock(cx: &mut ServerContext<'_>) -> CommandResult {
     // Valkey ignores several reasons.
-    let error = match cx.argv.get(3).filter(|_| cx.argv.len() == 4) {
+    let reason = if cx.argv.len() == 4 { cx.argv.get(3) } else { None };
+    let error = match reason {
         None => None,
         Some(word) if word.eq_ignore_ascii_case(b"timeout") => None,
         Some(word) if word.eq_ignore_ascii_case(b"error") => Some("UNBLOCKED client unblocked via CLIENT UNBLOCK"),

@@ -293,10 +293,10 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let id = cx.client;
     if let Some(index) = cx.server.clients.index_of(id) {
         transaction::discard(cx.server, index);
-        if cx.server.clients.ext(index).is_some() {
-            if let Some(ext) = cx.server.clients.ext_mut(index) {
-                ext.is_import_source = false;
-            }
+        if cx.server.clients.ext(index).is_some()
+            && let Some(ext) = cx.server.clients.ext_mut(index)
+        {
+            ext.is_import_source = false;
         }
     }
     cx.server.monitors.retain(|&monitor| monitor != id);

@@ -128,7 +128,9 @@ pub(super) fn reply_page<'a>(
     let mut walk = parse()?;
     // A cursor beyond the last position finishes the scan, as an unknown cursor does in Redis.
     let mut cursor = if cursor >> 48 == 0 { Some(cursor) } else { None };
-    while let Some(at) = cursor.filter(|_| walk.continues()) {
+    while let Some(at) = cursor
+        && walk.continues()
+    {
         let now = cx.db.field_clock();
         cursor = Some(walk.step(&mut cx.db, at, now)).filter(|next| *next != 0);
     }

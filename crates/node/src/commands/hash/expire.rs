@@ -319,7 +319,7 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
     let mut fields_at = 3;
     while let Some(both) = argv.get(fields_at).and_then(|word| condition.and(Condition::parse(word)?)) {
         condition = both;
-        fields_at = fields_at + 1;
+        fields_at += 1;
     }
     let not_positive = "Parameter `numFields` should be greater than 0";
     let names = FIELDS.parse(argv, fields_at, i64::from(i32::MAX), not_positive)?;

@@ -78,7 +78,8 @@ fn json_set(cx: &mut DataContext<'_>) -> CommandResult {
     }
     // Propagate the rounded value without the FPHA option, which avoids propagating the whole document.
     if write(cx, exists, value, Write::Replace, condition)?
-        && let Some(text) = rounded_text.filter(|_| !cx.propagation.is_rewritten())
+        && let Some(text) = rounded_text
+        && !cx.propagation.is_rewritten()
     {
         cx.propagate_as(&[b"JSON.SET", cx.argv[1], cx.argv[2], &text]);
     }

@@ -270,6 +270,8 @@ pub(super) fn set_expiries(
 ) {
     let seed = cx.db.keyspace().hash_seed();
     cx.db.change_hash(key, |entry| {
-        expiries.for_each(|(member, at)| _ = subkey::set_expiry(entry, member.as_ref(), Some(at), seed));
+        for (member, at) in expiries {
+            subkey::set_expiry(entry, member.as_ref(), Some(at), seed);
+        }
     });
 }

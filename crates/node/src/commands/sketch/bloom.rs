@@ -419,7 +419,7 @@ fn add_items(cx: &mut DataContext<'_>, first: usize, parameters: Option<BloomPar
         items.iter().try_for_each(|item| {
             let is_new = bloom.add(item, |bloom| limit.budget(bloom.heap_bytes()))?;
             cx.reply.bool(is_new);
-            done = done + 1;
+            done += 1;
             is_changed = is_changed || is_new;
             Ok(())
         })

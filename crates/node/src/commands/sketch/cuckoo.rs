@@ -376,7 +376,8 @@ fn cf_loadchunk(cx: &mut DataContext<'_>) -> CommandResult {
         if cursor == 1 {
             return Err(error("ERR item exists"));
         }
-        let offset = u64::try_from(cursor.saturating_sub(chunk.len() as i64 + 1)).ok().filter(|_| !chunk.is_empty());
+        let offset =
+            if chunk.is_empty() { None } else { u64::try_from(cursor.saturating_sub(chunk.len() as i64 + 1)).ok() };
         offset.and_then(|offset| cuckoo.load_chunk(offset, chunk).ok()).ok_or(error("Couldn't load chunk!"))
     };
     match update(&mut cx.db, key, load)? {

@@ -168,7 +168,7 @@ fn tdigest_merge(cx: &mut DataContext<'_>) -> CommandResult {
     if !options.is_empty() && requested.is_none() && !overrides {
         return Err(error(WRONG_KEYWORD));
     }
-    let kept = existing.filter(|_| !overrides);
+    let kept = if overrides { None } else { existing };
     let mut largest = 0;
     for source in sources {
         largest = largest.max(lookup_digest(&mut cx.db, source)?.compression());

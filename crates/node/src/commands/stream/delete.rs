@@ -117,7 +117,9 @@ impl<'a> IdsOptions<'a> {
         let mut references = None;
         let mut ids = None;
         while at < argv.len() {
-            if let Some(given) = trim::references(argv[at]).filter(|_| references.is_none()) {
+            if let Some(given) = trim::references(argv[at])
+                && references.is_none()
+            {
                 references = Some(given);
                 at += 1;
             } else if argv[at].eq_ignore_ascii_case(b"IDS") && at + 1 < argv.len() {

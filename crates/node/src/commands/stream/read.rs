@@ -271,7 +271,7 @@ fn read(cx: &mut DataContext<'_>, command: &str) -> CommandResult {
         timeout_ms,
         timeout_reply: TimeoutReply::NullArray,
         unblock_on_nokey: options.group.is_some(),
-        group: options.group.filter(|_| options.claim.is_none()).map(|(name, _)| name.into()),
+        group: if options.claim.is_none() { options.group.map(|(name, _)| name.into()) } else { None },
         request: resolved_request(cx.argv, &options, &froms),
         retry_ms: retry_ms(cx, &options),
     })))

@@ -156,8 +156,8 @@ impl Lengths {
         let mut j = b.len();
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {
-                i = i - 1;
-                j = j - 1;
+                i -= 1;
+                j -= 1;
                 match matches.last_mut() {
                     Some((in_a, in_b)) if *in_a.start() == i + 1 && *in_b.start() == j + 1 => {
                         *in_a = i..=*in_a.end();

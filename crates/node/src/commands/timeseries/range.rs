@@ -146,16 +146,17 @@ fn joined_range<const IS_REVERSE: bool>(cx: &mut DataContext<'_>) -> Result<Outc
                 continue;
             }
             let merge = merge.get_or_insert_with(|| Merge::new(std::mem::take(&mut tables), IS_REVERSE));
-            let Some(time) = merge.join(&mut values).filter(|_| rows_max != Some(count)) else {
+            let Some(time) = merge.join(&mut values) else { return Step::Done(Header::Array(count)) };
+            if rows_max == Some(count) {
                 return Step::Done(Header::Array(count));
-            };
+            }
             reply.array(2);
             reply.int(time as i64);
             reply.array(values.len());
             for value in &values {
                 write_value(reply, *value);
             }
-            count = count + 1;
+            count += 1;
             budget = budget.saturating_sub(values.len() * Rows::VALUE_COST);
         }
         Step::Counting { memory_bytes }

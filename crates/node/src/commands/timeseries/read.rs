@@ -174,11 +174,24 @@ fn ts_read(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
         b"$" => last.map_or(0, |last| last.time + 1),
         time => arguments::natural(time).ok_or(Error::Text("invalid timestamp"))?,
     };
-    if let Some((timeout_ms, count_min)) = wait.filter(|_| !cx.deny_blocking && from <= TIME_MAX)
+    if let Some((timeout_ms, count_min)) = wait
+        && !cx.deny_blocking
+        && from <= TIME_MAX
         && series.is_none_or(|series| series.tail(from).1 < count_min)
     {
+        let count_max = count.unwrap_or(i64::MAX as usize);
+        let decimal = |number: &dyn ToString| number.to_string().as_bytes().to_vec();
         // At the timeout, dispatch runs this request without its last three words.
-        let words = format!("{from} MAX_COUNT {} BLOCK {timeout_ms} {count_min}", count.unwrap_or(i64::MAX as usize));
+        let request = vec![
+            cx.argv[0].to_vec(),
+            key.to_vec(),
+            decimal(&from),
+            b"MAX_COUNT".to_vec(),
+            decimal(&count_max),
+            b"BLOCK".to_vec(),
+            decimal(&timeout_ms),
+            decimal(&count_min),
+        ];
         return Ok(Outcome::Block(Box::new(Block {
             keys: vec![key.to_vec()],
             wanted: Some(Type::TimeSeries.into()),
@@ -186,9 +199,7 @@ fn ts_read(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
             timeout_reply: TimeoutReply::NullArray,
             unblock_on_nokey: false,
             group: None,
-            request: Some(
-                cx.argv[..2].iter().copied().chain(words.split(' ').map(str::as_bytes)).map(<[u8]>::to_vec).collect(),
-            ),
+            request: Some(request),
             retry_ms: None,
         })));
     }

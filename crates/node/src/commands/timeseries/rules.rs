@@ -100,8 +100,17 @@ pub(crate) fn follow_rename(db: &mut Db<'_>, entry: &mut OwnedEntry, to: &[u8]) 
         let relink = |other: &mut Series| {
             let is_fed = series.feeds(other);
             let is_feeding = other.feeds(series);
-            let destinations = other.rules.iter_mut().map(|rule| &mut rule.destination).filter(|_| is_feeding);
-            for key in destinations.chain(other.source.as_mut().filter(|_| is_fed)).filter(|key| **key == old) {
+            if is_feeding {
+                for rule in &mut other.rules {
+                    if rule.destination == old {
+                        rule.destination = new.clone();
+                    }
+                }
+            }
+            if is_fed
+                && let Some(key) = &mut other.source
+                && *key == old
+            {
                 *key = new.clone();
             }
         };

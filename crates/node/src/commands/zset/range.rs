@@ -397,7 +397,8 @@ impl<'a> RangeRequest<'a> {
         let is_swapped = direction == Direction::Backward && by != By::Rank;
         let (min, max) = if is_swapped { (argv[at + 1], argv[at]) } else { (argv[at], argv[at + 1]) };
         let bounds = Bounds::parse(by, min, max)?;
-        let limit = limit.filter(|_| by != By::Rank).unwrap_or((0, -1));
+        let limit = if by == By::Rank { None } else { limit };
+        let limit = limit.unwrap_or((0, -1));
         Ok(RangeRequest { bounds, direction, limit, with_scores, needs_key })
     }
 

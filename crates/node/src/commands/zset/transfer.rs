@@ -159,13 +159,18 @@ fn transfer(
         lookup_before_write(&mut cx.db, destination)?;
     }
     let [from, to] = [source, destination].map(|key| cx.db.view(key).and_then(ZsetRef::of));
-    let moved = from.filter(|_| source != destination).map(|from| choose(from, to)).unwrap_or_default();
+    let moved = match from {
+        Some(from) if source != destination => choose(from, to),
+        _ => Default::default(),
+    };
     if moved.is_empty() {
         cx.reply.null_array();
         return Ok(Outcome::Done);
     }
     if let Some(mut entry) = cx.db.lookup_write(source) {
-        moved.iter().for_each(|(member, _)| _ = zset::remove(&mut entry, member));
+        for (member, _) in moved.iter() {
+            zset::remove(&mut entry, member);
+        }
     }
     cx.db.modified_times(source, moved.len() as u64);
     cx.db.notify(Notify::ZSET, event, source);

@@ -440,7 +440,9 @@ mod tests {
                     self.proposer.follow_electors(&mut wanted, electors);
                     news = self.proposer.propose(now, wanted);
                 }
-                news.iter().for_each(|news| _ = self.register.merge(news));
+                if let Some(news) = &news {
+                    _ = self.register.merge(news);
+                }
                 for &index in reachable {
                     voters[index].merge(&self.register);
                     self.register.merge(&voters[index]);

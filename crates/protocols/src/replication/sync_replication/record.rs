@@ -168,7 +168,9 @@ mod tests {
         let all = [with(1, 9), with(2, 0), Register { promised: term(3), record: None }];
         for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2]] {
             let mut register = Register::default();
-            order.into_iter().for_each(|index| _ = register.merge(&all[index]));
+            for index in order {
+                _ = register.merge(&all[index]);
+            }
             assert_eq!((register.promised, register.version()), (term(3), all[1].version()));
             assert!(all.iter().all(|other| !register.merge(other)));
         }

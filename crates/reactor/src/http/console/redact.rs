@@ -22,7 +22,11 @@ pub(super) fn redact(user: &User, db: u32, command: &Words, reply: &mut Frame) {
                 keys.retain(is_readable);
             }
         }
-        Frame::Array(entries) if is(&["slowlog get", "commandlog get"]) => entries.iter_mut().for_each(hide_arguments),
+        Frame::Array(entries) if is(&["slowlog get", "commandlog get"]) => {
+            for entry in entries.iter_mut() {
+                hide_arguments(entry);
+            }
+        }
         Frame::Array(_) if is(&["hotkeys get", "acl log"]) => {
             *reply = Frame::Error("NOPERM The console shows this only to users who may read all keys".into());
         }

@@ -77,7 +77,10 @@ pub(super) struct Words(Vec<Vec<u8>>);
 impl Words {
     fn parse(words: &[String]) -> Option<Words> {
         let bytes = words.iter().map(|word| word.chars().map(|character| u8::try_from(character).ok()).collect());
-        bytes.collect::<Option<_>>().filter(|_| !words.is_empty()).map(Words)
+        if words.is_empty() {
+            return None;
+        }
+        bytes.collect::<Option<_>>().map(Words)
     }
 
     /// Finds this command among names such as `get` and `config set`.

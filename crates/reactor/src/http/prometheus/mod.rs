@@ -99,8 +99,10 @@ pub(super) fn render(state: &State) -> String {
         "ready": u8::from(state.unready_cause.is_none());
         "failovers": state.timeline.failovers;
     }
-    for db in (0..state.databases.min(DATABASES_LISTED)).filter(|_| state.mode != "sentinel") {
-        let _ = writeln!(live, "db{db}:keys=0,expires=0");
+    if state.mode != "sentinel" {
+        for db in 0..state.databases.min(DATABASES_LISTED) {
+            let _ = writeln!(live, "db{db}:keys=0,expires=0");
+        }
     }
     let mut info = Info(BTreeMap::new());
     info.0.extend(live.lines().chain(state.snapshot.text.lines()).filter_map(|line| line.split_once(':')));

@@ -98,7 +98,8 @@ impl MainLoop {
                     (true, Some(tls)) => match TlsStream::accept(stream, tls.clone()) {
                         Ok(stream) => Socket::Tls(Box::new(stream)),
                         Err(error) => {
-                            return log::warning(&format!("Accepting client connection: {error}"));
+                            log::warning(&format!("Accepting client connection: {error}"));
+                            return;
                         }
                     },
                 };

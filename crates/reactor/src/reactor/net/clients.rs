@@ -444,7 +444,8 @@ impl MainLoop {
     pub(super) fn close(&mut self, index: ClientIndex, id: ClientId) {
         let slot = self.connections.get_mut(index.as_usize());
         let Some(mut connection) = slot.and_then(|slot| slot.take_if(|connection| connection.client == id)) else {
-            return self.close_remote(index, id);
+            self.close_remote(index, id);
+            return;
         };
         let must_reset = self.node.server.clients.ext(index).is_some_and(|ext| ext.must_reset);
         connection.set_reset_on_close(must_reset || self.node.server.replication.replicas.tracked.contains(&id.0));

@@ -213,7 +213,8 @@ impl MainLoop {
     /// Accepts a connection from another server.
     pub(super) fn accept_link(&mut self, stream: TcpStream, address: SocketAddr, is_tls: bool) {
         if !descriptors::admits_link(&self.node.server, self.links.count()) {
-            return log::verbose(&format!("Rejecting a cluster bus connection from {address}: too many open files"));
+            log::verbose(&format!("Rejecting a cluster bus connection from {address}: too many open files"));
+            return;
         }
         let _ = stream.set_nodelay(true);
         // Enable TCP keepalive: only replies are sent on an inbound link, so a vanished peer would otherwise never be
@@ -227,7 +228,10 @@ impl MainLoop {
             (true, None) => return,
             (true, Some(tls)) => match TlsStream::accept(stream, tls.clone()) {
                 Ok(stream) => Socket::Tls(Box::new(stream)),
-                Err(error) => return log::warning(&format!("Cannot accept a link: {error}")),
+                Err(error) => {
+                    log::warning(&format!("Cannot accept a link: {error}"));
+                    return;
+                }
             },
         };
         let peer = address.ip().to_canonical();
@@ -271,7 +275,8 @@ impl MainLoop {
             (None, Err(error)) if error.kind() == io::ErrorKind::NotConnected && !has_failed => return,
             (Some(error), _) | (None, Err(error)) => {
                 drop(line);
-                return self.close_broken_link(place, end_of(&error));
+                self.close_broken_link(place, end_of(&error));
+                return;
             }
         };
         let laddr = stream.local_addr().unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
@@ -283,7 +288,8 @@ impl MainLoop {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return self.watch_link(place),
             Err(error) => {
                 log::warning(&format!("Connecting to {peer} by TLS: {error}"));
-                return self.close_broken_link(place, LinkEnd::Lost);
+                self.close_broken_link(place, LinkEnd::Lost);
+                return;
             }
         }
         link.deadline = None;
@@ -422,7 +428,8 @@ impl MainLoop {
         drop(line);
         if limit > 0 && queued > limit {
             log::warning(&format!("Closing a link whose output buffer exceeds its limit of {limit} bytes"));
-            return self.close_broken_link(place, LinkEnd::Full);
+            self.close_broken_link(place, LinkEnd::Full);
+            return;
         }
         if link.deadline.is_none() {
             self.write_link(place);

@@ -115,7 +115,9 @@ mod tests {
             let subnets = Subnets { networks, has_unix_socket: false };
             let mut filter = SynFilter::default();
             let connect = |ms| TcpStream::connect_timeout(&socket.local_addr().unwrap(), Duration::from_millis(ms));
-            [0, FLOOD_US].into_iter().for_each(|now_us| filter.update(now_us, &listener, true, &subnets));
+            for now_us in [0, FLOOD_US] {
+                filter.update(now_us, &listener, true, &subnets);
+            }
             if !is_member {
                 assert_eq!(connect(50).unwrap_err().kind(), ErrorKind::TimedOut);
                 filter.update(FLOOD_US, &listener, false, &subnets);

@@ -286,8 +286,11 @@ impl<'a> Planner<'a> {
         if reduction.fields.is_none() && self.plan.all_fields.is_some() {
             return Err(CommandError::err("COLLECT FIELDS * cannot follow LOAD *; name the fields in either"));
         }
-        let all: Vec<_> =
-            self.plan.columns.iter().filter(|_| reduction.fields.is_none()).map(|it| it.name.clone()).collect();
+        let all: Vec<_> = if reduction.fields.is_none() {
+            self.plan.columns.iter().map(|it| it.name.clone()).collect()
+        } else {
+            Vec::new()
+        };
         let names = reduction.fields.clone().unwrap_or_else(|| all.iter().map(Vec::as_slice).collect());
         let mut read =
             |name| self.read(name)?.ok_or_else(|| property_error(name, "not present in document or pipeline"));
@@ -358,7 +361,9 @@ impl<'a> Planner<'a> {
     }
 
     fn mark_read(&mut self, slot: usize) {
-        if let Some(load) = self.plan.loads.iter_mut().find(|load| load.slot == slot).filter(|_| !self.is_grouped) {
+        if let Some(load) = self.plan.loads.iter_mut().find(|load| load.slot == slot)
+            && !self.is_grouped
+        {
             load.is_read = true;
         }
     }

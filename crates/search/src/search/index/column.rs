@@ -280,7 +280,9 @@ mod tests {
             assert!(column.checked_cells().into_iter().eq(model.iter().map(|(id, value)| (*id, value))));
             assert!(column.memory_bytes() < 512 + 32 * model.len());
         }
-        model.keys().for_each(|&id| assert_ne!(column.take(id), 0));
+        for &id in model.keys() {
+            assert_ne!(column.take(id), 0);
+        }
         assert_eq!(column.memory_bytes(), 0);
     }
 }

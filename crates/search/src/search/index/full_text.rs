@@ -336,7 +336,9 @@ impl TextIndex {
             let TextField { bit, word_frequency, stem_frequency } = self.fields[usize::from(field)];
             for word in varint::ids(ids) {
                 words.push(Count { term: word, frequency: word_frequency, fields: bit });
-                if let Some(stem) = stem_of(word).filter(|_| stem_frequency > 0) {
+                if let Some(stem) = stem_of(word)
+                    && stem_frequency > 0
+                {
                     stems.push(Count { term: stem, frequency: stem_frequency, fields: bit });
                 }
             }

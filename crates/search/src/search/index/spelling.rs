@@ -154,7 +154,7 @@ impl Collector {
                     suggestions.extend((self.counting.1 > 0).then(|| (self.next.0, word.to_vec(), self.counting.1)));
                     check_limit(suggestions.len(), SUGGESTIONS_MAX, "suggestions")?;
                 }
-                self.next.1 = self.next.1 + 1;
+                self.next.1 += 1;
                 self.counting = (0, 0);
             }
             self.next = (self.next.0 + 1, 0);
@@ -169,7 +169,9 @@ impl Merger {
         let is_excluded = |term: &Term| request.excluded.iter().any(|words| words.contains(&term.word));
         let unexcluded = request.terms.iter().enumerate().filter(|(_, term)| !is_excluded(term));
         let mut misspelled: BTreeMap<_, _> = unexcluded.map(|(position, _)| (position, 0)).collect();
-        partials.iter().flat_map(|partial| &partial.known).for_each(|position| _ = misspelled.remove(position));
+        for position in partials.iter().flat_map(|partial| &partial.known) {
+            misspelled.remove(position);
+        }
         Merger {
             documents: partials.iter().map(|partial| partial.documents).fold(0, u64::saturating_add),
             incoming: partials.into_iter().flat_map(|partial| partial.suggestions).collect(),
@@ -194,7 +196,8 @@ impl Merger {
             } else if let Some(last) = self.exclusions.0.checked_sub(1) {
                 // Dictionaries keep the case of their words, so the lookup in `new` finds only lowercase ones.
                 let word = self.request.excluded[last].iter_from(&self.exclusions.1).next();
-                let Some(word) = word.filter(|_| !self.misspelled.is_empty()) else {
+                let word = if self.misspelled.is_empty() { None } else { word };
+                let Some(word) = word else {
                     self.exclusions = (last, Vec::new());
                     continue;
                 };
@@ -205,7 +208,8 @@ impl Merger {
             } else if let Some(pair) = self.comparisons.0.checked_sub(1) {
                 let position = pair % terms.len();
                 let word = included[pair / terms.len()].iter_from(&self.comparisons.1).next();
-                let Some(word) = word.filter(|_| self.misspelled.contains_key(&position)) else {
+                let word = if self.misspelled.contains_key(&position) { word } else { None };
+                let Some(word) = word else {
                     self.comparisons = (pair, Vec::new());
                     continue;
                 };

@@ -81,7 +81,9 @@ mod tests {
     fn a_sequence_does_not_match_from_the_middle_of_an_integer() {
         let encode = |values: &[usize]| {
             let mut bytes = Vec::new();
-            values.iter().for_each(|&value| push(&mut bytes, value));
+            for &value in values.iter() {
+                push(&mut bytes, value);
+            }
             bytes
         };
         for len in [2, 2 * SHORT_NEEDLE_BYTES_MAX] {

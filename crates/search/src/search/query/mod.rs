@@ -210,7 +210,9 @@ impl Node {
             Node::Tag { .. } => *self = Node::Weighted(0.0, Box::new(std::mem::replace(self, Node::All))),
             Node::Weighted(_, child) if matches!(**child, Node::Tag { .. }) => {}
             Node::And(children) | Node::Near(_, children) | Node::Or(children) => {
-                children.iter_mut().for_each(Node::mute_tags)
+                for child in children.iter_mut() {
+                    child.mute_tags();
+                }
             }
             Node::Not(child) | Node::Optional(child) | Node::Weighted(_, child) => child.mute_tags(),
             _ => {}

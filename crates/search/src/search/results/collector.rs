@@ -157,7 +157,9 @@ impl Collector {
             self.buffer.push(b"", index.payload(&row.key));
         }
         if let Some(layout) = &Rc::clone(&self.request).layout {
-            let Some(entry) = read(&row.key, scope).filter(|_| index.contains(&row.key)) else {
+            let entry = read(&row.key, scope);
+            let entry = if index.contains(&row.key) { entry } else { None };
+            let Some(entry) = entry else {
                 self.buffer = Content::default();
                 self.partial.total -= 1;
                 return Ok(());

@@ -138,7 +138,10 @@ impl Request {
     /// cannot determine which of its neighbors belong on the requested page.
     pub(super) fn reordered_k(&self) -> Option<usize> {
         let is_nearest_first = matches!(self.order, Order::Distance(0)) && !self.is_descending;
-        self.query.knn.as_ref().filter(|_| !is_nearest_first && self.count > 0).map(|knn| knn.k)
+        if is_nearest_first || self.count == 0 {
+            return None;
+        }
+        self.query.knn.as_ref().map(|knn| knn.k)
     }
 }
 

@@ -54,7 +54,8 @@ impl Top {
 
     /// An empty batch for the next step.
     pub fn batch<'a>(&self) -> Batch<'a> {
-        let worst = self.rows.last_key_value().filter(|_| self.rows.len() >= self.limit);
+        let is_full = self.rows.len() >= self.limit;
+        let worst = if is_full { self.rows.last_key_value() } else { None };
         Batch { limit: self.limit, cutoff: worst.map(|(row, _)| row.position.clone()), candidates: Vec::new() }
     }
 

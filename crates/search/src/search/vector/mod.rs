@@ -127,7 +127,8 @@ impl VectorIndex {
     #[inline]
     pub fn distance_within(&self, probe: &Probe, doc: u32, limit: f64) -> Option<f64> {
         let first = self.first.get(doc);
-        let Some(vector) = probe.0.as_ref().filter(|_| first < UNDEFINED) else {
+        let vector = if first < UNDEFINED { probe.0.as_ref() } else { None };
+        let Some(vector) = vector else {
             return (first != NONE && limit == f64::INFINITY).then_some(limit);
         };
         // Converting the limit to `f32` rounds it, so apply the exact limit afterwards.
@@ -142,7 +143,8 @@ impl VectorIndex {
         let Some(Some(page)) = self.first.pages.get(start as usize / PAGE_LEN) else { return 0 };
         let ids = &page.as_chunks::<WINDOW>().0[start as usize % PAGE_LEN / WINDOW];
         let is_single_valued = self.next.allocated == 0;
-        match probe.0.as_ref().filter(|_| is_single_valued && limit < f64::INFINITY) {
+        let vector = if is_single_valued && limit < f64::INFINITY { probe.0.as_ref() } else { None };
+        match vector {
             Some(vector) => {
                 budget.spend(WINDOW * self.set.compare_ns());
                 self.set.may_be_within(vector, ids, limit as f32)
@@ -193,7 +195,7 @@ impl VectorIndex {
                 assert!((id as usize) < self.set.len());
                 assert_eq!((self.owner.get(id), self.previous.get(id)), (doc, previous));
                 previous = id;
-                elements = elements + 1;
+                elements += 1;
             }
         }
         assert_eq!((documents, elements), (self.documents, self.set.len()));

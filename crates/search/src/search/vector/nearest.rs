@@ -131,7 +131,11 @@ impl Nearest {
         budget: &mut Budget,
     ) -> Option<Vec<(u32, f64)>> {
         self.phase = Phase::Scan { start: 0, remaining: None };
-        let vector = self.probe.0.as_ref().filter(|_| ef <= GRAPH_EF_MAX && index.set.len() > ef * SCANNED_PER_EF)?;
+        let vector = self.probe.0.as_ref()?;
+        let uses_graph = ef <= GRAPH_EF_MAX && index.set.len() > ef * SCANNED_PER_EF;
+        if !uses_graph {
+            return None;
+        }
         let effort = OFFERED_MAX.min(index.set.len() / OFFERED_SHARE_MAX);
         let mut offered = 0;
         let mut filter_budget = Budget(GRAPH_FILTER_NS_MAX);
@@ -215,7 +219,8 @@ impl Nearest {
 
     /// The distance beyond which a scan can skip a document.
     fn limit(&self) -> f64 {
-        let farthest = self.candidates.peek().filter(|_| self.candidates.len() == self.capacity());
+        let is_full = self.candidates.len() == self.capacity();
+        let farthest = if is_full { self.candidates.peek() } else { None };
         farthest.map_or(f64::INFINITY, |farthest| farthest.distance)
     }
 

@@ -95,7 +95,8 @@ impl Client {
             (self.query_capacity(), partial.buffer_capacity().saturating_sub(partial.parser.parsed()))
         });
         let queued = if self.queued.is_some() { QUEUED_BYTES + self.queued_bytes() } else { 0 };
-        let (input, unfinished) = (input + multi + queued, input - waiting + multi);
+        let unfinished = input - waiting + multi;
+        let input = input + multi + queued;
         self.measure_output(ClientUsage { connection, input, unfinished, queued, ..ClientUsage::default() })
     }
 }

@@ -265,7 +265,9 @@ pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us:
     let keys = positions.iter().filter_map(|(at, _)| argv.get(*at).map(|key| (hasher.hash(key), db, *key)));
     if is_in_session {
         let keys: Vec<_> = keys.clone().collect();
-        if let Some(session) = hotkeys.session.as_mut().filter(|_| !keys.is_empty()) {
+        if let Some(session) = hotkeys.session.as_mut()
+            && !keys.is_empty()
+        {
             session.note(server.keyspace.pinned_databases(), &keys, [us, bytes]);
         }
     }

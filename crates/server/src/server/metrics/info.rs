@@ -389,7 +389,8 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
     let scripts = server.scripting.memory();
     let allocator = memory.allocator;
     let rss = memory.process.rss;
-    let (maxmemory, policy) = (server.config.maxmemory, crate::config::Directive::find(b"maxmemory-policy"));
+    let maxmemory = server.config.maxmemory;
+    let policy = crate::config::Directive::find(b"maxmemory-policy");
     let policy = policy.map(|directive| directive.show(&server.config)).unwrap_or_default();
     let human = |bytes: usize| human(bytes as u64);
     let log_bytes = server.mem_total_replication_buffers();

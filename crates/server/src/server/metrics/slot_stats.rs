@@ -110,7 +110,7 @@ pub fn note_command(
     }
     for (at, flags) in commands.entry(id).info().find_keys(argv).unwrap_or_default() {
         if let Some(key) = argv.get(at) {
-            let pinned_slot = pinned_slot.filter(|_| !flags.has(KeyFlags::NOT_KEY));
+            let pinned_slot = if flags.has(KeyFlags::NOT_KEY) { None } else { pinned_slot };
             metrics.slot_stats.touch(pinned_slot.unwrap_or_else(|| Slot::of_key(key)));
         }
     }

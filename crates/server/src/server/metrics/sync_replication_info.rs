@@ -10,7 +10,10 @@ pub(super) fn write(server: &Server, out: &mut String) {
     let state = server.sync_replication.as_ref().map_or(State::Off, |sync| sync.status.state);
     fields! { out; "sync_replication_state": state.name(); }
     fields! { out; "sync_replication_guaranteed": u8::from(state == State::Active); }
-    let Some(sync) = server.sync_replication.as_deref().filter(|_| state != State::Off) else { return };
+    let Some(sync) = server.sync_replication.as_deref() else { return };
+    if state == State::Off {
+        return;
+    }
     // Replace commas and equal signs, because client libraries parse INFO values that contain them as lists.
     fields! { out; "sync_replication_reason": sync.status.reason.replace([',', '='], ";"); }
     let Some(record) = sync.record() else { return };

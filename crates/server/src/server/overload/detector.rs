@@ -60,13 +60,14 @@ impl Detector {
         }
         self.contradicted_since = None;
         if let Some(episode) = self.episode.take() {
-            return log::notice(&format!(
+            log::notice(&format!(
                 "Overload ended after {} ms: the longest wait was {} ms, and the reads of {} closed connections were \
                  discarded",
                 since.since(episode.start) / 1000,
                 episode.delay_us_max / 1000,
                 stats.overload_disconnections.saturating_sub(episode.disconnections_before)
             ));
+            return;
         }
         log::warning(&format!(
             "Overloaded: requests wait {} ms for execution (overload-target-delay is {} ms). Reduce the load or add \

@@ -123,7 +123,8 @@ impl Users {
         if !client.is_authenticated() || client.user.is_empty() {
             return;
         }
-        (client.user_index, client.charged) = (self.index_of(&client.user), Consumption::of(client));
+        client.user_index = self.index_of(&client.user);
+        client.charged = Consumption::of(client);
         let user = &mut self.users[client.user_index.0 as usize];
         self.connected_count += usize::from(user.connections == 0);
         user.connections += 1;

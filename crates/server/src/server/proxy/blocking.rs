@@ -80,8 +80,10 @@ pub(super) fn resolve(request: &[u8], reply: &[u8]) -> Vec<u8> {
         .filter_map(|&[key, entries]| Some((text(key), text(first(first(entries)?)?))))
         .collect();
     let mut argv = decode(request);
-    for (key, index) in unresolved(&argv).into_iter().filter(|_| !is_error(reply)) {
-        argv[index] = last_ids.get(key).copied().unwrap_or(b"0-0");
+    if !is_error(reply) {
+        for (key, index) in unresolved(&argv).into_iter() {
+            argv[index] = last_ids.get(key).copied().unwrap_or(b"0-0");
+        }
     }
     encode(&argv)
 }

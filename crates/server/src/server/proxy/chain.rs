@@ -56,13 +56,15 @@ impl Chain {
     pub fn read(&mut self, len_max: usize) -> Vec<u8> {
         let len = self.len.min(len_max);
         let mut bytes = Vec::with_capacity(len);
-        while let Some(chunk) = self.chunks.front().filter(|_| bytes.len() < len) {
+        while let Some(chunk) = self.chunks.front()
+            && bytes.len() < len
+        {
             let end = chunk.len().min(self.offset + len - bytes.len());
             bytes.extend_from_slice(&chunk[self.offset..end]);
             self.offset = end;
             if end == chunk.len() {
                 self.offset = 0;
-                self.memory_bytes = self.memory_bytes - allocated(chunk.capacity());
+                self.memory_bytes -= allocated(chunk.capacity());
                 self.chunks.pop_front();
             }
         }

@@ -38,7 +38,9 @@ pub fn keyspace_lines(server: &Server) -> String {
         {
             // Keys with an expiry are not counted per slot, so their number is estimated proportionally.
             let share = |count: usize| count as u128 * keys as u128 / stored as u128;
-            let (db, expires, subexpiry) = (db.0, share(expires), share(server.keyspace.keys_with_field_expiry(db)));
+            let expires = share(expires);
+            let subexpiry = share(server.keyspace.keys_with_field_expiry(db));
+            let db = db.0;
             let _ = write!(lines, "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl},subexpiry={subexpiry}\r\n");
         }
     }
@@ -47,7 +49,10 @@ pub fn keyspace_lines(server: &Server) -> String {
 
 /// The number of keys that another master has imported, and that this one has not deleted yet.
 pub fn migrated_keys(server: &Server, db: DbIndex) -> usize {
-    let Some(cluster) = server.cluster.as_ref().filter(|_| server.slot_moves.has_leftovers) else { return 0 };
+    let Some(cluster) = server.cluster.as_ref() else { return 0 };
+    if !server.slot_moves.has_leftovers {
+        return 0;
+    }
     let migrated = server.slot_moves.leftovers.without(&cluster.nodes().myself().slots);
     migrated.iter().map(|slot| server.keyspace.count_in_slot(db, slot)).sum()
 }

@@ -279,8 +279,11 @@ impl Link {
             if self.loaded_scripts.len() >= LOADED_SCRIPTS_MAX {
                 self.loaded_scripts.clear();
             }
-            if let Some(source) = scripts.get(sha).filter(|_| self.loaded_scripts.insert(*sha)) {
-                self.push_command(&[b"_PROXY", b"LOAD", source]);
+            if let Some(source) = scripts.get(sha) {
+                let is_new = self.loaded_scripts.insert(*sha);
+                if is_new {
+                    self.push_command(&[b"_PROXY", b"LOAD", source]);
+                }
             }
         }
         if let Some(condition) = part.condition() {
@@ -454,7 +457,8 @@ impl Link {
 
     fn handle_reply(&mut self, whole: Cow<'_, [u8]>, report: &mut impl FnMut(Event<'_>)) -> Result<(), Failure> {
         let reply = &*whole;
-        match (self.subscriber.filter(|_| self.is_ready), reply[0]) {
+        let subscriber = if self.is_ready { self.subscriber } else { None };
+        match (subscriber, reply[0]) {
             (Some(index), b'>') => {
                 report(Event::Push(index, reply));
                 return Ok(());
@@ -463,7 +467,10 @@ impl Link {
             _ => {}
         }
         let is_expected = self.awaited.len() > self.unflushed;
-        match self.awaited.front_mut().filter(|_| is_expected).ok_or(Failure::Lost)? {
+        if !is_expected {
+            return Err(Failure::Lost);
+        }
+        match self.awaited.front_mut().ok_or(Failure::Lost)? {
             Awaited::Part { .. } if reply[0] == REFUSAL_MARKER => return self.handle_refusal(frame::text(reply)),
             Awaited::Part { ticket, .. } if reply[0] == b'>' => {
                 let mut texts = frame::elements(reply).map(frame::text);
@@ -484,7 +491,8 @@ impl Link {
                 }
                 // The client has seen QUEUED for all commands, so the reply to EXEC must report why the master rejected
                 // one of them.
-                let cause = self.first_error.take().filter(|_| frame::is_error(reply));
+                let first_error = self.first_error.take();
+                let cause = if frame::is_error(reply) { first_error } else { None };
                 let abort = cause.map(|cause| [b"-EXECABORT Transaction discarded because of: ", &cause[..]].concat());
                 let changed = abort.or_else(|| embeds_messages.then(|| extract_messages(*ticket, reply, report)));
                 let answer = self.refusal.take().unwrap_or(Answer::Reply(changed.map_or(whole, Cow::Owned)));

@@ -246,7 +246,9 @@ impl Proxy {
                 // Once the session is dropped, the links are the only owners of the chunks that they have yet to send,
                 // so recount their memory.
                 drop(session);
-                self.backend.pool.iter_mut().filter(|link| link.has_backlog()).for_each(Link::recount);
+                for link in self.backend.pool.iter_mut().filter(|link| link.has_backlog()) {
+                    link.recount();
+                }
             }
         }
     }
@@ -359,13 +361,15 @@ impl Proxy {
         names: &[&[u8]],
     ) -> Submission {
         let relayed = || names.iter().filter(|name| is_relayed(kind, name));
-        let Some(session) = self.sessions.at(index).filter(|_| relayed().next().is_some()) else {
+        let Some(session) = self.sessions.at(index) else { return Submission::Accepted };
+        if relayed().next().is_none() {
             return Submission::Accepted;
-        };
+        }
         let relay = session.relay.get_or_insert_with(|| Box::new(Relay::new(index)));
         relay.set_user(&mut self.backend.pool, view, &client.user);
         self.subscribers.insert(index);
-        let rejection = relay.rejection.take().filter(|_| relay.pending_since.is_some());
+        let rejection = relay.rejection.take();
+        let rejection = if relay.pending_since.is_some() { rejection } else { None };
         let since = relay.pending_since.take().unwrap_or(view.now);
         if relayed().filter(|name| !relay.subscribe(&mut self.backend.pool, view, (kind, name.to_vec()))).count() == 0 {
             return Submission::Accepted;
@@ -430,7 +434,10 @@ impl Proxy {
                 }
                 Event::Census(reply) => return self.census.handle_reply(view, node, reply),
                 Event::Push(index, push) => {
-                    return self.sessions.relay(index).into_iter().for_each(|relay| relay.handle_push(node, push));
+                    if let Some(relay) = self.sessions.relay(index) {
+                        relay.handle_push(node, push);
+                    }
+                    return;
                 }
             };
             if outbox.holds_any()
@@ -447,7 +454,9 @@ impl Proxy {
                 session.release_messages(outbox);
             }
         });
-        link.subscriber.into_iter().for_each(|index| _ = self.sessions.wake(index));
+        if let Some(index) = link.subscriber {
+            self.sessions.wake(index);
+        }
         match (result, freed) {
             (Err(failure), _) => self.fail_link(view, number, failure),
             (_, Some(Disposal::Reuse)) => pool.release(number),
@@ -708,7 +717,8 @@ impl Backend {
 /// reply.
 #[inline]
 pub(crate) fn publishing_slot(pinned: Option<Slot>, client: &Client) -> Option<Slot> {
-    pinned.filter(|_| client.subscriptions.is_none())
+    let pinned = pinned?;
+    client.subscriptions.is_none().then_some(pinned)
 }
 
 fn update_application(application: &mut Rc<Application>, client: &Client) {

@@ -291,7 +291,7 @@ impl Planner<'_> {
             witnesses.extend(self.view.masters().filter(|(_, node)| is_used(node)).map(|(key, _)| (key, key)));
         }
         let part = |(master, witness)| {
-            let replaced = nodes.get(master).filter(|_| master != witness);
+            let replaced = if master == witness { None } else { nodes.get(master) };
             let condition = replaced.map_or(Condition::Any, |node| Condition::Shard(node.id.to_string()));
             let mut part = Part::new(Slot::default(), argv, false).with_condition(condition);
             part.options().fixed = Some((Destination::Node(witness), UNCONFIRMED));
@@ -365,7 +365,8 @@ pub fn slot_of(pinned: Option<Slot>, entry: &CommandEntry, argv: &[&[u8]]) -> Re
         return Ok(Some(Slot::of_key(key)));
     }
     let mut slots = entry.info().find_keys(argv).unwrap_or_default().into_iter().filter_map(|(at, flags)| {
-        pinned.filter(|_| !flags.has(KeyFlags::NOT_KEY)).or_else(|| Some(Slot::of_key(argv.get(at)?)))
+        let pinned = if flags.has(KeyFlags::NOT_KEY) { None } else { pinned };
+        pinned.or_else(|| Some(Slot::of_key(argv.get(at)?)))
     });
     let first = slots.next();
     if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(spans_slots(&format!("'{}'", entry.full_name))) }

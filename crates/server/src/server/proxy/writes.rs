@@ -84,7 +84,9 @@ impl Failures {
             if !node.is_master() || node.is_suspect() || has_restarted {
                 self.latest.insert(key, now);
             }
-            if let Some(&at) = self.latest.get(&key).filter(|_| node.slot_count > 0) {
+            if let Some(&at) = self.latest.get(&key)
+                && node.slot_count > 0
+            {
                 self.before_replacement.insert(key, at);
             }
         }
@@ -94,7 +96,10 @@ impl Failures {
     /// that the failover was graceful.
     fn witness(&self, nodes: &Nodes, user: &[u8], (key, since): (NodeKey, MonoTime)) -> Option<NodeKey> {
         let closed_at = self.closed.get(&key).and_then(|users| users.get(user));
-        let master = nodes.get(key).filter(|_| closed_at.is_none_or(|&at| at < since))?;
+        let master = nodes.get(key)?;
+        if closed_at.is_some_and(|&at| at >= since) {
+            return None;
+        }
         let is_intact = |failures: &BTreeMap<NodeKey, MonoTime>| failures.get(&key).is_none_or(|&at| at < since);
         if master.slot_count == 0
             && let Some((successor, _)) =

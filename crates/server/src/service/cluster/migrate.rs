@@ -367,10 +367,10 @@ fn fail_transfers(server: &mut Server, number: u64, error: &str) {
 /// Marks the key's slot as in doubt, because the key may now exist on both servers. Under synchronous replication, the
 /// target's copy must not undo a later deletion.
 fn mark_in_doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
-    if sync.is_some_and(SyncReplication::has_in_sync_set) {
-        if let Some(cluster) = &mut cluster {
-            cluster.doubt(Slot::of_key(key));
-        }
+    if sync.is_some_and(SyncReplication::has_in_sync_set)
+        && let Some(cluster) = &mut cluster
+    {
+        cluster.doubt(Slot::of_key(key));
     }
 }
 

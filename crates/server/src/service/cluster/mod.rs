@@ -42,11 +42,11 @@ pub fn readiness(server: &Server) -> Readiness {
         has_no_data: replication.began_empty,
         may_have_lost_data: compares_data
             && (replication.began_empty || matches!(persistence.last_run, LastRun::Crashed { .. })),
-        former_master: persistence
-            .last_run
-            .former_master()
-            .filter(|_| compares_data)
-            .and_then(|id| NodeId::parse(id.as_bytes())),
+        former_master: if compares_data {
+            persistence.last_run.former_master().and_then(|id| NodeId::parse(id.as_bytes()))
+        } else {
+            None
+        },
         is_shutting_down: server.shutdown_asap.is_some() || server.shutdown_wait.is_some(),
         durability: durability(&server.config),
         is_not_durable: persistence.is_failing() || persistence.aof.state == AofState::WaitRewrite,

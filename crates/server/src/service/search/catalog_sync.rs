@@ -61,7 +61,10 @@ impl Repair {
             match (result, self.spares.contains(&node)) {
                 (Ok(Response::Catalog(stamp, catalog)), is_spare) => {
                     stamps.push((node, stamp));
-                    if let Some(catalog) = catalog.filter(|_| !is_spare && stamp > self.stamp) {
+                    if let Some(catalog) = catalog
+                        && !is_spare
+                        && stamp > self.stamp
+                    {
                         self.newest = Arc::new(Catalog::decode(&catalog)?);
                         self.stamp = stamp;
                     }
@@ -278,7 +281,10 @@ fn begin_edit(cx: &mut SearchContext<'_>, edit: &Edit, newest: &Catalog) -> Resu
     if matches!(edit.change, Change::Create | Change::Alter) {
         return validate(cx, catalog);
     }
-    let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(cx, catalog) };
+    let Some(caller) = edit.caller.clone() else { return commit(cx, catalog) };
+    if !edit.deletes_documents {
+        return commit(cx, catalog);
+    }
     let owners = shards::owners(cx.cluster)?;
     Ok(Stage::Purge(Calls::to(cx, &owners, &Request::Purge { caller, index }), catalog))
 }

@@ -116,7 +116,9 @@ fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Or
     let old = cx.keyspace.indexes.catalog();
     let mut commands = catalog.commands_since(old);
     if cx.cluster.is_some() {
-        commands.iter_mut().for_each(rename_for_shard);
+        for command in commands.iter_mut() {
+            rename_for_shard(command);
+        }
     }
     commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
     for feature in features_of_change(old, &catalog).iter() {

@@ -116,7 +116,10 @@ impl Scan {
                 cluster.nodes().myself().slots.has(slot) || cluster.importing_from(slot).is_some()
             });
             let db = server.keyspace.db(self.db);
-            let Some(series) = db.view(&key).and_then(read_series).filter(|_| is_served) else { continue };
+            let Some(series) = db.view(&key).and_then(read_series) else { continue };
+            if !is_served {
+                continue;
+            }
             budget = budget.saturating_sub(series.labels.iter().len() * Rows::VALUE_COST);
             if !self.selection.filter.matches(&series.labels) {
                 continue;

@@ -68,7 +68,9 @@ fn run(seed: u64, steps: usize, scores: u64, scale: f64, spread: u64) {
                 let removed = tree
                     .remove_range(ranks, |score, member| shown.push(((score / scale).round() as i64, member.to_vec())));
                 assert_eq!((removed as usize, &shown), (gone.len(), &gone));
-                gone.iter().for_each(|entry| assert!(model.remove(entry)));
+                for entry in gone.iter() {
+                    assert!(model.remove(entry));
+                }
             }
             18 if rng.below(steps as u64 / 8) == 0 => {
                 if let Some((tree, model)) = &snapshot {

@@ -183,8 +183,8 @@ fn aggregate(function: Function, term: &Term<'_>) -> Option<Number> {
     let mut max = f64::NEG_INFINITY;
     for element in term.elements()? {
         let value = element.as_number()?.to_f64();
-        count = count + 1.0;
-        sum = sum + value;
+        count += 1.0;
+        sum += value;
         min = min.min(value);
         max = max.max(value);
     }

@@ -23,7 +23,7 @@ impl Activity {
         let elapsed = now - self.window_start;
         if elapsed >= WINDOW {
             self.was_busy = self.connections >= BUSY_CONNECTIONS && elapsed < 2 * WINDOW;
-            self.window = self.window + 1;
+            self.window += 1;
             self.window_start = now;
             self.connections = 0;
         }

@@ -103,8 +103,8 @@ fn write(socket: &mut Socket, mut chunks: &mut [Chunk], copied: &[u8], total: &m
             Ok(_) if chunks.is_empty() => return Written::All,
             Ok(count) => {
                 chunks.iter_mut().take(SLICES).fold(count, |left, chunk| chunk.advance(left));
-                *total = *total + count;
-                budget = budget - count;
+                *total += count;
+                budget -= count;
                 if count == 0 || count < offered && socket.is_blocked() {
                     return Written::Blocked;
                 }

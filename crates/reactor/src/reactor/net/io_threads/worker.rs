@@ -218,7 +218,12 @@ impl Worker {
                         removed.set_reset_on_close(true);
                     }
                 }
-                Instruction::Close => self.remove(address).iter_mut().for_each(Connection::send_close_notify),
+                Instruction::Close => {
+                    let removed = self.remove(address);
+                    if let Some(mut connection) = removed {
+                        connection.send_close_notify();
+                    }
+                }
             }
         }
         if outbound.is_last {

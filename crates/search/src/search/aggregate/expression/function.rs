@@ -154,7 +154,7 @@ fn contains(call: &mut Call<'_>) -> Result<Value, CommandError> {
     while let Some(offset) = text.get(start..).and_then(|rest| finder.find(rest)) {
         call.work.charge(needle.len())?;
         start = start + offset + 1;
-        count = count + 1;
+        count += 1;
     }
     Ok(Value::Number(count.into()))
 }

@@ -60,7 +60,8 @@ impl KnnSearch {
     pub fn new(index: &Index, knn: &Knn, condition: &Node) -> KnnSearch {
         let Knn { field, k, ef_runtime, .. } = *knn;
         let has_filter = *condition != Node::All;
-        let phase = match index.vectors(field).filter(|_| k > 0).map(|vectors| (vectors, vectors.probe(&knn.vector))) {
+        let vectors = if k > 0 { index.vectors(field) } else { None };
+        let phase = match vectors.map(|vectors| (vectors, vectors.probe(&knn.vector))) {
             None => Phase::Emitting,
             Some((vectors, probe)) if !has_filter => {
                 Phase::Whole(Box::new(Nearest::new(vectors, probe, k, ef_runtime)))
@@ -141,12 +142,15 @@ impl KnnSearch {
                     self.phase = Phase::Emitting;
                 }
                 Phase::Emitting => {
-                    let Some((doc, distance)) = self.results.pop().filter(|_| self.emitted < self.k) else {
+                    let Some((doc, distance)) = self.results.pop() else { return Progress::Done };
+                    if self.emitted >= self.k {
                         return Progress::Done;
-                    };
+                    }
                     let (score, cost_ns) = filter.visit(index, scope, scoring, doc, Origin::Elsewhere);
                     budget.spend(cost_ns);
-                    if let Some(score) = score.filter(|_| has_vector(doc)) {
+                    if let Some(score) = score
+                        && has_vector(doc)
+                    {
                         filter.distances[0] = distance;
                         self.emitted += 1;
                         sink(Match { doc, score, distances: &filter.distances }, budget);
@@ -175,7 +179,8 @@ impl BruteForce {
             if let Some(&ahead) = self.batch.iter().nth_back(PREFETCH_DISTANCE) {
                 vectors.prefetch(ahead);
             }
-            let farthest = self.nearest.peek().filter(|_| self.nearest.len() >= k);
+            let is_full = self.nearest.len() >= k;
+            let farthest = if is_full { self.nearest.peek() } else { None };
             let limit = farthest.map_or(f64::INFINITY, |(key, _)| number_of(*key));
             if let Some(distance) = vectors.distance_within(&self.probe, doc, limit) {
                 budget.spend(HEAP_NS);

@@ -131,7 +131,7 @@ impl Matcher {
         let scorer = needs_scores.then_some(options.scorer);
         let language = options.language.unwrap_or(index.schema.language);
         let compile = || Matcher::compile(index, query, scorer, language, options.expander);
-        let rescorer = options.rescorer.filter(|_| needs_scores);
+        let rescorer = if needs_scores { options.rescorer } else { None };
         let survey = (rescorer == Some(Rescorer::Norm)).then(|| compile().map(Box::new)).transpose()?;
         Ok(Matcher { rescoring: rescorer.map(|rescorer| Rescoring::new(rescorer, options)), survey, ..compile()? })
     }
@@ -348,7 +348,10 @@ impl Filter {
             self.is_aborted |= visit.is_aborted;
         }
         match scope.allows {
-            Some(allows) if score.is_some() => (score.filter(|_| allows(index.key(doc))), cost_ns + 50),
+            Some(allows) if score.is_some() => {
+                let is_allowed = allows(index.key(doc));
+                (if is_allowed { score } else { None }, cost_ns + 50)
+            }
             _ => (score, cost_ns),
         }
     }

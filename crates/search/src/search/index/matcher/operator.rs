@@ -476,7 +476,10 @@ impl Kind {
                 is_missing.then(condition_score)
             }
             Kind::VectorRange { field, probe, radius, slot } => {
-                let vectors = index.vectors(*field).filter(|_| !visit.is_expired(*field))?;
+                let vectors = index.vectors(*field)?;
+                if visit.is_expired(*field) {
+                    return None;
+                }
                 visit.cost_ns += vectors.compare_ns();
                 vectors.prefetch(doc + 4);
                 let distance = vectors.distance_within(probe, doc, *radius)?;

@@ -305,7 +305,7 @@ impl TermScan {
     /// The score if the document matches. With `is_known`, the current window's bitmap has already proved the match.
     #[inline]
     pub fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
-        let from_hits = scoring.filter(|_| is_known).and_then(|scoring| self.score_hits(visit, scoring));
+        let from_hits = if is_known { scoring.and_then(|scoring| self.score_hits(visit, scoring)) } else { None };
         from_hits.or_else(|| self.score_posting(visit, scoring).unwrap_or_else(|| self.score_record(visit, scoring)))
     }
 
@@ -502,7 +502,11 @@ fn read_window(
     if lookups_max > 0 && candidates.members(window.start).nth(lookups_max).is_none() {
         for doc in candidates.members(window.start) {
             budget.spend(LOOKUP_NS);
-            postings.first_from(doc).filter(|posting| posting.doc == doc).into_iter().for_each(&mut found);
+            if let Some(posting) = postings.first_from(doc)
+                && posting.doc == doc
+            {
+                found(posting);
+            }
         }
         return Some(window.end);
     }

@@ -94,7 +94,9 @@ fn the_stems_of_other_languages_are_released_with_their_words() {
         index.update(pick(["a", "b", "x", "y"]).as_bytes(), None, &mut Budget::step());
         index.check_invariants();
     }
-    [b"a", b"b", b"c", b"d"].iter().for_each(|key| index.update(*key, None, &mut Budget::step()));
+    for key in [b"a", b"b", b"c", b"d"].iter() {
+        index.update(*key, None, &mut Budget::step());
+    }
     assert_eq!((index.stats().terms, index.stats().records), (0, 0));
 }
 

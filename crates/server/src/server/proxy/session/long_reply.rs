@@ -48,7 +48,9 @@ impl Session {
             }
         };
         if self.requests[0].is_verbatim() {
-            self.change_part(0, Part::take_chunked_reply).chunks().cloned().for_each(write);
+            for chunk in self.change_part(0, Part::take_chunked_reply).chunks().cloned() {
+                write(chunk);
+            }
         } else {
             while let Some(chunk) = self.merge_chunk(&mut progress, rng) {
                 write(Shared::new(chunk));
@@ -88,7 +90,10 @@ impl Session {
         for request in &mut self.requests {
             request.is_muted = true;
         }
-        let first = self.parts.front().filter(|_| self.is_relaying())?;
+        let first = self.parts.front()?;
+        if !self.is_relaying() {
+            return None;
+        }
         let (State::Sent(link), Lane::Exclusive) = (first.state, first.lane) else { return None };
         (self.parts[0].state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
         self.complete(0, []);

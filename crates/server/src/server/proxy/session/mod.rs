@@ -368,7 +368,7 @@ impl Session {
             self.paced_from = Some(PACED_PARTS_MAX);
             for part in plan.parts[PACED_PARTS_MAX..].iter_mut().filter(|part| !part.writes) {
                 part.state = State::Parked;
-                self.parked = self.parked + 1;
+                self.parked += 1;
             }
         }
         self.broadcast = plan.broadcast;
@@ -417,8 +417,8 @@ impl Session {
         let fixed = part.fixed();
         let slot = part.slot;
         part.state = State::Unsent;
-        self.in_flight = self.in_flight - 1;
-        self.unsent = self.unsent + 1;
+        self.in_flight -= 1;
+        self.unsent += 1;
         let ends_wait =
             |reply: &[u8]| lane == Lane::Blocking && UNBLOCK_ERRORS.iter().any(|end| reply.starts_with(end));
         match (answer, fixed) {
@@ -465,7 +465,10 @@ impl Session {
             self.unpark(backend, view);
         }
         let is_due = may_retry(self) && !self.is_broken;
-        let stall = self.stall.as_mut().filter(|_| is_due)?;
+        if !is_due {
+            return None;
+        }
+        let stall = self.stall.as_mut()?;
         if view.now < stall.retry_at {
             return Some(stall.retry_at);
         }
@@ -551,7 +554,7 @@ impl Session {
     fn send(&mut self, backend: &mut Backend, view: View<'_>, at: usize) {
         if self.parts[at].lane == Lane::Blocking {
             self.change_part(at, |part| {
-                let timeout = part.options().timeout.filter(|_| part.options().stream_wait.is_none());
+                let timeout = if part.options().stream_wait.is_none() { part.options().timeout } else { None };
                 if let Some(request) = timeout.and_then(|timeout| timeout.shorten(&part.bytes, view.now)) {
                     part.bytes = request;
                 }
@@ -584,13 +587,16 @@ impl Session {
         });
         let Some((number, link)) = number.zip(link) else {
             part.importer = None;
-            return part.fixed().into_iter().for_each(|(_, reply)| self.complete(at, reply));
+            if let Some((_, reply)) = part.fixed() {
+                self.complete(at, reply);
+            }
+            return;
         };
         let ticket = Ticket { index: self.index, client: self.client, part: self.first_part + at as u64 };
         link.push_part(view.now, &backend.scripts, &self.application, ticket, part);
         part.state = State::Sent(number);
-        self.in_flight = self.in_flight + 1;
-        self.unsent = self.unsent - 1;
+        self.in_flight += 1;
+        self.unsent -= 1;
     }
 
     #[inline]
@@ -631,7 +637,8 @@ impl Session {
             // Later requests proceed during this wait, because on a shared connection one of them may be the cache fill
             // that this request waits for.
             Some(Options { lease_wait: Some(_), .. }) if is_lease_taken(&reply) => self.change_part(at, |part| {
-                (part.lane, part.bytes) = (Lane::Blocking, part.options().lease_wait.take().unwrap_or_default());
+                part.bytes = part.options().lease_wait.take().unwrap_or_default();
+                part.lane = Lane::Blocking;
             }),
             None if self.must_reread(at, reply.len(), origin) => {
                 self.change_part(at, Part::take_chunked_reply);
