@@ -3,11 +3,10 @@
 //! The batches travel as bulk strings on the acknowledgement link, outside the stream and its offsets. Each cron run
 //! sends at most one, to a replica that keeps up and has answered the previous one with `REPLCONF access-ack`.
 
-use std::collections::BTreeMap;
-
 use russet_data::internal::{AccessScan, apply_access_hints};
 
 use crate::base::link::LinkId;
+use crate::base::time::MonoTime;
 use crate::dispatch::memory::eviction_policy;
 use crate::keyspace::evict::VictimOrder;
 use crate::prelude::*;
@@ -24,16 +23,24 @@ const LAG_BYTES_MAX: u64 = 1 << 20;
 /// The interval between two requests for an acknowledgement link.
 const LINK_REQUEST_US: u64 = 60_000_000;
 
+/// A replica that is ready for its next batch.
+struct ReadyReplica {
+    id: u64,
+    link: ClientId,
+    served_at: MonoTime,
+}
+
 /// Sends the next batch to the replica that has waited longest.
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let end = server.replication.log.end();
     let mut feeds = std::mem::take(&mut server.ext_mut().access_feeds);
     if !is_wanted(server) {
+        // The feeds are dropped, so their scans start over if hints are wanted again.
         return;
     }
     let may_propagate = server.pause.until.is_none() && server.scripting.parked.is_none();
-    let mut due = BTreeMap::new();
+    let mut ready = Vec::new();
     feeds.retain(|id, _| server.replication.replicas.get(*id).is_some());
     for (id, replica) in server.replication.replicas.iter().filter(|(_, replica)| takes_hints(replica)) {
         let feed = feeds.entry(id).or_default();
@@ -48,12 +55,13 @@ pub fn cron(server: &mut Server) {
                 server.propagation.tell_replicas(&[b"PING", LINK_REQUEST]);
             }
             Some(link) if !feed.awaits_ack && end.bytes_since(replica.cursor) <= LAG_BYTES_MAX => {
-                due.insert((feed.served_at, id), ClientId(link));
+                ready.push(ReadyReplica { id, link: ClientId(link), served_at: feed.served_at });
             }
             _ => {}
         }
     }
-    if let Some(((_, id), link)) = due.pop_first()
+    let longest_waiting = ready.into_iter().min_by_key(|replica| (replica.served_at, replica.id));
+    if let Some(ReadyReplica { id, link, .. }) = longest_waiting
         && let Some(feed) = feeds.get_mut(&id)
     {
         feed.served_at = now;
@@ -72,8 +80,10 @@ pub fn handle_ack(server: &mut Server, link: ClientId) {
 
 /// Has the replica with this client ID received the access bits of all keys, if it is to get any?
 pub fn have_arrived(server: &Server, id: u64, replica: &Replica) -> bool {
-    let has_all = || server.ext().access_feeds.get(&id).is_some_and(|feed| feed.scan.has_sent_all());
-    !is_wanted(server) || !takes_hints(replica) || has_all()
+    if !is_wanted(server) || !takes_hints(replica) {
+        return true;
+    }
+    server.ext().access_feeds.get(&id).is_some_and(|feed| feed.scan.has_sent_all())
 }
 
 /// Applies a batch that this replica has received on `link`.
@@ -101,9 +111,8 @@ fn takes_hints(replica: &Replica) -> bool {
 
 /// Returns whether there was anything to send.
 fn send_batch(server: &mut Server, scan: &mut AccessScan, link: ClientId) -> bool {
-    let Some((batch, client)) = scan.next_batch(&server.keyspace).zip(server.clients.get_mut(link)) else {
-        return false;
-    };
+    let Some(batch) = scan.next_batch(&server.keyspace) else { return false };
+    let Some(client) = server.clients.get_mut(link) else { return false };
     Reply::new(&mut client.out, Proto::Resp2).bulk(&batch);
     note_output(server, link);
     true

@@ -27,17 +27,23 @@ pub(crate) fn offer(cx: &mut ReplicationContext<'_>, client: u64) -> Option<Stri
     let replica = cx.replication.replicas.get_mut(client)?;
     // A Russet replica gains nothing from a second connection, since the log spills to disk. It gets one only if the
     // operator has enabled dual-channel replication.
-    let redis = config.repl_rdb_channel && replica.capa_rdb_channel && !replica.capa_russet;
-    let valkey = config.dual_channel_replication_enabled && replica.capa_dual_channel;
-    let is_plain = replica.channel != Channel::Both || replica.rdb_only || !replica.capa_eof;
-    if !config.repl_diskless_sync || is_plain || !(redis || valkey) {
+    let uses_redis_protocol = config.repl_rdb_channel && replica.capa_rdb_channel && !replica.capa_russet;
+    let uses_valkey_protocol = config.dual_channel_replication_enabled && replica.capa_dual_channel;
+    let has_common_protocol = uses_redis_protocol || uses_valkey_protocol;
+    let can_split = replica.channel == Channel::Both && !replica.rdb_only && replica.capa_eof;
+    if !config.repl_diskless_sync || !can_split || !has_common_protocol {
         return None;
     }
-    replica.stage = if valkey { Stage::Greeting } else { Stage::Apart };
-    replica.channel = if valkey { Channel::Both } else { Channel::Stream };
+    if uses_valkey_protocol {
+        // The replica sends another PSYNC on this connection.
+        replica.stage = Stage::Greeting;
+    } else {
+        replica.stage = Stage::Apart;
+        replica.channel = Channel::Stream;
+    }
     let name = master::name_of(cx.replication, cx.clients, client);
     log::notice(&format!("Replica {name} receives the snapshot over a separate RDB channel"));
-    Some(if valkey { "DUALCHANNELSYNC".to_owned() } else { format!("RDBCHANNELSYNC {client}") })
+    Some(if uses_valkey_protocol { "DUALCHANNELSYNC".to_owned() } else { format!("RDBCHANNELSYNC {client}") })
 }
 
 /// REPLCONF main-ch-client-id: pairs the snapshot that `client` requests with the connection `stream`. False if
@@ -54,7 +60,7 @@ pub fn join_stream(replication: &mut Replication, now: MonoTime, client: u64, st
 /// REPLCONF set-rdb-client-id: `client` is about to request the stream that follows the snapshot sent to the connection
 /// `snapshot`. False if that connection is not receiving a snapshot and has not received one recently.
 pub fn join_snapshot(cx: &mut ReplicationContext<'_>, client: u64, snapshot: u64) -> bool {
-    let until = asks_until(cx);
+    let until = stream_request_deadline(cx);
     let replication = &mut *cx.replication;
     let is_known = match replication.replicas.get_mut(snapshot) {
         Some(replica) if matches!(replica.channel, Channel::Snapshot(_)) && replica.is_attached() => {
@@ -75,17 +81,19 @@ pub fn join_snapshot(cx: &mut ReplicationContext<'_>, client: u64, snapshot: u64
 }
 
 /// The deadline for a replica to request the stream that follows its snapshot.
-fn asks_until(cx: &ReplicationContext<'_>) -> MonoTime {
+fn stream_request_deadline(cx: &ReplicationContext<'_>) -> MonoTime {
     cx.now.mono.plus_us(cx.config.repl_timeout.max(1) as u64 * SECOND_US)
 }
 
 /// The line, if any, that precedes the snapshot on this connection.
 pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: ReplOffset) -> Option<String> {
-    match (replica.uses_sync, replica.channel) {
-        (false, _) => Some(format!("+FULLRESYNC {replid} {offset}\r\n")),
+    if !replica.uses_sync {
+        Some(format!("+FULLRESYNC {replid} {offset}\r\n"))
+    } else if matches!(replica.channel, Channel::Snapshot(_)) {
         // The database is reported as -1, because the stream sends a new SELECT after a snapshot.
-        (true, Channel::Snapshot(_)) => Some(format!("$ENDOFF:{offset} {replid} -1 {client}\r\n")),
-        (true, _) => None,
+        Some(format!("$ENDOFF:{offset} {replid} -1 {client}\r\n"))
+    } else {
+        None
     }
 }
 
@@ -107,20 +115,21 @@ pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], of
 /// Handles the loss of one of a replica's two connections. If the snapshot is incomplete, the other connection is
 /// closed too. After a complete snapshot, the log is retained for a replica that has not requested the stream yet.
 pub(crate) fn handle_disconnect(cx: &mut ReplicationContext<'_>, client: u64, gone: &Replica) {
-    let takes_snapshot = |stage: &Stage| matches!(stage, Stage::Waiting | Stage::Snapshot(_));
+    let lacks_snapshot = |stage: &Stage| matches!(stage, Stage::Waiting | Stage::Snapshot(_));
     let partner = match gone.channel {
         Channel::Both => return,
-        Channel::Snapshot(stream) if takes_snapshot(&gone.stage) => stream,
+        Channel::Snapshot(stream) if lacks_snapshot(&gone.stage) => stream,
         Channel::Snapshot(None) if matches!(gone.stage, Stage::Loading) => {
-            let place = Place { absent: Absent::Snapshot(client), offset: gone.cursor, until: asks_until(cx) };
+            let place =
+                Place { absent: Absent::Snapshot(client), offset: gone.cursor, until: stream_request_deadline(cx) };
             cx.replication.places.keep(place);
             return;
         }
         Channel::Snapshot(_) => return,
         Channel::Stream => {
             let mut replicas = cx.replication.replicas.iter();
-            let belongs = |replica: &Replica| replica.channel == Channel::Snapshot(Some(client));
-            replicas.find(|(_, replica)| belongs(replica) && takes_snapshot(&replica.stage)).map(|(other, _)| other)
+            let is_partner = |replica: &Replica| replica.channel == Channel::Snapshot(Some(client));
+            replicas.find(|(_, replica)| is_partner(replica) && lacks_snapshot(&replica.stage)).map(|(other, _)| other)
         }
     };
     if let Some(other) = partner {

@@ -1,5 +1,12 @@
 //! The replica's side of a full sync: the snapshot is received into a file or streamed to the loader, and replaces the
 //! old data.
+//!
+//! 1. `begin` chooses the destination, and `feed_snapshot` passes the bytes to it.
+//! 2. Loading starts at once, or in `load_if_written` if the destination is a file.
+//! 3. `replace_old_data` accepts or refuses the snapshot when its head is decoded.
+//! 4. `loaded` adopts the master's replication history.
+//!
+//! `abandon` cleans up if the sync is interrupted at any step.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -68,7 +75,10 @@ impl SnapshotSource {
     /// never does.
     fn check(&mut self, head: &Head) -> Result<(), LoadError> {
         let is_russet = head.aux.iter().any(|(name, _)| name == BEGAN_EMPTY.as_bytes());
-        let Some(mut loader) = self.dry_run.take().filter(|_| !is_russet) else { return Ok(()) };
+        let Some(mut loader) = self.dry_run.take() else { return Ok(()) };
+        if is_russet {
+            return Ok(());
+        }
         log::notice("MASTER <-> REPLICA sync: Checking the snapshot before it replaces the old data");
         loader.tell_all();
         while loader.next_item()?.is_some() {}
@@ -92,9 +102,10 @@ impl SnapshotSource {
 
 impl LoadSource for SnapshotSource {
     fn next(&mut self) -> Loaded {
-        if std::mem::replace(&mut self.has_begun, true) {
+        if self.has_begun {
             return self.read.pop_front().unwrap_or_else(|| self.read());
         }
+        self.has_begun = true;
         // Read ahead to the first key or the end of the snapshot. Functions and index definitions precede all keys.
         loop {
             let loaded = self.read();
@@ -107,7 +118,10 @@ impl LoadSource for SnapshotSource {
             self.read.push_back(loaded);
             if let Some(has_keys) = has_keys {
                 let head = Head { aux: self.source.aux(), has_keys };
-                return self.check(&head).map_or_else(Loaded::Failed, |()| Loaded::Head(head));
+                return match self.check(&head) {
+                    Ok(()) => Loaded::Head(head),
+                    Err(error) => Loaded::Failed(error),
+                };
             }
         }
     }
@@ -159,7 +173,8 @@ pub(crate) fn begin(server: &mut Server, replid: String, offset: ReplOffset, siz
         incoming.destination = Destination::Loader(Some(feed));
         let loader = RdbLoader::new(Reader::of_stream(Box::new(reader), size), load_options(server));
         set_incoming(&mut server.replication, incoming);
-        return begin_loading(server, SnapshotSource::new(loader, Some(completeness)), size.unwrap_or(0));
+        begin_loading(server, SnapshotSource::new(loader, Some(completeness)), size.unwrap_or(0));
+        return;
     }
     let path = PathBuf::from(format!("{TEMP_PREFIX}{}{TEMP_SUFFIX}", server.identity.process_id));
     let disk = server.host.disk();
@@ -187,20 +202,32 @@ pub(crate) fn feed_snapshot(cx: &mut ReplicationContext<'_>, bytes: Option<Vec<u
     let is_kept = keeps_snapshot(cx.config);
     let queue = master::disk_queue(cx.replication, cx.host);
     let incoming = cx.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
-    match (incoming.map(|incoming| &mut incoming.destination), queue, bytes) {
-        (Some(Destination::Loader(Some(feed))), _, Some(bytes)) => feed.push(bytes),
-        (Some(Destination::Loader(feed)), _, None) => {
-            if let Some(feed) = feed.take() {
-                feed.finish();
+    let Some(incoming) = incoming else { return Err(TransferFailed) };
+    match &mut incoming.destination {
+        Destination::Loader(feed) => match bytes {
+            Some(bytes) => {
+                let Some(feed) = feed else { return Err(TransferFailed) };
+                feed.push(bytes);
+            }
+            None => {
+                if let Some(feed) = feed.take() {
+                    feed.finish();
+                }
+            }
+        },
+        Destination::File(file) => {
+            let queue = match queue {
+                Ok(queue) => queue,
+                Err(error) => {
+                    log::warning(&format!("Can't write the snapshot of the MASTER: {}", reason(&error)));
+                    return Err(TransferFailed);
+                }
+            };
+            match bytes {
+                Some(bytes) => file.append(bytes, &queue),
+                None => file.finish(is_kept, &queue),
             }
         }
-        (Some(Destination::File(file)), Ok(queue), Some(bytes)) => file.append(bytes, &queue),
-        (Some(Destination::File(file)), Ok(queue), None) => file.finish(is_kept, &queue),
-        (Some(Destination::File(_)), Err(error), _) => {
-            log::warning(&format!("Can't write the snapshot of the MASTER: {}", reason(&error)));
-            return Err(TransferFailed);
-        }
-        (None | Some(Destination::Loader(None)), ..) => return Err(TransferFailed),
     }
     Ok(())
 }
@@ -217,7 +244,8 @@ pub(crate) fn load_if_written(server: &mut Server) {
     let Some(file) = incoming.and_then(Incoming::file_mut) else { return };
     match file.is_written() {
         Ok(is_written) => {
-            if is_written && std::mem::take(&mut file.is_to_load) {
+            if is_written && file.is_to_load {
+                file.is_to_load = false;
                 let path = file.path.clone();
                 let options = load_options(server);
                 match open_file(&mut server.keyspace, &*server.host.disk(), options, &path) {
@@ -246,7 +274,10 @@ fn open_file(
     let size = disk.size(path)?;
     let open = || disk.open(path).map(|stream| RdbLoader::new(Reader::of_stream(stream, Some(size)), options));
     let mut source = SnapshotSource::new(open()?, None);
-    source.dry_run = has_keys(keyspace).then(open).transpose()?;
+    // A dry run protects the old data, so an empty replica needs none.
+    if has_keys(keyspace) {
+        source.dry_run = Some(open()?);
+    }
     Ok((source, size))
 }
 
@@ -268,9 +299,10 @@ fn begin_loading(server: &mut Server, mut source: Box<SnapshotSource>, size: u64
     let workers = workers::for_file(&mut *server.host, &server.config, bytes, Urgency::Low);
     source.source = source.source.with_workers(workers);
     if let Err(error) = decoder::begin(server, source, LoadedFrom::Master, size, OnExisting::Replace) {
-        return fail(server, &error);
+        fail(server, &error);
+        return;
     }
-    if let (Some(state), true) = (&mut server.persistence.loading, keeps_old) {
+    if keeps_old && let Some(state) = &mut server.persistence.loading {
         state.aside = Some(LoadedAside {
             dbs: server.keyspace.aside(),
             libraries: Vec::new(),
@@ -291,33 +323,38 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
         return Ok(());
     };
     let keeps_old = incoming.keeps_old;
-    incoming.has_replaced |= !keeps_old;
+    if !keeps_old {
+        incoming.has_replaced = true;
+    }
     // Forget the replicated imports, because the snapshot lists the slots that the master is currently importing.
     import::forget_replicated(&mut MigrationContext::of(server));
     if !keeps_old {
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         close_aof_and_replicas(server);
-        empty(server);
+        flush_dataset(server);
         server.replication.has_history = false;
         server.replication.is_incomplete = true;
     }
     Ok(())
 }
 
+/// Closes the link after a failed load. The next attempt is delayed if the snapshot was refused or is unsupported.
 fn fail(server: &mut Server, error: &LoadError) {
-    let LoadError::Unwanted(why) = error else {
-        log::warning(&format!("Failed trying to load the MASTER synchronization DB: {error}"));
+    if let LoadError::Unwanted(why) = error {
+        log::warning(why);
         replica::disconnect(server);
-        if let Some(master) = server.replication.master.as_mut().filter(|_| error.is_unsupported()) {
-            let seconds = master.back_off(server.now.mono);
-            log::warning(&format!("The MASTER has data that this server cannot load; retrying in {seconds} seconds"));
+        if let Some(master) = &mut server.replication.master {
+            master.retry_at = server.now.mono.plus_us(REFUSED_RETRY_US);
         }
         return;
-    };
-    log::warning(why);
+    }
+    log::warning(&format!("Failed trying to load the MASTER synchronization DB: {error}"));
     replica::disconnect(server);
-    if let Some(master) = &mut server.replication.master {
-        master.retry_at = server.now.mono.plus_us(REFUSED_RETRY_US);
+    if error.is_unsupported()
+        && let Some(master) = &mut server.replication.master
+    {
+        let seconds = master.back_off(server.now.mono);
+        log::warning(&format!("The MASTER has data that this server cannot load; retrying in {seconds} seconds"));
     }
 }
 
@@ -334,7 +371,7 @@ fn close_aof_and_replicas(server: &mut Server) {
     master::disconnect_all(&mut ReplicationContext::of(server));
 }
 
-fn empty(server: &mut Server) {
+fn flush_dataset(server: &mut Server) {
     server.keyspace.flush(None, true);
     server.keyspace.clear_catalog();
     script_libraries::flush_libraries(&mut server.scripting, &mut server.keyspace, Freeing::Async);
@@ -348,13 +385,17 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
         Err(error) => {
             let incoming = server.replication.master.as_ref().and_then(|master| master.incoming.as_ref());
             if incoming.is_some_and(|incoming| incoming.has_replaced) {
-                empty(server);
+                flush_dataset(server);
             }
-            return fail(server, &error);
+            fail(server, &error);
+            return;
         }
     };
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.take());
-    let Some(incoming) = incoming else { return replica::disconnect(server) };
+    let Some(incoming) = incoming else {
+        replica::disconnect(server);
+        return;
+    };
     close_aof_and_replicas(server);
     server.persistence.last_load = (report.keys_loaded, report.keys_expired);
     server.replication.replid.clone_from(&incoming.replid);
@@ -387,9 +428,10 @@ pub(crate) fn abandon(server: &mut Server) {
         let bad = BadFormat { offset: state.loading.bytes() as usize, what: "the link to the master was closed" };
         log::warning(&LoadError::Format(bad).to_string());
         let has_replaced = incoming.as_ref().is_some_and(|incoming| incoming.has_replaced);
-        if !decoder::abandon(server) && has_replaced {
+        let is_old_data_intact = decoder::abandon(server);
+        if has_replaced && !is_old_data_intact {
             // A partially loaded data set is useless.
-            empty(server);
+            flush_dataset(server);
         }
     }
     let Some(incoming) = incoming else { return };
@@ -409,13 +451,19 @@ fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) ->
     let rdb_path = disk.absolute(&decoder::rdb_path(cx.config));
     // Save points may have been configured only after the transfer began. A file that was not fsynced must not replace
     // one that was.
+    if !file.is_synced || !keeps_snapshot(cx.config) {
+        discard(cx.replication, cx.host, file);
+        return false;
+    }
     let claimant = Claimant { disk: &*disk, config: cx.config, process_id: cx.identity.process_id };
-    if !file.is_synced || !keeps_snapshot(cx.config) || cx.persistence.claims.claim(Written::Rdb, claimant).is_err() {
+    let claimed = cx.persistence.claims.claim(Written::Rdb, claimant);
+    if claimed.is_err() {
         discard(cx.replication, cx.host, file);
         return false;
     }
     // Cancel any running save, which would overwrite the file with the old data.
     snapshot::cancel_and_remove_file(cx.persistence, cx.keyspace, cx.host);
+    // Keep the old file open across the rename, so that the disk thread frees its blocks.
     let replaced = disk.open(&rdb_path);
     if let Err(error) = disk.rename(&file.path, &rdb_path) {
         log::warning(&format!(
@@ -449,11 +497,11 @@ pub fn remove_file(replication: &mut Replication, host: &mut dyn Host) {
 pub(crate) fn remove_leftovers(cx: &mut ReplicationContext<'_>) {
     let disk = cx.host.disk();
     let found = disk.list(Path::new(".")).unwrap_or_default();
-    let process = |name: &Path| -> Option<u32> {
-        name.to_str()?.strip_prefix(TEMP_PREFIX)?.strip_suffix(TEMP_SUFFIX)?.parse().ok()
-    };
-    for (name, process) in found.iter().filter_map(|name| Some((name, process(name)?))) {
-        if cx.host.process_exists(process).is_none_or(|exists| exists && process != cx.identity.process_id) {
+    for name in &found {
+        let Some(process_id) = parse_process_id(name) else { continue };
+        // The file is kept if the host cannot tell whether its process runs.
+        let Some(is_running) = cx.host.process_exists(process_id) else { continue };
+        if is_running && process_id != cx.identity.process_id {
             continue;
         }
         log::notice(&format!("Removing stale temporary file {}", name.display()));
@@ -462,6 +510,12 @@ pub(crate) fn remove_leftovers(cx: &mut ReplicationContext<'_>) {
             queue.push(move || drop(unlinked));
         }
     }
+}
+
+/// The process ID in the name of a received snapshot's file. None for any other file.
+fn parse_process_id(name: &Path) -> Option<u32> {
+    let digits = name.to_str()?.strip_prefix(TEMP_PREFIX)?.strip_suffix(TEMP_SUFFIX)?;
+    digits.parse().ok()
 }
 
 /// Removes the file of a snapshot.

@@ -37,20 +37,24 @@ pub fn tracked(server: &Server, index: usize) -> Option<ClientId> {
 pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
     let now = cx.now.mono;
     let end = cx.replication.offset();
-    let is_gathered = cx.propagation.offset() == cx.propagation.ended_at();
+    let is_all_logged = cx.propagation.offset() == cx.propagation.ended_at();
     let is_written = cx.clients.get(id).is_some_and(|client| client.out.is_empty());
     let Some(replica) = cx.replication.replicas.get_mut(id.0) else { return false };
-    let has_all = is_gathered && is_written && replica.is_online() && replica.cursor == end;
-    let was_reported = replica.keeps_up;
+    let has_all = is_all_logged && is_written && replica.is_online() && replica.cursor == end;
+    let kept_up_before = replica.keeps_up;
     if has_all {
         replica.behind_since = None;
         replica.keeps_up = true;
-    } else if now.since(*replica.behind_since.get_or_insert(now)) >= BEHIND_US {
-        replica.keeps_up = false;
+    } else {
+        let behind_since = *replica.behind_since.get_or_insert(now);
+        if now.since(behind_since) >= BEHIND_US {
+            replica.keeps_up = false;
+        }
     }
-    if replica.keeps_up != was_reported {
+    if replica.keeps_up != kept_up_before {
         let node_id = replica.node_id.clone();
-        if !report(cx, &node_id) {
+        let is_node_known = report(cx, &node_id);
+        if !is_node_known {
             // The report has failed because gossip has not introduced the replica's node yet. The next turn tries
             // again.
             cx.replication.replicas.of(id.0, now).keeps_up = false;
@@ -62,9 +66,7 @@ pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
 /// Reports the state of a replica's link to the cluster. False if the node is unknown.
 pub(crate) fn report(cx: &mut ReplicationContext<'_>, node_id: &[u8]) -> bool {
     let keeps_up = cx.replication.replicas.iter().any(|(_, replica)| replica.node_id == node_id && replica.keeps_up);
-    let now = cx.now;
-    cx.cluster
-        .as_mut()
-        .zip(NodeId::parse(node_id))
-        .is_some_and(|(cluster, id)| cluster.set_replica_in_sync(now, &id, keeps_up))
+    let Some(cluster) = &mut cx.cluster else { return false };
+    let Some(node_id) = NodeId::parse(node_id) else { return false };
+    cluster.set_replica_in_sync(cx.now, &node_id, keeps_up)
 }

@@ -5,6 +5,13 @@
 //! replica is elected. Otherwise a master that started empty replies `-EMPTYMASTER`. The replica then keeps its data
 //! for a bounded time, during which Sentinel or an operator can promote it. After that it saves a safety copy and syncs
 //! from the master. If the master is not a Russet server, the replica checks its snapshot instead.
+//!
+//! | the replica's `Refusal` | event | next state |
+//! |---|---|---|
+//! | `None` | the master has lost its data | `Until` |
+//! | `None` | the master has keys, and may never have had this replica's data | `Waived` |
+//! | `Until` | the period expires | `Waived`, with a safety copy |
+//! | any | a sync completes | `None` |
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -39,23 +46,33 @@ pub fn check_psync(
     let replication = &*cx.replication;
     // In a cluster shard with an in-sync set, the check is skipped, because the set decides which node has the data.
     let is_decided = cx.cluster.is_some() && cx.sync_replication.is_some_and(SyncReplication::has_in_sync_set);
-    let Some(replica) = replication.replicas.get(client.0).filter(|_| !is_decided) else { return Ok(()) };
+    if is_decided {
+        return Ok(());
+    }
+    let Some(replica) = replication.replicas.get(client.0) else { return Ok(()) };
     let offers = replica.offers;
     let node_id = NodeId::parse(&replica.node_id);
     let is_own_history = replication.former_replids.iter().chain([&replication.replid]).any(|name| name == replid);
     let has_lost_all = replication.began_empty && !is_own_history;
-    let should_yield =
-        has_lost_all && offers.replaces_empty || offers.replaces_stale && is_ahead(cx, offers, replid, offset);
+    let yields_as_empty = offers.replaces_empty && has_lost_all;
+    let yields_as_stale = offers.replaces_stale && is_ahead(cx, offers, replid, offset);
     let now = cx.now;
     let name = master::name_of(cx.replication, cx.clients, client.0);
     if let Some(cluster) = &mut cx.cluster {
-        if should_yield && cluster.yield_to(now, &name) {
-            return Err(CommandError::coded("YIELDING This master has restarted with less data than the replica has"));
+        if yields_as_empty || yields_as_stale {
+            let has_yielded = cluster.yield_to(now, &name);
+            if has_yielded {
+                return Err(CommandError::coded(
+                    "YIELDING This master has restarted with less data than the replica has",
+                ));
+            }
         }
         if cluster.is_yielding() {
             return Err(CommandError::coded("MASTERDOWN A failover is in progress"));
         }
-        node_id.inspect(|id| cluster.note_compared(id));
+        if let Some(node_id) = &node_id {
+            cluster.note_compared(node_id);
+        }
     }
     if has_lost_all && offers.keeps_data {
         let uptime_ms = now.mono.since(cx.identity.started) / 1000;
@@ -67,26 +84,26 @@ pub fn check_psync(
 /// Whether a replica at `offset` of the history `replid` has everything that this master loaded after a crash, and
 /// more.
 fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
-    let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&cx.persistence.last_run, offset) else {
-        return false;
-    };
+    let LastRun::Crashed { replid: last_replid, .. } = &cx.persistence.last_run else { return false };
+    let Some(offset) = offset else { return false };
+    let is_beyond_loaded_data = offset.0 as i64 >= cx.replication.second_repl_offset;
     if cx.persistence.last_run.former_master().is_some() {
         // Compare only the offsets: the replication ID may have changed any number of times since the loaded snapshot
         // was saved, but offsets are continuous.
-        return offset.0 as i64 >= cx.replication.second_repl_offset;
+        return is_beyond_loaded_data;
     }
     // The replication ID changes at a promotion or a restart, so the loaded RDB file may have an older ID than the
     // crashed process last had.
-    let is_rdb_from_before_rename = *last != cx.replication.replid2 && !cx.config.appendonly;
+    let is_rdb_from_before_rename = *last_replid != cx.replication.replid2 && !cx.config.appendonly;
     // A restored backup of the whole directory also looks like a crash, but its RDB file was normally saved
     // deliberately for that backup.
     if offers.follows_planned_stop && !is_rdb_from_before_rename {
         return false;
     }
     if replid == cx.replication.replid2 {
-        return offset.0 as i64 >= cx.replication.second_repl_offset;
+        return is_beyond_loaded_data;
     }
-    replid == last && is_rdb_from_before_rename
+    replid == last_replid && is_rdb_from_before_rename
 }
 
 /// The capabilities that this replica announces in its handshake.
@@ -110,9 +127,12 @@ pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
 pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u64, has_keys: bool) {
     let now = cx.now.mono;
     let Some(master) = &mut cx.replication.master else { return };
+    // The comparison allows for an error of one second.
+    let has_started_since_link_loss =
+        master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000));
     if !has_keys {
         refuse(cx, REFUSAL_US);
-    } else if master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000)) {
+    } else if has_started_since_link_loss {
         // The refusal period counts from the master's restart, because promoting this replica discards all writes that
         // the master has accepted since then.
         refuse(cx, REFUSAL_US.saturating_sub(uptime_us));
@@ -128,24 +148,30 @@ pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u6
 /// # Errors
 /// If the snapshot must not replace the data yet.
 pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Result<(), LoadError> {
-    let keeps_data = offers(cx).keeps_data;
-    let Some(master) = cx.replication.master.as_ref().filter(|_| keeps_data) else { return Ok(()) };
+    if !offers(cx).keeps_data {
+        return Ok(());
+    }
+    let Some(master) = &cx.replication.master else { return Ok(()) };
     let replid = &cx.replication.replid;
     let has_lost_all = match head.aux.iter().find(|(name, _)| name == BEGAN_EMPTY.as_bytes()) {
         None => !head.has_keys,
         Some((_, names)) => {
             let is_own_history = names.split(|&byte| byte == b',').any(|name| name == replid.as_bytes());
-            !names.is_empty() && !is_own_history && (!head.has_keys || master.down_since.is_some())
+            let began_empty = !names.is_empty();
+            let has_lost_link = master.down_since.is_some();
+            began_empty && !is_own_history && (!head.has_keys || has_lost_link)
         }
     };
     let is_same_history = master.incoming.as_ref().is_some_and(|incoming| incoming.replid == *replid);
-    if is_same_history || !has_lost_all && master.refusal == Refusal::None {
+    let is_suspect = has_lost_all || master.refusal != Refusal::None;
+    if is_same_history || !is_suspect {
         return Ok(());
     }
     refuse(cx, REFUSAL_US);
     Err(LoadError::Unwanted("Discarding the snapshot of a MASTER that has restarted without its data".to_owned()))
 }
 
+/// Starts a period of `wait_us` in which this replica keeps its data, unless a refusal has begun or was waived already.
 fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
     // In a cluster the replica does not wait: a master that has not yielded accepts writes, which a promotion of this
     // replica would lose.
@@ -171,8 +197,8 @@ fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
 /// Stops refusing the master once the refusal period has expired.
 pub(crate) fn cron(replication: &mut Replication, now: MonoTime) {
     let Some(master) = &mut replication.master else { return };
-    if matches!(master.refusal, Refusal::Until(until) if now >= until) && master.link.is_none() && !master.is_syncing()
-    {
+    let has_expired = matches!(master.refusal, Refusal::Until(until) if now >= until);
+    if has_expired && master.link.is_none() && !master.is_syncing() {
         master.refusal = Refusal::Waived;
         master.needs_safety_copy = true;
         master.retry_at = now;

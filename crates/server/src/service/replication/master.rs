@@ -1,4 +1,13 @@
 //! The master's side: partial resyncs, feeding snapshots and the stream, pings and acknowledgements.
+//!
+//! | a replica's `Stage` | event | next stage |
+//! |---|---|---|
+//! | `Greeting` | PSYNC can resume from the log | `Online`; `Parallel` if another connection has the snapshot |
+//! | `Greeting` | any other PSYNC, or SYNC | `Waiting`; `Apart` in Redis's dual-channel sync |
+//! | `Apart` | the other connection's snapshot begins | `Parallel` |
+//! | `Waiting` | a suitable snapshot begins | `Snapshot` |
+//! | `Snapshot` | the last byte is queued | `Loading`; `Online` if the snapshot's length was sent |
+//! | `Loading`, `Parallel` | the replica acknowledges | `Online` |
 
 mod shared_snapshot;
 
@@ -16,10 +25,12 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::prelude::*;
 use crate::replication::Replication;
+use crate::replication::log::Log;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
 use crate::replication::spool::Sharing;
 use crate::replication::temp_file::DiskQueue;
+use crate::resp::Output;
 use crate::server::client::wake::unblock_client;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
@@ -48,9 +59,22 @@ const DISK_WAIT_US: u64 = 500;
 /// Maximum bytes kept in memory beyond `EXCESS_MAX` while the disk cannot keep up.
 const STUCK_MAX: usize = 256 << 20;
 const SECOND_US: u64 = 1_000_000;
+/// Indexes of the counters in `Replication::syncs`, named after their INFO fields.
+const SYNC_FULL: usize = 0;
+const SYNC_PARTIAL_OK: usize = 1;
+const SYNC_PARTIAL_ERR: usize = 2;
 
+/// A replica, and the bytes of the log that are kept for it.
+#[derive(PartialEq, Eq)]
+struct Lag {
+    client: u64,
+    bytes: u64,
+}
+
+/// A replica's IP address and listening port, as `host:port`.
 pub(crate) fn name_of(replication: &Replication, clients: &Clients, client: u64) -> String {
-    let host = clients.get(ClientId(client)).map_or("", |client| client.addr.rsplit_once(':').map_or("", |at| at.0));
+    let address = clients.get(ClientId(client)).map_or("", |client| &client.addr);
+    let host = address.rsplit_once(':').map_or("", |(host, _port)| host);
     let port = replication.replicas.get(client).map_or(0, |replica| replica.port);
     format!("{host}:{port}")
 }
@@ -73,28 +97,30 @@ pub fn begin_stream(
     let backlog = server.config.repl_backlog_size as u64;
     let replication = &mut server.replication;
     replication.trim(backlog);
-    let check_resumption = |offset| {
-        replication.continue_from(replid, offset)?;
-        older_replicas::check_partial_resync(replication, client, offset)
-    };
-    let wanted = offset.map(|offset| (offset, check_resumption(offset)));
+    let partial_resync = offset.map(|offset| check_partial_resync(replication, client, replid, offset));
     let name = name_of(&server.replication, &server.clients, client);
     log::notice(&format!("Replica {name} asks for synchronization"));
     let replication = &mut server.replication;
     let replica = replication.replicas.of(client, now);
     replica.ack_at = now;
-    let joins = replica.joins.take();
-    if joins.is_none() && replica.channel == Channel::Stream {
+    // In Valkey's dual-channel sync, this PSYNC requests the stream that follows another connection's snapshot.
+    let snapshot_client = replica.joins.take();
+    if snapshot_client.is_none() && replica.channel == Channel::Stream {
         replica.channel = Channel::Both;
     }
-    let answer = match wanted {
-        Some((offset, Ok(()))) => {
+    let answer = match partial_resync {
+        Some(Ok(offset)) => {
             assert!(offset <= replication.log.end(), "a replica resumes within the log");
-            replica.stage = if joins.is_some() { Stage::Parallel } else { Stage::Online };
             replica.cursor = offset;
             replica.joined_at = offset;
-            replica.ack_offset = if joins.is_some() { ReplOffset::ZERO } else { offset };
-            replication.syncs[1] += 1;
+            if snapshot_client.is_some() {
+                replica.stage = Stage::Parallel;
+                replica.ack_offset = ReplOffset::ZERO;
+            } else {
+                replica.stage = Stage::Online;
+                replica.ack_offset = offset;
+            }
+            replication.syncs[SYNC_PARTIAL_OK] += 1;
             let backlog = replication.log.end() - offset;
             log::notice(&format!(
                 "Partial resynchronization request from {name} accepted. Sending {backlog} bytes of backlog starting from \
@@ -104,17 +130,19 @@ pub fn begin_stream(
             let has_psync2 = replication.replicas.of(client, now).capa_psync2;
             Some(if has_psync2 { format!("CONTINUE {}", replication.replid) } else { "CONTINUE".to_owned() })
         }
-        refused => {
-            if let Some((_, Err(why))) = refused {
-                log::notice(&why);
-                replication.syncs[2] += 1;
-            }
+        Some(Err(why)) => {
+            log::notice(&why);
+            replication.syncs[SYNC_PARTIAL_ERR] += 1;
             begin_full_sync(&mut ReplicationContext::of(server), client, &name)
         }
+        None => begin_full_sync(&mut ReplicationContext::of(server), client, &name),
     };
     let replication = &mut server.replication;
+    // The replica has returned, so release the log that was retained during its absence.
     replication.places.give_up(&Absent::Replica(name));
-    joins.map(|snapshot| replication.places.give_up(&Absent::Snapshot(snapshot)));
+    if let Some(snapshot_client) = snapshot_client {
+        replication.places.give_up(&Absent::Snapshot(snapshot_client));
+    }
     if replication.replicas.get(client).is_some_and(Replica::is_attached) {
         attach(&mut ReplicationContext::of(server), index);
     }
@@ -122,6 +150,21 @@ pub fn begin_stream(
         sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
     answer
+}
+
+/// Returns `offset` if the replica of `client` can resume there.
+///
+/// # Errors
+/// The reason why a full sync is needed, as a log message.
+fn check_partial_resync(
+    replication: &Replication,
+    client: u64,
+    replid: &str,
+    offset: ReplOffset,
+) -> Result<ReplOffset, String> {
+    replication.continue_from(replid, offset)?;
+    older_replicas::check_partial_resync(replication, client, offset)?;
+    Ok(offset)
 }
 
 /// Starts a full sync for a replica that cannot resume from the log. Returns the reply to send now.
@@ -145,7 +188,7 @@ pub fn begin_old_sync(server: &mut Server, index: ClientIndex) {
 }
 
 fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
-    cx.replication.syncs[0] += 1;
+    cx.replication.syncs[SYNC_FULL] += 1;
     if cx.sharing.is_some() {
         log::notice("Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC");
     }
@@ -154,6 +197,7 @@ fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
     replica.ack_at = cx.now.mono;
 }
 
+/// Turns the client at `index` into a replica's connection.
 fn attach(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     cx.replication.alone_since = None;
     cx.replication.ask_at = cx.replication.log.end() + ASK_BYTES;
@@ -181,7 +225,10 @@ pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event
         return None;
     }
     let name = name_of(cx.replication, cx.clients, client.0);
-    let replica = cx.replication.replicas.remove(client.0).filter(Replica::is_attached)?;
+    let replica = cx.replication.replicas.remove(client.0)?;
+    if !replica.is_attached() {
+        return None;
+    }
     super::in_sync::report(cx, &replica.node_id);
     if let Some(ack_link) = replica.ack_link {
         cx.clients.close(cx.actions, ClientId(ack_link), false);
@@ -252,9 +299,10 @@ fn exceeded_memory_max(server: &Server) -> Option<usize> {
         return None;
     }
     let budget = server.memory_budget();
-    let others = budget.usage.bytes_of(Account::Replication).saturating_sub(bytes - backlog);
-    let memory_max =
-        backlog + budget.limit_for(Account::Replication).saturating_sub(others).clamp(EXCESS_MIN, EXCESS_MAX);
+    // The log beyond the backlog shares its account with the other buffers of replication.
+    let other_bytes = budget.usage.bytes_of(Account::Replication).saturating_sub(bytes - backlog);
+    let available_bytes = budget.limit_for(Account::Replication).saturating_sub(other_bytes);
+    let memory_max = backlog + available_bytes.clamp(EXCESS_MIN, EXCESS_MAX);
     (bytes > memory_max).then_some(memory_max)
 }
 
@@ -289,15 +337,14 @@ pub fn wake_replicas(server: &mut Server) {
         spill(&mut ReplicationContext::of(server), memory_max);
     }
     let end = server.replication.log.end();
-    let asks = server.replication.master.is_none();
-    let has_more = |replica: &Replica| match replica.stage {
-        Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(asks)),
-        Stage::Snapshot(_) => true,
-        _ => false,
-    };
-    let found = server.replication.replicas.iter().filter(|(_, replica)| has_more(replica)).map(|(client, _)| client);
-    for client in found.collect::<Vec<_>>() {
-        if let Some(index) = server.clients.index_of(ClientId(client)) {
+    let is_master = server.replication.master.is_none();
+    for (client, replica) in server.replication.replicas.iter() {
+        let has_more = match replica.stage {
+            Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(is_master)),
+            Stage::Snapshot(_) => true,
+            _ => false,
+        };
+        if has_more && let Some(index) = server.clients.index_of(ClientId(client)) {
             wake(&mut server.clients, &mut server.pending_writes, index);
         }
     }
@@ -315,21 +362,30 @@ pub fn send_stream(
 ) -> Option<(usize, io::Result<usize>)> {
     const SLICES_MAX: usize = 64;
     let log = &replication.log;
-    let asks = replication.master.is_none();
+    let is_master = replication.master.is_none();
     let replica = replication.replicas.get_mut(client.id.0)?;
-    let logged = log.end().bytes_since(std::mem::replace(&mut replica.log_end_seen, log.end()));
+    let logged = log.end().bytes_since(replica.log_end_seen);
+    replica.log_end_seen = log.end();
     let is_streaming = matches!(replica.stage, Stage::Online | Stage::Parallel);
-    if !is_streaming || !client.out.is_empty() || !client.holds.is_empty() || client.flags.has(ClientFlags::CLOSING) {
+    let has_earlier_output = !client.out.is_empty() || !client.holds.is_empty();
+    if !is_streaming || has_earlier_output || client.flags.has(ClientFlags::CLOSING) {
         return None;
     }
     if !replica.blocking_features(log).is_empty() {
         // The replica would skip a write. `wake_replicas` disconnects it.
         return None;
     }
-    let end = replica.window_end(asks).min(replica.cursor + logged + FED_MAX as u64);
+    let end = replica.window_end(is_master).min(replica.cursor + logged + FED_MAX as u64);
     let mut slices: SmallVec<[_; 8]> = log.in_memory(replica.cursor..end).take(SLICES_MAX).map(IoSlice::new).collect();
     let offered = slices.iter().map(|slice| slice.len()).sum();
-    (offered > 0).then(|| (offered, write(&mut slices).inspect(|&sent| replica.cursor += sent as u64)))
+    if offered == 0 {
+        return None;
+    }
+    let result = write(&mut slices);
+    if let Ok(sent) = result {
+        replica.cursor += sent as u64;
+    }
+    Some((offered, result))
 }
 
 /// Appends a replica's next data to the output buffer of the client at `index`, up to a limit.
@@ -339,54 +395,21 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     let sharing = &*cx.sharing;
     let Some(client) = clients.at(index).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else { return };
     let id = client.id;
-    let asks = replication.master.is_none();
+    let is_master = replication.master.is_none();
     let Some(replica) = replication.replicas.get_mut(id.0) else { return };
     if !replica.blocking_features(&replication.log).is_empty() {
         // The replica would skip a write. `wake_replicas` disconnects it.
         return;
     }
-    let mut failure = None;
-    let window_end = replica.window_end(asks);
-    match &mut replica.stage {
-        Stage::Online | Stage::Parallel => {
-            while client.out.len() < FED_MAX && replica.cursor < window_end {
-                match replication.log.read(replica.cursor, &mut replica.read_back) {
-                    Ok(None | Some([])) => break,
-                    Ok(Some(part)) => {
-                        let left = usize::try_from(window_end - replica.cursor).unwrap_or(usize::MAX);
-                        let part = &part[..part.len().min(left)];
-                        client.out.tail().extend_from_slice(part);
-                        replica.cursor += part.len() as u64;
-                    }
-                    Err(error) => {
-                        failure = Some(error);
-                        break;
-                    }
-                }
-            }
-        }
+    let window_end = replica.window_end(is_master);
+    let result = match &mut replica.stage {
+        Stage::Online | Stage::Parallel => copy_stream(&replication.log, replica, window_end, &mut client.out),
         Stage::Snapshot(transfer) => {
             let Some(sharing) = sharing else { return };
             if transfer.by_length && !sharing.is_whole {
                 return;
             }
-            if !std::mem::replace(&mut transfer.has_begun, true) {
-                let header = match transfer.by_length {
-                    true => format!("${}\r\n", sharing.spool.len),
-                    false => format!("$EOF:{}\r\n", sharing.mark),
-                };
-                client.out.tail().extend_from_slice(header.as_bytes());
-            }
-            while client.out.len() < FED_MAX {
-                match sharing.spool.next(&mut transfer.reader) {
-                    Ok(Some(bytes)) => client.out.push_blob(bytes),
-                    Ok(None) => break,
-                    Err(error) => {
-                        failure = Some(error);
-                        break;
-                    }
-                }
-            }
+            let result = copy_snapshot(sharing, transfer, &mut client.out);
             if sharing.is_whole && sharing.spool.is_read(&transfer.reader) {
                 let by_length = transfer.by_length;
                 if !by_length {
@@ -402,29 +425,64 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
                 }
                 abort_unused_snapshot(cx);
             }
+            result
         }
-        _ => {}
-    }
-    if let Some(error) = failure {
+        _ => Ok(()),
+    };
+    if let Err(error) = result {
         log::warning(&format!("Cannot read the replication data buffered on disk: {error}"));
         cx.clients.close(cx.actions, id, false);
     }
+}
+
+/// Copies the log from the replica's cursor to `out`, until `out` holds `FED_MAX` bytes or the send window ends.
+fn copy_stream(log: &Log, replica: &mut Replica, window_end: ReplOffset, out: &mut Output) -> io::Result<()> {
+    while out.len() < FED_MAX && replica.cursor < window_end {
+        let part = log.read(replica.cursor, &mut replica.read_back)?.unwrap_or_default();
+        if part.is_empty() {
+            break;
+        }
+        let window_bytes = usize::try_from(window_end - replica.cursor).unwrap_or(usize::MAX);
+        let length = part.len().min(window_bytes);
+        out.tail().extend_from_slice(&part[..length]);
+        replica.cursor += length as u64;
+    }
+    Ok(())
+}
+
+/// Appends the available part of the snapshot to `out`, until `out` holds `FED_MAX` bytes. The header comes first.
+fn copy_snapshot(sharing: &Sharing, transfer: &mut SnapshotTransfer, out: &mut Output) -> io::Result<()> {
+    if !transfer.has_begun {
+        transfer.has_begun = true;
+        let header = if transfer.by_length {
+            format!("${}\r\n", sharing.spool.len)
+        } else {
+            format!("$EOF:{}\r\n", sharing.mark)
+        };
+        out.tail().extend_from_slice(header.as_bytes());
+    }
+    while out.len() < FED_MAX {
+        let Some(bytes) = sharing.spool.next(&mut transfer.reader)? else { break };
+        out.push_blob(bytes);
+    }
+    Ok(())
 }
 
 /// Is more data available for the replica at `index` than its output buffer holds?
 pub fn has_more(replication: &Replication, clients: &Clients, sharing: &Option<Sharing>, index: ClientIndex) -> bool {
     let Some(client) = clients.get_at(index).map(|client| client.id.0) else { return false };
     let end = replication.log.end();
-    let asks = replication.master.is_none();
+    let is_master = replication.master.is_none();
     let Some(replica) = replication.replicas.get(client) else { return false };
-    let is_there = match &replica.stage {
-        Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(asks)),
+    let has_unsent = match &replica.stage {
+        Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(is_master)),
         Stage::Snapshot(transfer) => sharing.as_ref().is_some_and(|sharing| {
-            !sharing.spool.is_read(&transfer.reader) && (sharing.is_whole || !transfer.by_length)
+            let awaits_length = transfer.by_length && !sharing.is_whole;
+            !awaits_length && !sharing.spool.is_read(&transfer.reader)
         }),
         _ => false,
     };
-    is_there && !replica.awaits_disk()
+    has_unsent && !replica.awaits_disk()
 }
 
 /// Makes a client the acknowledgement link of the replica with this token. False if there is no such replica.
@@ -441,7 +499,8 @@ pub fn add_ack_link(
     };
     let Some((_, replica)) = replication.replicas.iter_mut().find(is_named) else { return false };
     replica.told_record = None;
-    if let Some(former) = replica.ack_link.replace(client.0) {
+    let former_link = replica.ack_link.replace(client.0);
+    if let Some(former) = former_link {
         clients.close(actions, ClientId(former), false);
     }
     sync_replication::master::note_replica(sync);
@@ -459,18 +518,23 @@ pub fn acknowledge(
     offset: ReplOffset,
     fsynced: Option<ReplOffset>,
 ) -> Option<Event> {
+    // An acknowledgement on the separate link counts for the connection that carries the stream.
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
     let now = server.now.mono;
-    let asks = server.replication.master.is_none();
+    let is_master = server.replication.master.is_none();
     if let Some(client) = server.clients.get_mut(client) {
         client.last_interaction = now;
     }
     let replica = server.replication.replicas.get_mut(client.0)?;
     replica.ack_at = now;
-    replica.acknowledge(offset, asks);
-    replica.fsynced_offset = replica.fsynced_offset.max(fsynced.unwrap_or(ReplOffset::ZERO).min(replica.cursor));
-    let is_ready = matches!(replica.stage, Stage::Loading | Stage::Parallel);
-    if is_ready {
+    replica.acknowledge(offset, is_master);
+    if let Some(fsynced) = fsynced {
+        // A replica cannot have fsynced more than it was sent.
+        let fsynced = fsynced.min(replica.cursor);
+        replica.fsynced_offset = replica.fsynced_offset.max(fsynced);
+    }
+    let has_finished_sync = matches!(replica.stage, Stage::Loading | Stage::Parallel);
+    if has_finished_sync {
         replica.stage = Stage::Online;
     }
     // Schedule a write to the replica, because the acknowledgement may have opened its send window.
@@ -479,20 +543,20 @@ pub fn acknowledge(
     {
         wake(&mut server.clients, &mut server.pending_writes, index);
     }
-    if is_ready {
+    if has_finished_sync {
         log::notice(&format!(
             "Synchronization with replica {} succeeded",
             name_of(&server.replication, &server.clients, client.0)
         ));
         sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
-    if asks && server.cluster.is_some() && server.replication.offset() == ReplOffset::ZERO {
+    if is_master && server.cluster.is_some() && server.replication.offset() == ReplOffset::ZERO {
         // Send a ping to advance the offset: other nodes assume that a replica at offset 0 is loading, and do not
         // direct clients to it.
         server.propagation.tell_replicas(&[b"ping"]);
     }
     wake_waiting(server);
-    Some(if is_ready { Event::ReplicaOnline } else { Event::Replicated })
+    Some(if has_finished_sync { Event::ReplicaOnline } else { Event::Replicated })
 }
 
 /// Unblocks the clients in WAIT and WAITAOF whose writes have the requested acknowledgements.
@@ -545,7 +609,8 @@ pub fn cron(server: &mut Server) {
         }
     }
     send_keepalives(&mut ReplicationContext::of(server), now);
-    disconnect_timed_out(&mut ReplicationContext::of(server), now);
+    disconnect_stalled_transfers(&mut ReplicationContext::of(server), now);
+    disconnect_silent(&mut ReplicationContext::of(server), now);
 }
 
 /// Sends a newline once a second as a keepalive to replicas that are waiting for a snapshot.
@@ -555,14 +620,13 @@ fn send_keepalives(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     }
     cx.replication.last_sign = now;
     let is_whole = cx.sharing.as_ref().is_some_and(|sharing| sharing.is_whole);
-    let waits = |replica: &Replica| match &replica.stage {
-        Stage::Waiting => true,
-        Stage::Snapshot(transfer) => transfer.by_length && !is_whole,
-        _ => false,
-    };
-    let waiting = cx.replication.replicas.iter().filter(|(_, replica)| waits(replica)).map(|(client, _)| client);
-    for client in waiting.collect::<Vec<_>>() {
-        if let Some(index) = cx.clients.index_of(ClientId(client)) {
+    for (client, replica) in cx.replication.replicas.iter() {
+        let is_waiting = match &replica.stage {
+            Stage::Waiting => true,
+            Stage::Snapshot(transfer) => transfer.by_length && !is_whole,
+            _ => false,
+        };
+        if is_waiting && let Some(index) = cx.clients.index_of(ClientId(client)) {
             if let Some(client) = cx.clients.at(index) {
                 client.out.tail().push(b'\n');
             }
@@ -571,17 +635,18 @@ fn send_keepalives(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     }
 }
 
-/// Disconnects replicas that have been silent for `repl-timeout`, or have read none of their snapshot for that long,
-/// since other replicas wait for that transfer to finish.
-fn disconnect_timed_out(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+/// Disconnects replicas that have read none of their snapshot for `repl-timeout`, since other replicas wait for that
+/// transfer to finish.
+fn disconnect_stalled_transfers(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     let timeout = cx.config.repl_timeout.max(1) as u64;
     let mut stuck = Vec::new();
     for (id, replica) in cx.replication.replicas.iter_mut() {
         let Stage::Snapshot(SnapshotTransfer { taken, .. }) = &mut replica.stage else { continue };
         let Some(client) = cx.clients.get(ClientId(id)) else { continue };
-        if client.out.is_empty() || client.net_output_bytes != taken.0 {
+        let (sent_bytes, progressed_at) = *taken;
+        if client.out.is_empty() || client.net_output_bytes != sent_bytes {
             *taken = (client.net_output_bytes, now);
-        } else if now.since(taken.1) / SECOND_US > timeout {
+        } else if now.since(progressed_at) / SECOND_US > timeout {
             stuck.push(id);
         }
     }
@@ -592,14 +657,21 @@ fn disconnect_timed_out(cx: &mut ReplicationContext<'_>, now: MonoTime) {
         ));
         cx.clients.close(cx.actions, ClientId(client), false);
     }
-    let all = &cx.replication.replicas;
-    let has_partner = |client: u64| all.iter().any(|(_, replica)| replica.channel == Channel::Snapshot(Some(client)));
-    let is_silent = |(client, replica): &(u64, &Replica)| {
-        let waits_in_vain = matches!(replica.stage, Stage::Apart) && !has_partner(*client);
-        (replica.is_online() && !replica.rdb_only || waits_in_vain) && replica.lag(now) > timeout
-    };
-    let silent: Vec<u64> = all.iter().filter(is_silent).map(|(client, _)| client).collect();
-    for client in silent {
+}
+
+/// Disconnects replicas that owe an acknowledgement or a second connection, and have been silent for `repl-timeout`.
+fn disconnect_silent(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+    let timeout = cx.config.repl_timeout.max(1) as u64;
+    let replicas = &cx.replication.replicas;
+    let has_snapshot_connection =
+        |client: u64| replicas.iter().any(|(_, other)| other.channel == Channel::Snapshot(Some(client)));
+    for (client, replica) in replicas.iter() {
+        let owes_ack = replica.is_online() && !replica.rdb_only;
+        let owes_connection = matches!(replica.stage, Stage::Apart) && !has_snapshot_connection(client);
+        let has_timed_out = (owes_ack || owes_connection) && replica.lag(now) > timeout;
+        if !has_timed_out {
+            continue;
+        }
         log::warning(&format!(
             "Disconnecting timedout replica (streaming sync): {}",
             name_of(cx.replication, cx.clients, client)
@@ -608,35 +680,41 @@ fn disconnect_timed_out(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     }
 }
 
-/// Disconnects replicas whose pending data exceed `client-output-buffer-limit replica`.
+/// Disconnects replicas whose pending data exceed `client-output-buffer-limit replica`. If the log piles up in memory
+/// because it cannot be spilled, also disconnects the replica that lags most.
 fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     let limit = retention::limit(cx.config);
     let backlog = cx.config.repl_backlog_size as u64;
     let end = cx.replication.log.end();
-    let mut over = Vec::new();
+    let mut over_limit = Vec::new();
     for (client, replica) in cx.replication.replicas.iter_mut() {
         // Bytes that the backlog keeps anyway do not count toward the replica's limit.
         let bytes = replica.lacks_from().map_or(0, |from| end.bytes_since(from).saturating_sub(backlog));
-        let is_hard = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
+        let exceeds_hard_limit = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
         if limit.soft_bytes == 0 || bytes < limit.soft_bytes {
             replica.soft_limit_since = None;
         } else {
             replica.soft_limit_since.get_or_insert(now);
         }
         let soft_us = limit.soft_seconds.max(0) as u64 * SECOND_US;
-        if is_hard || replica.soft_limit_since.is_some_and(|since| now.since(since) > soft_us) {
-            over.push((client, bytes));
+        let exceeds_soft_limit = replica.soft_limit_since.is_some_and(|since| now.since(since) > soft_us);
+        if exceeds_hard_limit || exceeds_soft_limit {
+            over_limit.push(Lag { client, bytes });
         }
     }
-    let stuck = cx.replication.excess_bytes(cx.config).saturating_sub(EXCESS_MAX);
+    let unspilled_bytes = cx.replication.excess_bytes(cx.config).saturating_sub(EXCESS_MAX);
     // Connected replicas take priority over the log retained for disconnected replicas.
-    let had_places = !cx.replication.places.is_empty();
-    retention::cron(cx.replication, cx.config, now, stuck > STUCK_MAX / 2);
-    if stuck > STUCK_MAX && !had_places {
-        let last = cx.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
-        over.extend(last.min().map(|(from, client)| (client, end - from)).filter(|last| !over.contains(last)));
+    let had_retained_log = !cx.replication.places.is_empty();
+    let is_spill_stuck = unspilled_bytes > STUCK_MAX / 2;
+    retention::cron(cx.replication, cx.config, now, is_spill_stuck);
+    if unspilled_bytes > STUCK_MAX
+        && !had_retained_log
+        && let Some(lag) = largest_lag(cx.replication)
+        && !over_limit.contains(&lag)
+    {
+        over_limit.push(lag);
     }
-    for (client, bytes) in over {
+    for Lag { client, bytes } in over_limit {
         let name = name_of(cx.replication, cx.clients, client);
         log::warning(&format!(
             "Client id={client} addr={name} flags=S omem={bytes} scheduled to be closed ASAP for overcoming of output buffer \
@@ -653,10 +731,18 @@ pub fn release_log(cx: &mut ReplicationContext<'_>) {
         spill::forget_lost_replicas(cx.replication, ReplOffset::MAX);
         cx.replication.trim(cx.config.repl_backlog_size as u64);
     }
-    let offsets = cx.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
-    if let Some((_, client)) = offsets.min().filter(|_| cx.replication.excess_bytes(cx.config) > EXCESS_MIN) {
+    if let Some(Lag { client, .. }) = largest_lag(cx.replication)
+        && cx.replication.excess_bytes(cx.config) > EXCESS_MIN
+    {
         let name = name_of(cx.replication, cx.clients, client);
         log::warning(&format!("Disconnecting lagging replica {name}: the process is near its memory limit"));
         cx.clients.close(cx.actions, ClientId(client), false);
     }
+}
+
+/// The connected replica that needs the oldest part of the log.
+fn largest_lag(replication: &Replication) -> Option<Lag> {
+    let offsets = replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
+    let (oldest_offset, client) = offsets.min()?;
+    Some(Lag { client, bytes: replication.log.end().bytes_since(oldest_offset) })
 }

@@ -16,6 +16,7 @@ use crate::service::sync_replication;
 /// sponsor, and the operator's commands are accepted.
 const RETRY_US: u64 = 5_000_000;
 
+/// Replicates from the member at `host` and `port`, until this node has its data up to `offset`.
 pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: ReplOffset) {
     log::warning(&format!(
         "This master may lack acknowledged writes, and no member of the in-sync set can be promoted. Copying the data of \
@@ -30,14 +31,17 @@ pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: Rep
 
 /// Stops the recovery copy once it has completed or failed. Called after each step of synchronous replication.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
-    let Some(source) = server.replication.master.as_deref().filter(|_| server.is_recovering()) else { return };
-    let is_complete = source.is_up() && Some(server.replication.offset()) >= source.recovers_until;
+    if !server.is_recovering() {
+        return;
+    }
+    let Some(source) = server.replication.master.as_deref() else { return };
+    let has_reached_end = source.recovers_until.is_none_or(|end| server.replication.offset() >= end);
+    let is_complete = source.is_up() && has_reached_end;
+    let timeout_us = sync_replication::master::request_timeout_us(&server.config);
     let address = format!("{}:{}", source.host, source.port);
     if is_complete {
         log::notice(&format!("Copied the data of member {address}"));
-    } else if source.phase == Phase::Connect
-        || source.is_silent(now, sync_replication::master::request_timeout_us(&server.config))
-    {
+    } else if source.phase == Phase::Connect || source.is_silent(now, timeout_us) {
         log::warning(&format!(
             "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
         ));
@@ -47,7 +51,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     replica::promote(server);
     if let Some(sync) = server.sync_replication.as_deref_mut() {
         sync.timers.copy_at = now.plus_us(RETRY_US);
-        sync.failed_source = (!is_complete).then_some(address);
+        sync.failed_source = if is_complete { None } else { Some(address) };
     }
     // Leave the in-sync set, because the state file's proof of completeness covers only the data from before the copy.
     sync_replication::replica::leave_set(&mut SyncContext::of(server));

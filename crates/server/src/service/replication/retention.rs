@@ -29,8 +29,8 @@ pub(crate) fn retain_log_for(cx: &mut ReplicationContext<'_>, name: String, repl
     let ttl = config.repl_lost_replica_ttl.max(0) as u64;
     let backlog = config.repl_backlog_size as u64;
     // A client that announced no port, or used SYNC, is a tool that will not resume.
-    let comes_back = replica.port != 0 && !replica.uses_sync;
-    if ttl == 0 || backlog <= BACKLOG_MIN || !comes_back {
+    let may_resume = replica.port != 0 && !replica.uses_sync;
+    if ttl == 0 || backlog <= BACKLOG_MIN || !may_resume {
         return;
     }
     if let Some(offset) = replica.resumes_from() {
@@ -45,17 +45,19 @@ pub(crate) fn cron(replication: &mut Replication, config: &Config, now: MonoTime
     if replication.places.is_empty() {
         return;
     }
-    let hard = limit(config).hard_bytes;
+    let hard_bytes = limit(config).hard_bytes;
     let end = replication.log.end();
     let backlog = config.repl_backlog_size as u64;
-    let needs = |place: &Place| end.bytes_since(place.offset).saturating_sub(backlog);
     replication.places.retain(|place| {
-        let bytes = needs(place);
-        let why = match (now >= place.until, is_stuck, hard > 0 && bytes >= hard) {
-            (true, ..) => "it did not reconnect within repl-lost-replica-ttl",
-            (_, true, _) => "the stream cannot be written to disk",
-            (.., true) => "the size limit was reached",
-            _ => return true,
+        let bytes = end.bytes_since(place.offset).saturating_sub(backlog);
+        let why = if now >= place.until {
+            "it did not reconnect within repl-lost-replica-ttl"
+        } else if is_stuck {
+            "the stream cannot be written to disk"
+        } else if hard_bytes > 0 && bytes >= hard_bytes {
+            "the size limit was reached"
+        } else {
+            return true;
         };
         if let Absent::Replica(name) = &place.absent {
             log::notice(&format!(

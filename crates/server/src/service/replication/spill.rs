@@ -9,7 +9,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::prelude::*;
 use crate::replication::Replication;
-use crate::replication::replicas::{Replica, Stage};
+use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;
 use crate::server::{ClientId, Server};
 use crate::service::replication::ReplicationContext;
@@ -29,7 +29,9 @@ pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool
     let shared = cx.replication.disk_budget().clone();
     let full_errors = disk.full_errors().saturating_sub(shared.reply_full_errors());
     let has_replies = shared.reply_bytes() > 0 || shared.is_claimed();
-    let was_full = std::mem::replace(&mut cx.replication.disk_full_errors, full_errors) != full_errors && !has_replies;
+    let has_new_full_errors = full_errors != cx.replication.disk_full_errors;
+    cx.replication.disk_full_errors = full_errors;
+    let was_full = has_new_full_errors && !has_replies;
     shared.end_claim_if_met();
     let Some(queue) = cx.replication.disk_queue.clone() else { return false };
     let budget = queue.budget.clone();
@@ -42,9 +44,13 @@ pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool
     }
     let is_suspended = now < cx.replication.spill_suspended_until;
     budget.is_suspended.store(is_suspended, Relaxed);
-    if has_files && !budget.is_probing.swap(true, Relaxed) {
-        let dir = disk.absolute(Path::new("."));
-        queue.push(move || shared.note_free_bytes(disk.free_bytes(&dir)));
+    if has_files {
+        // The disk thread measures the free space, with at most one measurement in flight.
+        let was_probing = budget.is_probing.swap(true, Relaxed);
+        if !was_probing {
+            let dir = disk.absolute(Path::new("."));
+            queue.push(move || shared.note_free_bytes(disk.free_bytes(&dir)));
+        }
     }
     is_suspended
 }
@@ -69,15 +75,16 @@ pub(super) fn snapshot_bytes(server: &Server) -> u64 {
     if persists { plain_bytes.saturating_sub(server.replication.log.memory_bytes()) as u64 } else { 0 }
 }
 
+/// Releases the spill files, and disconnects the replicas that still need them.
 fn delete_files(cx: &mut ReplicationContext<'_>) {
     let spilled_end = cx.replication.log.spilled_end().unwrap_or(ReplOffset::ZERO);
     let has_spool_file = cx.sharing.as_ref().is_some_and(|sharing| sharing.spool.has_spilled());
-    let needs_files = |replica: &Replica| {
-        replica.lacks_from().is_some_and(|from| from < spilled_end)
-            || has_spool_file && matches!(replica.stage, Stage::Snapshot(_))
-    };
-    let replicas = cx.replication.replicas.iter();
-    for client in replicas.filter(|(_, replica)| needs_files(replica)).map(|(client, _)| client).collect::<Vec<_>>() {
+    for (client, replica) in cx.replication.replicas.iter() {
+        let needs_spilled_log = replica.lacks_from().is_some_and(|from| from < spilled_end);
+        let needs_spool_file = has_spool_file && matches!(replica.stage, Stage::Snapshot(_));
+        if !needs_spilled_log && !needs_spool_file {
+            continue;
+        }
         let name = master::name_of(cx.replication, cx.clients, client);
         log::warning(&format!("Disconnecting replica {name} to free the disk space of the data buffered for it"));
         cx.clients.close(cx.actions, ClientId(client), false);

@@ -10,10 +10,11 @@ use crate::base::log;
 use crate::config::RdbDialect;
 use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode::{Compression, Form};
-use crate::persistence::rdb::writer::{ByteSink, RdbWriter};
+use crate::persistence::rdb::writer::{ByteSink, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
 use crate::prelude::*;
+use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::server::{ClientId, Server};
@@ -57,13 +58,33 @@ impl PieceSink for WithoutKeys {
     }
 }
 
+/// What a replica needs of its snapshot. Replicas share a snapshot only if their requirements are equal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Requirements {
+    form: Form,
+    wants_functions: bool,
+    wants_keys: bool,
+    is_valkey: bool,
+}
+
+/// How the next snapshot is written and delivered.
+struct SnapshotPlan {
+    /// The requirements of the first waiting replica.
+    requirements: Requirements,
+    /// Whether the data use a feature that the RDB format of Redis 7.0 lacks.
+    exceeds_redis_7_0: bool,
+    delivery: Delivery,
+    skips_compression: bool,
+    all_are_russet: bool,
+    all_support_slot_imports: bool,
+}
+
 /// Starts a snapshot for waiting replicas, once no other snapshot is running and `repl-diskless-sync-delay` has passed.
 pub fn begin_snapshot(server: &mut Server) {
     if server.replication.replicas.is_empty() || server.sharing.is_some() || server.persistence.loading.is_some() {
         return;
     }
-    let waiting = |replica: &&Replica| matches!(replica.stage, Stage::Waiting);
-    if !server.replication.replicas.iter().any(|(_, replica)| waiting(&replica)) {
+    if waiting_replicas(&server.replication).next().is_none() {
         return;
     }
     let has_disconnected = older_replicas::disconnect_before_snapshot(server);
@@ -71,60 +92,84 @@ pub fn begin_snapshot(server: &mut Server) {
         // The snapshot for the other replicas begins in a later turn, when the closed connections cannot join it.
         return;
     }
-    let all: Vec<&Replica> = server.replication.replicas.iter().map(|(_, replica)| replica).filter(waiting).collect();
-    let Some(first) = all.iter().map(|replica| replica.ack_at).min() else { return };
+    let waiting: Vec<&Replica> = waiting_replicas(&server.replication).collect();
+    if let Some(plan) = plan_snapshot(server, &waiting) {
+        start_snapshot(server, plan);
+    }
+}
+
+fn waiting_replicas(replication: &Replication) -> impl Iterator<Item = &Replica> {
+    let replicas = replication.replicas.iter().map(|(_, replica)| replica);
+    replicas.filter(|replica| matches!(replica.stage, Stage::Waiting))
+}
+
+/// Decides on the snapshot for the waiting replicas. None if it is not due yet, or if another snapshot is running.
+fn plan_snapshot(server: &Server, waiting: &[&Replica]) -> Option<SnapshotPlan> {
     let config = &server.config;
+    let waiting_since = waiting.iter().map(|replica| replica.ack_at).min()?;
     // Tools that need the snapshot's length get it at once, as from Redis.
-    let waits =
-        config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
-    // Do not delay the sync after an early failover, or if the in-sync set is small: the shard may have no failover
-    // candidate until this replica has synced.
-    let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early())
-        || server
-            .sync_replication
-            .as_ref()
-            .and_then(|sync| sync.record())
-            .is_some_and(|record| record.members.len() <= 2);
+    let all_accept_eof_mark = waiting.iter().all(|replica| replica.capa_eof);
+    let is_streamed = config.repl_diskless_sync && server.shutdown_wait.is_none() && all_accept_eof_mark;
+    let is_delayed = is_streamed && !is_urgent(server, waiting);
+    let delay_us = if is_delayed { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
+    let replicas_max = config.repl_diskless_sync_max_replicas;
+    let has_enough_replicas = replicas_max > 0 && waiting.len() >= replicas_max as usize;
+    let is_due = server.now.mono.since(waiting_since) >= delay_us || has_enough_replicas;
+    if !is_due || !snapshot::is_free(server) {
+        return None;
+    }
+
+    let keyspace = &server.keyspace;
+    let exceeds_redis_7_0 = keyspace.has_stream_extras
+        || keyspace.has_arrays
+        || !keyspace.redis_8_12_features().is_empty()
+        || (0..keyspace.databases()).any(|db| keyspace.keys_with_field_expiry(DbIndex(db as u16)) > 0);
+    let delivery = if is_streamed {
+        // The limit is at least the used memory, because one large value may be most of the data. Redis's copy-on-write
+        // has the same worst case.
+        Delivery::Streamed { memory_max: server.working_allowance().max(server.used_memory()) }
+    } else {
+        Delivery::Whole
+    };
+    Some(SnapshotPlan {
+        requirements: requirements_of(waiting[0], exceeds_redis_7_0),
+        exceeds_redis_7_0,
+        delivery,
+        // Only a streamed snapshot may skip compression, because any other is first written to disk.
+        skips_compression: is_streamed && waiting.iter().all(|replica| replica.rdb_no_compress()),
+        all_are_russet: waiting.iter().all(|replica| replica.capa_russet),
+        all_support_slot_imports: waiting.iter().all(|replica| replica.capa_russet || has_valkey_9(replica)),
+    })
+}
+
+/// Whether the snapshot for these replicas starts without `repl-diskless-sync-delay`.
+fn is_urgent(server: &Server, waiting: &[&Replica]) -> bool {
+    // After an early failover, or if the in-sync set is small, the shard may have no failover candidate until a waiting
+    // replica has synced.
+    let was_promoted_early = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early());
+    let record = server.sync_replication.as_ref().and_then(|sync| sync.record());
+    let is_set_small = record.is_some_and(|record| record.members.len() <= 2);
     // `russet cluster backup` is not delayed: no other replica will share its snapshot, and it must retry if slots
     // migrate here while it waits.
     let is_backup =
-        all.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);
-    let delay =
-        if waits && !is_urgent && !is_backup { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
-    let enough = config.repl_diskless_sync_max_replicas;
-    let is_due = server.now.mono.since(first) >= delay || (enough > 0 && all.len() >= enough as usize);
-    if !is_due || !snapshot::is_free(server) {
-        return;
-    }
-    let has_newer = server.keyspace.has_stream_extras
-        || server.keyspace.has_arrays
-        || !server.keyspace.redis_8_12_features().is_empty()
-        || (0..server.keyspace.databases()).any(|db| server.keyspace.keys_with_field_expiry(DbIndex(db as u16)) > 0);
-    let form = form_for(all[0], has_newer);
-    let by_length = !config.repl_diskless_sync;
-    let delivery = match waits {
-        // The limit is at least the used memory, because one large value may be most of the data. Redis's copy-on-write
-        // has the same worst case.
-        true => Delivery::Streamed { memory_max: server.working_allowance().max(server.used_memory()) },
-        false => Delivery::Whole,
-    };
-    let wants = all[0].wants;
-    let knows_arrivals = all.iter().all(|replica| replica.capa_russet || replica.version >= Some([9, 0, 0]));
-    let all_know_it = all.iter().all(|replica| replica.capa_russet);
-    // Only a streamed snapshot may skip compression, because any other is first written to disk.
-    let skips_compression = waits && all.iter().all(|replica| replica.rdb_no_compress());
-    // Only Valkey replicas report their version.
-    let is_valkey = |replica: &Replica| replica.version.is_some() && !replica.capa_russet;
-    let for_valkey = is_valkey(all[0]);
+        waiting.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);
+    was_promoted_early || is_set_small || is_backup
+}
+
+/// Starts the snapshot job and the transfers. After a failure the replicas keep waiting.
+fn start_snapshot(server: &mut Server, plan: SnapshotPlan) {
     let queue = match disk_queue(&mut server.replication, &mut *server.host) {
         Ok(queue) => queue,
-        Err(error) => return log::warning(&format!("Cannot start a snapshot for replicas: {}", reason(&error))),
+        Err(error) => {
+            log::warning(&format!("Cannot start a snapshot for replicas: {}", reason(&error)));
+            return;
+        }
     };
     // The snapshot corresponds to the point in the stream between two turns.
     aof::write_now(server);
     server.propagation.forget_selected();
     let dirty = server.keyspace.dirty;
-    if !knows_arrivals {
+    if !plan.all_support_slot_imports {
         import::abort_all(
             &mut MigrationContext::of(server),
             "A replica that does not support atomic slot migration needs a full sync",
@@ -133,82 +178,108 @@ pub fn begin_snapshot(server: &mut Server) {
     let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
     let path = disk.absolute(Path::new(&format!("temp-{}.replicas.rdb", server.identity.process_id)));
-    let (spool, sink) = Spool::new(disk, path, queue, delivery);
+    let (spool, sink) = Spool::new(disk, path, queue, plan.delivery);
     let mut options = snapshot::rdb_options(server, size.clone(), false);
-    options.form = form;
-    if skips_compression {
-        options.compression = Compression::None;
-    }
-    options.fidelity = if all_know_it { Fidelity::Exact } else { Fidelity::Settled };
-    options.omits_module_types = for_valkey;
-    options.arrivals = import::arrivals(server);
-    if !wants.0 {
-        options.functions.clear();
-        options.catalog = Default::default();
-    }
-    options.aux[0] = match form {
-        Form::Valkey => snapshot::version_aux(RdbDialect::Valkey),
-        Form::Redis | Form::Redis70 => snapshot::version_aux(RdbDialect::Redis),
-    };
-    if all_know_it {
-        options.aux.push((full_sync::BEGAN_EMPTY, began_empty(server).into_bytes()));
-    }
+    adapt_options(server, &plan, &mut options);
     let writer = RdbWriter::new(options, Box::new(ToReplicas(sink)));
-    let writer: Box<dyn PieceSink> = if wants.1 {
+    let writer: Box<dyn PieceSink> = if plan.requirements.wants_keys {
         workers::for_writer(&mut PersistenceContext::of(server), writer, Purpose::Replicas, Urgency::Low)
     } else {
         Box::new(WithoutKeys(writer))
     };
-    if let Err(why) =
-        snapshot::start(&mut PersistenceContext::of(server), writer, Purpose::Replicas, Waiting::No, &size, dirty)
-    {
+    let started =
+        snapshot::start(&mut PersistenceContext::of(server), writer, Purpose::Replicas, Waiting::No, &size, dirty);
+    if let Err(why) = started {
         log::warning(&format!("Cannot start a snapshot for replicas: {why}"));
         return;
     }
-    let offset = server.replication.log.end();
-    let replid = server.replication.replid.clone();
     server.sharing = Some(Sharing { spool, mark: server.rng.hex_digits(40), is_whole: false });
+    begin_transfers(server, &plan);
+}
+
+/// Adapts the options of an ordinary RDB file to the replicas that will load it.
+fn adapt_options(server: &Server, plan: &SnapshotPlan, options: &mut RdbOptions) {
+    let requirements = plan.requirements;
+    options.form = requirements.form;
+    if plan.skips_compression {
+        options.compression = Compression::None;
+    }
+    options.fidelity = if plan.all_are_russet { Fidelity::Exact } else { Fidelity::Settled };
+    options.omits_module_types = requirements.is_valkey;
+    options.arrivals = import::arrivals(server);
+    if !requirements.wants_functions {
+        options.functions.clear();
+        options.catalog = Default::default();
+    }
+    options.aux[0] = match requirements.form {
+        Form::Valkey => snapshot::version_aux(RdbDialect::Valkey),
+        Form::Redis | Form::Redis70 => snapshot::version_aux(RdbDialect::Redis),
+    };
+    if plan.all_are_russet {
+        options.aux.push((full_sync::BEGAN_EMPTY, began_empty(server).into_bytes()));
+    }
+}
+
+/// Starts sending the new snapshot to each waiting replica whose requirements it meets. The others wait for the next.
+fn begin_transfers(server: &mut Server, plan: &SnapshotPlan) {
+    let offset = server.replication.log.end();
     let mut joined = Vec::new();
     for (client, replica) in server.replication.replicas.iter_mut() {
-        let fits = form_for(replica, has_newer) == form && replica.wants == wants && is_valkey(replica) == for_valkey;
-        if !matches!(replica.stage, Stage::Waiting) || !fits {
+        let is_waiting = matches!(replica.stage, Stage::Waiting);
+        if !is_waiting || requirements_of(replica, plan.exceeds_redis_7_0) != plan.requirements {
             continue;
         }
-        let by_length = by_length || !replica.capa_eof;
-        let taken = (0, server.now.mono);
-        replica.stage =
-            Stage::Snapshot(SnapshotTransfer { reader: SpoolReader::default(), by_length, has_begun: false, taken });
+        replica.stage = Stage::Snapshot(SnapshotTransfer {
+            reader: SpoolReader::default(),
+            by_length: !server.config.repl_diskless_sync || !replica.capa_eof,
+            has_begun: false,
+            taken: (0, server.now.mono),
+        });
         replica.cursor = offset;
         replica.joined_at = offset;
         replica.ack_offset = ReplOffset::ZERO;
-        joined.push((client, dual_channel::first_line(replica, client, &replid, offset)));
+        joined.push(client);
+
+        let Some(index) = server.clients.index_of(ClientId(client)) else { continue };
+        if let Some(line) = dual_channel::first_line(replica, client, &server.replication.replid, offset)
+            && let Some(connection) = server.clients.at(index)
+        {
+            connection.out.tail().extend_from_slice(line.as_bytes());
+        }
+        wake(&mut server.clients, &mut server.pending_writes, index);
     }
-    let clients: Vec<u64> = joined.iter().map(|(client, _)| *client).collect();
-    dual_channel::begin_streams(&mut server.replication, &clients, offset);
+    dual_channel::begin_streams(&mut server.replication, &joined, offset);
     log::notice(&format!(
         "Background RDB transfer started by pid {} for {} replicas",
         server.identity.process_id,
         joined.len()
     ));
-    for (client, line) in joined {
-        let Some(index) = server.clients.index_of(ClientId(client)) else { continue };
-        if let (Some(client), Some(line)) = (server.clients.at(index), line) {
-            client.out.tail().extend_from_slice(line.as_bytes());
-        }
-        wake(&mut server.clients, &mut server.pending_writes, index);
-    }
+}
+
+fn requirements_of(replica: &Replica, exceeds_redis_7_0: bool) -> Requirements {
+    let (wants_functions, wants_keys) = replica.wants;
+    // Redis reports no version.
+    let is_valkey = replica.version.is_some() && !replica.capa_russet;
+    Requirements { form: form_for(replica, exceeds_redis_7_0), wants_functions, wants_keys, is_valkey }
+}
+
+/// Has the replica announced Valkey 9 or later as its version?
+fn has_valkey_9(replica: &Replica) -> bool {
+    replica.version.is_some_and(|version| version >= [9, 0, 0])
 }
 
 /// The oldest RDB format that can hold the data and that the replica is certain to read.
-fn form_for(replica: &Replica, has_newer: bool) -> Form {
-    let is_redis_8 = replica.capa_rdb_channel || matches!(replica.channel, Channel::Snapshot(_));
-    match (replica.capa_russet || is_redis_8 && replica.version.is_none(), replica.version) {
-        (true, _) => Form::Redis,
-        (false, Some(version)) if version >= [9, 0, 0] => Form::Valkey,
-        // The replica did not identify itself: Redis 7, an older Valkey, or a tool.
-        _ if has_newer => Form::Redis,
-        _ => Form::Redis70,
+fn form_for(replica: &Replica, exceeds_redis_7_0: bool) -> Form {
+    let supports_rdb_channel = replica.capa_rdb_channel || matches!(replica.channel, Channel::Snapshot(_));
+    let is_redis_8 = supports_rdb_channel && replica.version.is_none();
+    if replica.capa_russet || is_redis_8 {
+        return Form::Redis;
     }
+    if has_valkey_9(replica) {
+        return Form::Valkey;
+    }
+    // The replica is Redis 7, an older Valkey, or a tool.
+    if exceeds_redis_7_0 { Form::Redis } else { Form::Redis70 }
 }
 
 /// The value of the field `BEGAN_EMPTY`.
@@ -244,20 +315,14 @@ pub(crate) fn snapshot_ended(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd)
         SnapshotEnd::Written(_) => {
             if let Some(sharing) = cx.sharing {
                 sharing.is_whole = true;
-                let takes = |(_, replica): &(u64, &Replica)| matches!(replica.stage, Stage::Snapshot(_));
-                let left = cx.replication.replicas.iter().filter(takes).count();
+                let left = receivers(cx.replication).count();
                 log::notice(&format!("Diskless rdb transfer, done reading from pipe, {left} replicas still up."));
             }
         }
         SnapshotEnd::Failed(why) => {
             cx.keyspace.discard_snapshot();
             log::warning(&format!("The snapshot for replicas failed: {why}"));
-            let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
-            let clients =
-                cx.replication.replicas.iter().filter(|(_, replica)| takes(replica)).map(|(client, _)| client);
-            for client in clients.collect::<Vec<_>>() {
-                cx.clients.close(cx.actions, ClientId(client), false);
-            }
+            disconnect_receivers(cx);
             *cx.sharing = None;
         }
     }
@@ -265,8 +330,7 @@ pub(crate) fn snapshot_ended(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd)
 
 /// Aborts the snapshot if no replica is receiving it any more.
 pub(super) fn abort_unused_snapshot(cx: &mut ReplicationContext<'_>) {
-    let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
-    if cx.sharing.is_some() && !cx.replication.replicas.iter().any(|(_, replica)| takes(replica)) {
+    if cx.sharing.is_some() && receivers(cx.replication).next().is_none() {
         *cx.sharing = None;
         if cx.persistence.is_running(Purpose::Replicas) {
             log::notice("Diskless rdb transfer, last replica dropped, killing fork child.");
@@ -278,12 +342,19 @@ pub(super) fn abort_unused_snapshot(cx: &mut ReplicationContext<'_>) {
 
 /// Disconnects the replicas that are receiving a snapshot, after all data were flushed. They request a new snapshot.
 pub fn drop_snapshot(cx: &mut ReplicationContext<'_>) {
-    if !cx.persistence.is_running(Purpose::Replicas) {
-        return;
+    if cx.persistence.is_running(Purpose::Replicas) {
+        disconnect_receivers(cx);
     }
-    let takes = |(_, replica): &(u64, &Replica)| matches!(replica.stage, Stage::Snapshot(_));
-    let clients: Vec<u64> = cx.replication.replicas.iter().filter(takes).map(|(client, _)| client).collect();
-    for client in clients {
-        cx.clients.close(cx.actions, ClientId(client), false);
+}
+
+fn disconnect_receivers(cx: &mut ReplicationContext<'_>) {
+    for client in receivers(cx.replication) {
+        cx.clients.close(cx.actions, client, false);
     }
+}
+
+/// The replicas that are receiving the snapshot.
+fn receivers(replication: &Replication) -> impl Iterator<Item = ClientId> {
+    let receiving = replication.replicas.iter().filter(|(_, replica)| matches!(replica.stage, Stage::Snapshot(_)));
+    receiving.map(|(client, _)| ClientId(client))
 }

@@ -5,16 +5,17 @@ use crate::base::link::{LinkId, LinkOwner};
 use crate::persistence::aof::AofState;
 use crate::replication::Replication;
 use crate::replication::ack_link::AckLink;
-use crate::replication::master_link::{Master, write_request};
+use crate::replication::master_link::write_request;
 use crate::replication::sync_replication::wire::Ack;
 use crate::server::{Action, ClientId};
 use crate::service::replication::ReplicationContext;
 
 pub(super) fn connect_ack_link_if_due(cx: &mut ReplicationContext<'_>) {
-    let is_due = |master: &&mut Master| {
-        master.is_up() && (master.proves_sync || master.ack_link.is_requested) && master.ack_link.is_due(cx.now.mono)
-    };
-    let Some(master) = cx.replication.master.as_deref_mut().filter(is_due) else { return };
+    let Some(master) = cx.replication.master.as_deref_mut() else { return };
+    let is_wanted = master.proves_sync || master.ack_link.is_requested;
+    if !master.is_up() || !is_wanted || !master.ack_link.is_due(cx.now.mono) {
+        return;
+    }
     let link = LinkId { owner: LinkOwner::Master, number: cx.replication.links_made };
     cx.replication.links_made += 1;
     master.ack_link.link = Some(link);
@@ -38,6 +39,7 @@ pub fn acknowledge_sync(cx: &mut ReplicationContext<'_>, ack: Ack) {
     acknowledge_at(cx, offset, Some(ack));
 }
 
+/// Sends `REPLCONF ACK offset [FACK fsynced-offset] [SYNC ack]`, if the link to the master is up.
 pub(super) fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset, sync: Option<Ack>) {
     let Some(master) = cx.replication.master.as_mut().filter(|master| master.is_up()) else { return };
     let Some(link) = master.ack_link.route(cx.now.mono, master.link) else { return };
@@ -46,10 +48,18 @@ pub(super) fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset
     let client = master.client.and_then(|id| cx.clients.get_mut(ClientId(id)));
     let aof = &cx.persistence.aof;
     let fsynced = (aof.state == AofState::On).then(|| cx.replication.fsynced_offset(aof.synced_offset).to_string());
-    let fields = [("ACK", Some(offset.to_string())), ("FACK", fsynced), ("SYNC", sync.map(|ack| ack.emit()))];
-    let pairs = fields.iter().filter_map(|(name, value)| Some([name.as_bytes(), value.as_ref()?.as_bytes()]));
+    let applied = offset.to_string();
+    let sync = sync.map(|ack| ack.emit());
+    let mut argv: Vec<&[u8]> = Vec::with_capacity(7);
+    argv.extend_from_slice(&[b"REPLCONF", b"ACK", applied.as_bytes()]);
+    if let Some(fsynced) = &fsynced {
+        argv.extend_from_slice(&[b"FACK", fsynced.as_bytes()]);
+    }
+    if let Some(sync) = &sync {
+        argv.extend_from_slice(&[b"SYNC", sync.as_bytes()]);
+    }
     let mut bytes = Vec::with_capacity(256);
-    write_request(&mut bytes, &[b"REPLCONF".as_slice()].into_iter().chain(pairs.flatten()).collect::<Vec<_>>());
+    write_request(&mut bytes, &argv);
     if let Some(client) = client {
         client.net_output_bytes += bytes.len() as u64;
     }

@@ -13,23 +13,25 @@ const OWN_KEYS_MAX: usize = 200;
 pub(super) fn expire_own_keys(replication: &mut Replication, keyspace: &mut Keyspace, now: UnixMillis) {
     keyspace.now = now;
     // Each batch starts after the last key of the previous batch.
-    let all = replication.own_expiring.len();
+    let key_count = replication.own_expiring.len();
     let after = replication.own_expired_to.take();
     let found = match &after {
         Some(last) => replication.own_expiring.range((Bound::Excluded(last), Bound::Unbounded)),
         None => replication.own_expiring.range::<(u16, Vec<u8>), _>(..),
     };
-    let looked_at: Vec<(u16, Vec<u8>)> = found.take(OWN_KEYS_MAX).cloned().collect();
-    for (db, key) in &looked_at {
+    let batch: Vec<(u16, Vec<u8>)> = found.take(OWN_KEYS_MAX).cloned().collect();
+    for (db, key) in &batch {
         let expire_at = keyspace.inspect(DbIndex(*db), key).and_then(|entry| entry.expire_at());
-        if expire_at.is_none_or(|at| at < now.0) {
-            if expire_at.is_some() {
-                keyspace.db(DbIndex(*db)).expire(key);
-            }
+        let has_expired = expire_at.is_some_and(|at| at < now.0);
+        if has_expired {
+            keyspace.db(DbIndex(*db)).expire(key);
+        }
+        // A key that is gone, or has lost its TTL, needs no further checks.
+        if has_expired || expire_at.is_none() {
             replication.own_expiring.remove(&(*db, key.clone()));
         }
     }
-    if looked_at.len() == OWN_KEYS_MAX && all > OWN_KEYS_MAX {
-        replication.own_expired_to = looked_at.into_iter().next_back();
+    if batch.len() == OWN_KEYS_MAX && key_count > OWN_KEYS_MAX {
+        replication.own_expired_to = batch.into_iter().next_back();
     }
 }

@@ -12,23 +12,25 @@ pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
     let offers = lost_data::offers(cx);
     let config = cx.config;
     let is_failover = matches!(cx.replication.failover, Failover::InProgress { .. });
-    let can_have_two = !is_failover
+    let may_use_dual_channel = !is_failover
         && !offers.is_recovering
         && cx.replication.master.as_ref().is_some_and(|master| master.may_try_second());
     let own_port = if config.tls_replication { config.tls_port } else { config.port };
+    // In a failover, send the current replication ID, because the target compares it with that of its master.
+    let replid = if is_failover { &cx.replication.replid } else { known_replid(cx.replication) };
+    let can_resume = cx.replication.has_history && !needs_repair(cx.sync_replication, cx.replication);
+    let is_member = config.sync_replication && sync_replication::is_member(cx.sync_replication, cx.debug);
     Greeting {
         user: config.masteruser.to_vec(),
         password: config.masterauth.to_vec(),
         port: if config.replica_announce_port != 0 { config.replica_announce_port } else { own_port },
         announced_ip: config.replica_announce_ip.to_vec(),
         version: VALKEY_VERSION,
-        // In a failover, send the current replication ID, because the target compares it with that of its master.
-        replid: if is_failover { &cx.replication.replid } else { known_replid(cx.replication) }.to_owned(),
-        offset: (cx.replication.has_history && !needs_repair(cx.sync_replication, cx.replication))
-            .then(|| cx.replication.offset()),
+        replid: replid.to_owned(),
+        offset: can_resume.then(|| cx.replication.offset()),
         is_failover,
         offers,
-        cluster: cluster_greeting(cx).filter(|_| !offers.is_recovering),
+        cluster: if offers.is_recovering { None } else { cluster_greeting(cx) },
         introduction: sync_replication::replica::introduction(
             cx.sync_replication,
             cx.cluster.as_deref(),
@@ -36,11 +38,10 @@ pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
             cx.debug,
             stream_token(cx),
         ),
-        is_member: config.sync_replication && sync_replication::is_member(cx.sync_replication, cx.debug)
-            || offers.is_recovering,
+        is_member: is_member || offers.is_recovering,
         second_connection: (
-            can_have_two && config.repl_rdb_channel,
-            can_have_two && config.dual_channel_replication_enabled,
+            may_use_dual_channel && config.repl_rdb_channel,
+            may_use_dual_channel && config.dual_channel_replication_enabled,
         ),
     }
 }

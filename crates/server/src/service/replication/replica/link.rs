@@ -39,7 +39,12 @@ pub(crate) fn connect_if_due(server: &mut Server) {
         return;
     }
     // The data from the previous run must first be loaded and, if a safety copy is due, saved.
-    if server.persistence.loading.is_some() || awaits_disk(server) || safety_copy::is_pending(server) {
+    if server.persistence.loading.is_some() || awaits_disk(server) {
+        return;
+    }
+    // This call starts the copy if it is due.
+    let awaits_safety_copy = safety_copy::is_pending(server);
+    if awaits_safety_copy {
         return;
     }
     let now = server.now.mono;
@@ -62,8 +67,10 @@ fn master_of(replication: &mut Replication, link: LinkId) -> Option<&mut Master>
 pub fn link_opened(server: &mut Server, link: LinkId) {
     let now = server.now.mono;
     let greeting = greeting(&mut ReplicationContext::of(server));
-    if let Some(bytes) = ack_link_of(&mut server.replication, link).map(|acks| acks.handle_opened(&greeting)) {
-        return server.actions.push(Action::Send { link, bytes });
+    if let Some(acks) = ack_link_of(&mut server.replication, link) {
+        let bytes = acks.handle_opened(&greeting);
+        server.actions.push(Action::Send { link, bytes });
+        return;
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     let loads_directly = full_sync::is_loaded_directly(&mut server.keyspace, &server.config);
@@ -79,17 +86,21 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
         sync.wake();
     }
     if let Some(acks) = ack_link_of(&mut server.replication, link) {
-        return acks.handle_closed(now);
+        acks.handle_closed(now);
+        return;
     }
     if let Some(master) = &mut server.replication.master
         && master.early.link == Some(link)
     {
         log::warning("Lost the main replication connection before the snapshot was received");
         master.early.link = None;
-        return disconnect(server);
+        disconnect(server);
+        return;
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
-    master.has_eof |= end == LinkEnd::Eof;
+    if end == LinkEnd::Eof {
+        master.has_eof = true;
+    }
     if !master.has_ended && has_commands(master) {
         // Execute the buffered commands before giving up the link: a master that died may have sent its last writes
         // only to this replica.
@@ -102,12 +113,11 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
         (Phase::Connected, _) => log::notice("Connection with master lost."),
         _ => log::warning("I/O error trying to sync with MASTER: connection lost"),
     }
+    master.link = None;
     if master.phase == Phase::Loading {
         // The snapshot was fully received. The stream is requested again once it is loaded.
-        master.link = None;
         return;
     }
-    master.link = None;
     close_links(&mut server.replication, &mut server.actions);
     let Some(master) = &mut server.replication.master else { return };
     master.handle_closed(now);
@@ -125,7 +135,7 @@ pub(crate) fn disconnect(server: &mut Server) {
 }
 
 /// Maximum bytes of the stream to buffer while the snapshot arrives on another connection.
-fn early_max(config: &Config) -> usize {
+fn sync_buffer_bytes_max(config: &Config) -> usize {
     let limits = [
         config.replica_full_sync_buffer_limit.max(0) as u64,
         config.client_output_buffer_limit.replica.hard_bytes,
@@ -137,19 +147,24 @@ fn early_max(config: &Config) -> usize {
 /// Should this link to the master be read? Not while a snapshot is loading, or while too many commands await execution.
 pub fn takes_from(server: &Server, link: LinkId) -> bool {
     let Some(master) = &server.replication.master else { return true };
-    let loads_early = master.phase == Phase::Loading && master.early.way.is_some();
-    if master.early.link == Some(link) || loads_early {
-        return master.early.bytes() < early_max(&server.config);
+    let is_loading_dual_channel = master.phase == Phase::Loading && master.early.way.is_some();
+    if master.early.link == Some(link) || is_loading_dual_channel {
+        return master.early.bytes() < sync_buffer_bytes_max(&server.config);
     }
     takes_stream(server)
 }
 
+/// Whether this replica can accept more of the stream or the snapshot now.
 pub(super) fn takes_stream(server: &Server) -> bool {
     let Some(master) = &server.replication.master else { return true };
+    // The early buffer holds the stream that arrived during a dual-channel sync.
+    let is_early_buffer_full = master.is_up() && master.early.bytes() >= WAITING_MAX;
     // A command or transaction longer than the limit must be received in full before anything can be executed.
-    let is_behind = master.is_up() && master.early.bytes() >= WAITING_MAX;
-    let has_room = !is_behind && (master.stream.len() < WAITING_MAX || !master.stream.has_more());
-    master.phase != Phase::Loading && has_room && master.incoming.as_ref().is_none_or(Incoming::has_room)
+    let is_stream_buffer_full = master.stream.len() >= WAITING_MAX && master.stream.has_more();
+    if master.phase == Phase::Loading || is_early_buffer_full || is_stream_buffer_full {
+        return false;
+    }
+    master.incoming.as_ref().is_none_or(Incoming::has_room)
 }
 
 /// Handles bytes received from the master.
@@ -158,17 +173,20 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     if let Some(acks) = ack_link_of(&mut server.replication, link) {
         let Some(heartbeats) = acks.handle_received(bytes) else {
             acks.handle_closed(now);
-            return server.actions.push(Action::CloseLink { link, flush: false });
+            server.actions.push(Action::CloseLink { link, flush: false });
+            return;
         };
         for batch in acks.take_access_hints().iter() {
             access_hints::receive(server, link, batch);
         }
-        return heartbeats.into_iter().for_each(|heartbeat| {
-            sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat)
-        });
+        for heartbeat in heartbeats {
+            sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat);
+        }
+        return;
     }
     server.stats.total_net_input_bytes += bytes.len() as u64;
     server.stats.total_net_repl_input_bytes += bytes.len() as u64;
+    // Only the handshake needs the greeting.
     let is_up = master_of(&mut server.replication, link).is_some_and(|master| master.is_up());
     let greeting = if is_up { Greeting::default() } else { greeting(&mut ReplicationContext::of(server)) };
     let mut steps = Vec::new();
@@ -179,16 +197,18 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
         for step in steps {
             apply_step(server, link, step);
         }
-        return note_full(&mut server.replication, &server.config);
+        note_full(&mut server.replication, &server.config);
+        return;
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
-    if master.has_pinning_conflict() {
-        if let Some(cluster) = server.cluster.as_deref_mut() {
-            cluster.note_pinning_conflict();
-        }
+    if master.has_pinning_conflict()
+        && let Some(cluster) = server.cluster.as_deref_mut()
+    {
+        cluster.note_pinning_conflict();
     }
     for step in steps {
+        // An earlier step may have closed the link.
         if master_of(&mut server.replication, link).is_none() {
             return;
         }
@@ -201,26 +221,33 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
     match step {
         Step::Send(bytes) => server.actions.push(Action::Send { link, bytes }),
         Step::SendForStream(bytes) => {
-            if std::mem::take(&mut server.debug.pause_before_stream) {
+            if server.debug.pause_before_stream {
+                server.debug.pause_before_stream = false;
                 server.host.stop_process();
             }
-            let first = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
-            server.actions.extend(first.map(|link| Action::Send { link, bytes }));
+            let stream_link = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
+            if let Some(link) = stream_link {
+                server.actions.push(Action::Send { link, bytes });
+            }
         }
         Step::ConnectAgain => open_second_connection(&mut ReplicationContext::of(server)),
         Step::Continue(replid) => resume(&mut ReplicationContext::of(server), replid),
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
         Step::Snapshot(bytes) => {
-            if full_sync::feed_snapshot(&mut ReplicationContext::of(server), Some(bytes)).is_err() {
+            let result = full_sync::feed_snapshot(&mut ReplicationContext::of(server), Some(bytes));
+            if result.is_err() {
                 disconnect(server);
             }
         }
         Step::SnapshotEnd => {
-            if full_sync::feed_snapshot(&mut ReplicationContext::of(server), None).is_err() {
+            let result = full_sync::feed_snapshot(&mut ReplicationContext::of(server), None);
+            if result.is_err() {
                 disconnect(server);
             }
-            let second = server.replication.master.as_mut().and_then(|master| master.end_second());
-            server.actions.extend(second.map(|link| Action::CloseLink { link, flush: false }));
+            let Some(master) = &mut server.replication.master else { return };
+            if let Some(snapshot_link) = master.end_second() {
+                server.actions.push(Action::CloseLink { link: snapshot_link, flush: false });
+            }
         }
         Step::GiveUp => disconnect(server),
         Step::EmptyMaster { uptime_us, has_keys } => {
@@ -247,11 +274,12 @@ fn open_second_connection(cx: &mut ReplicationContext<'_>) {
 
 /// Logs once that the stream buffer has filled up during a full sync, so the master must keep the rest.
 fn note_full(replication: &mut Replication, config: &Config) {
-    let max = early_max(config);
+    let max = sync_buffer_bytes_max(config);
     if let Some(master) = &mut replication.master
         && master.early.bytes() >= max
-        && !std::mem::replace(&mut master.early.is_full, true)
+        && !master.early.is_full
     {
+        master.early.is_full = true;
         log::notice("Replication buffer limit reached, stopping buffering: the MASTER keeps the rest of the stream");
     }
 }
@@ -269,6 +297,7 @@ fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
     mark_connected(cx);
 }
 
+/// Completes a sync: marks the link as up, creates the client that executes the stream, and acknowledges the offset.
 fn mark_connected(cx: &mut ReplicationContext<'_>) {
     let now = cx.now.mono;
     cx.replication.has_history = true;
@@ -290,7 +319,8 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
             .or(ClientFlags::MASTER);
         let db = DbIndex(master.db);
         let client = Client { flags, addr, db, created: now, last_interaction: now, ..Client::default() };
-        master.client = Some(cx.clients.add(client).0.0);
+        let (id, _index) = cx.clients.add(client);
+        master.client = Some(id.0);
     }
     if let Some(client) = master.client.and_then(|id| cx.clients.get_mut(ClientId(id))) {
         (client.laddr, client.fd) = master.socket.clone();
@@ -334,9 +364,11 @@ pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
 /// Handles CLIENT KILL of the master's client. Returns true if the caller must close the link with `disconnect`.
 /// While a snapshot is loading, closes the link itself and returns false, so that the load continues.
 pub(super) fn handle_kill(cx: &mut ReplicationContext<'_>) -> bool {
-    let Some(master) = &cx.replication.master else { return false };
+    let Some(master) = &mut cx.replication.master else { return false };
+    let Some(link) = master.link else { return false };
     let client = master.client.and_then(|client| cx.clients.get(ClientId(client)));
-    if master.link.is_none() || !client.is_some_and(|client| client.flags.has(ClientFlags::CLOSING)) {
+    let is_killed = client.is_some_and(|client| client.flags.has(ClientFlags::CLOSING));
+    if !is_killed {
         return false;
     }
     log::notice("Connection with master lost.");
@@ -344,8 +376,8 @@ pub(super) fn handle_kill(cx: &mut ReplicationContext<'_>) -> bool {
         return true;
     }
     // The snapshot was fully received. The stream is requested again once it is loaded.
-    let link = cx.replication.master.as_mut().and_then(|master| master.link.take());
-    cx.actions.extend(link.map(|link| Action::CloseLink { link, flush: false }));
+    master.link = None;
+    cx.actions.push(Action::CloseLink { link, flush: false });
     forget_client(cx.replication, cx.clients);
     false
 }
@@ -353,15 +385,18 @@ pub(super) fn handle_kill(cx: &mut ReplicationContext<'_>) -> bool {
 /// Closes all links to the master.
 pub(super) fn close_links(replication: &mut Replication, actions: &mut Vec<Action>) {
     let Some(master) = &mut replication.master else { return };
-    for link in
-        [master.link.take(), master.early.link.take(), std::mem::take(&mut master.ack_link).link].into_iter().flatten()
-    {
+    let main_link = master.link.take();
+    let early_link = master.early.link.take();
+    let ack_link = std::mem::take(&mut master.ack_link).link;
+    for link in [main_link, early_link, ack_link].into_iter().flatten() {
         actions.push(Action::CloseLink { link, flush: false });
     }
 }
 
+/// Removes the client that executes the master's stream.
 pub(super) fn forget_client(replication: &mut Replication, clients: &mut Clients) {
-    if let Some(client) = replication.master.as_mut().and_then(|master| master.client.take()) {
+    let Some(master) = &mut replication.master else { return };
+    if let Some(client) = master.client.take() {
         clients.remove(ClientId(client));
     }
 }

@@ -31,8 +31,6 @@ const SECOND_US: u64 = 1_000_000;
 
 /// Periodic work: connections, acknowledgements and timeouts.
 pub fn cron(server: &mut Server) {
-    let now = server.now.mono;
-    let timeout = server.config.repl_timeout.max(1) as u64 * SECOND_US;
     if !server.replication.own_expiring.is_empty() {
         expire_own_keys(&mut server.replication, &mut server.keyspace, server.now.unix());
         deliver::after_command(server);
@@ -41,9 +39,23 @@ pub fn cron(server: &mut Server) {
         // Retry the failed save here: no writes arrive, so no save point would become due.
         snapshot::retry_failed(server);
     }
-    let takes = takes_stream(server);
+    disconnect_if_silent(server);
+    if server.replication.master.is_none() {
+        return;
+    }
+    acknowledge_if_due(server);
+    lost_data::cron(&mut server.replication, server.now.mono);
+    connect_ack_link_if_due(&mut ReplicationContext::of(server));
+    connect_if_due(server);
+}
+
+/// Closes the link if the master has sent nothing for `repl-timeout`.
+fn disconnect_if_silent(server: &mut Server) {
+    let now = server.now.mono;
+    let timeout = server.config.repl_timeout.max(1) as u64 * SECOND_US;
+    let is_reading = takes_stream(server);
     let Some(master) = &mut server.replication.master else { return };
-    if !takes {
+    if !is_reading {
         // This server is not reading the link, so the silence does not count against the master.
         master.last_io = now;
     }
@@ -58,25 +70,31 @@ pub fn cron(server: &mut Server) {
         });
         disconnect(server);
     }
+}
+
+/// Sends an acknowledgement or a keepalive at least once a second.
+fn acknowledge_if_due(server: &mut Server) {
+    let now = server.now.mono;
     let offset = server.replication.offset();
     let Some(master) = &mut server.replication.master else { return };
     // Acknowledge when the stream has stopped advancing. A master that pauses writes for a FAILOVER sends nothing more,
     // and a Redis master does not request an acknowledgement.
-    let stands_still =
-        std::mem::replace(&mut master.looked_at_offset, offset) == offset && offset != master.acked_offset;
-    if now.since(master.last_ack) >= SECOND_US || stands_still && master.phase == Phase::Connected {
-        master.last_ack = now;
-        match (&master.phase, master.link) {
-            (Phase::Connected, _) => acknowledge(&mut ReplicationContext::of(server)),
-            // A keepalive while the snapshot is loading.
-            (_, Some(link)) if server.persistence.loading.is_some() => {
-                let link = master.early.link.unwrap_or(link);
-                server.actions.push(Action::Send { link, bytes: b"\n".to_vec() })
-            }
-            _ => {}
-        }
+    let is_connected = master.phase == Phase::Connected;
+    let is_stream_idle = master.looked_at_offset == offset;
+    master.looked_at_offset = offset;
+    let owes_final_ack = is_connected && is_stream_idle && offset != master.acked_offset;
+    let is_due = now.since(master.last_ack) >= SECOND_US || owes_final_ack;
+    if !is_due {
+        return;
     }
-    lost_data::cron(&mut server.replication, server.now.mono);
-    connect_ack_link_if_due(&mut ReplicationContext::of(server));
-    connect_if_due(server);
+    master.last_ack = now;
+    if is_connected {
+        acknowledge(&mut ReplicationContext::of(server));
+    } else if server.persistence.loading.is_some()
+        && let Some(link) = master.link
+    {
+        // A newline serves as a keepalive while the snapshot is loading.
+        let link = master.early.link.unwrap_or(link);
+        server.actions.push(Action::Send { link, bytes: b"\n".to_vec() });
+    }
 }

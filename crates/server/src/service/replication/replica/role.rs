@@ -49,7 +49,9 @@ fn end_waits(server: &mut Server, host: &str, port: u16) {
         let Some(client) = server.clients.get(id) else { continue };
         let Some(block) = client.blocked.as_ref().map(|blocked| &blocked.block) else { continue };
         let awaits_keys = !block.keys.is_empty();
-        if block.timeout_reply.is_afterwards() || client.awaits_exit() || awaits_keys && server.cluster.is_some() {
+        let has_executed = block.timeout_reply.is_afterwards();
+        let gets_cluster_redirect = awaits_keys && server.cluster.is_some();
+        if has_executed || client.awaits_exit() || gets_cluster_redirect {
             continue;
         }
         let error = if awaits_keys && client.capa_redirect { &redirect } else { UNBLOCKED };
@@ -129,9 +131,10 @@ pub fn promote(server: &mut Server) {
     server.replication.restored_db = None;
     leave_master(server);
     server.host.set_replica(false, &server.config);
-    if std::mem::replace(&mut server.replication.has_history, true)
-        && !needs_repair(server.sync_replication.as_deref(), &server.replication)
-    {
+    let has_intact_history =
+        server.replication.has_history && !needs_repair(server.sync_replication.as_deref(), &server.replication);
+    server.replication.has_history = true;
+    if has_intact_history {
         server.replication.shift_replid(&mut server.rng);
     } else {
         // The data may be only part of the master's, so no replica may resume from this history.
@@ -163,7 +166,8 @@ pub fn promote(server: &mut Server) {
 pub fn drop_copy(server: &mut Server) {
     disconnect(server);
     import::forget_replicated(&mut MigrationContext::of(server));
-    server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
+    let deleted_keys = server.keyspace.flush(None, true);
+    server.keyspace.dirty += deleted_keys as u64;
     server.replication.has_history = false;
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     promote(server);

@@ -30,10 +30,27 @@ const STEP_COMMANDS: usize = 16;
 /// Maximum bytes of the stream applied before an acknowledgement is sent to the master.
 const ACK_BYTES: u64 = 4 << 20;
 
+/// What one time slice has executed.
+struct AppliedSlice {
+    /// The position in the stream's buffer after the last executed command.
+    end_position: usize,
+    command_count: usize,
+    /// Whether the slice stopped before a write, because this replica cannot persist it.
+    has_refused_write: bool,
+    /// Whether the master has requested an acknowledgement link.
+    wants_ack_link: bool,
+}
+
 /// Executes the received part of the stream for one time slice.
 pub fn apply(server: &mut Server) {
+    full_sync::load_if_written(server);
+    let must_disconnect = handle_kill(&mut ReplicationContext::of(server));
+    if must_disconnect {
+        disconnect(server);
+    }
     apply_stream(server);
     repair_if_needed(server);
+    // The handling of a closed link is deferred until its buffered commands have been executed.
     if let Some(master) = &server.replication.master
         && master.has_ended
         && !has_commands(master)
@@ -43,11 +60,8 @@ pub fn apply(server: &mut Server) {
     }
 }
 
+/// Executes one slice of the stream, appends it to the replication log, and acknowledges it if that is due.
 fn apply_stream(server: &mut Server) {
-    full_sync::load_if_written(server);
-    if handle_kill(&mut ReplicationContext::of(server)) {
-        disconnect(server);
-    }
     let now = server.now.mono;
     if let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) {
         master.early.refill(&mut master.stream);
@@ -58,41 +72,104 @@ fn apply_stream(server: &mut Server) {
     }
     let disk_error = disk_error(server);
     let Some(master) = &mut server.replication.master else { return };
-    let Some((index, link)) =
-        master.client.and_then(|client| server.clients.index_of(ClientId(client))).zip(master.link)
-    else {
-        return;
-    };
+    let Some(client) = master.client else { return };
+    let Some(index) = server.clients.index_of(ClientId(client)) else { return };
+    let Some(link) = master.link else { return };
     let mut stream = std::mem::take(&mut master.stream);
     if stream.parse().is_err() {
         log::warning("Protocol error in the replication stream from MASTER; reconnecting");
-        return disconnect(server);
+        disconnect(server);
+        return;
     }
-    let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
-    // Positions in the stream's buffer, from which offsets are computed.
-    let first = stream.position();
-    let begin = server.replication.offset();
-    let mut done = first;
-    let mut in_multi = false;
-    let mut count = 0;
-    let is_getack = |argv: &[&[u8]]| argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
+    let start_position = stream.position();
     let propagated = server.propagation.offset();
     server.replication.is_applying = true;
+    let refuses_writes = disk_error.is_some();
+    let slice = match execute_slice(server, index, &mut stream, refuses_writes) {
+        Ok(slice) => slice,
+        Err(why) => {
+            // Exit at once, so that the commands of this time slice are neither acknowledged nor written to the AOF.
+            log::warning(&why);
+            server.exit(1);
+            return;
+        }
+    };
+    let mut db = 0;
+    if let Some(client) = server.clients.at(index) {
+        client.last_interaction = now;
+        client.net_input_bytes += (slice.end_position - start_position) as u64;
+        client.commands_processed += slice.command_count as u64;
+        db = client.db.0;
+    }
+    // Replicas of this server receive the bytes unchanged.
+    stream.forget(slice.end_position, |bytes| {
+        let has_propagated_same_bytes = server.propagation.since(propagated) == Some(bytes);
+        if !has_propagated_same_bytes {
+            server.replication.has_diverged = true;
+        }
+        server.replication.log.append(bytes);
+    });
+    server.replication.is_applying = false;
+    if let Some(master) = server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
+        master.stream = stream;
+        master.db = db;
+        if slice.wants_ack_link {
+            master.ack_link.is_requested = true;
+        }
+    }
+    if slice.wants_ack_link {
+        connect_ack_link_if_due(&mut ReplicationContext::of(server));
+    }
+    server.replication.note_applied(server.propagation.offset());
+    master::wake_replicas(server);
+    if slice.has_refused_write
+        && let Some(error) = disk_error
+    {
+        suspend_for_disk(server, &error);
+        return;
+    }
+    // Acknowledge every `ACK_BYTES`, because the master limits how much unacknowledged data it sends.
+    let end = server.replication.offset();
+    if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
+        acknowledge(&mut ReplicationContext::of(server));
+    }
+}
+
+/// Executes parsed commands as the client at `index`, until none is left or the time slice is over. The time limit does
+/// not interrupt a transaction.
+///
+/// # Errors
+/// The message to log, if a command has failed and the server must exit.
+fn execute_slice(
+    server: &mut Server,
+    index: ClientIndex,
+    stream: &mut Stream,
+    refuses_writes: bool,
+) -> Result<AppliedSlice, String> {
+    let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
+    let start_position = stream.position();
+    let start_offset = server.replication.offset();
+    let mut slice = AppliedSlice {
+        end_position: start_position,
+        command_count: 0,
+        has_refused_write: false,
+        wants_ack_link: false,
+    };
+    let mut in_multi = false;
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
-    let mut has_refused_write = false;
-    let mut wants_ack_link = false;
     // What was noted while loading a file, or for the clients of a writable replica, is not part of the stream.
     server.propagation.take_noted_features();
     loop {
-        if count % STEP_COMMANDS == 0 {
-            prefetch(&ReplicationContext::of(server), index, &stream);
+        if slice.command_count.is_multiple_of(STEP_COMMANDS) {
+            prefetch(&ReplicationContext::of(server), index, stream);
         }
-        let Some((argv, end)) = stream.next_command() else { break };
-        if disk_error.is_some() && may_write(&argv) {
-            has_refused_write = true;
+        let Some((argv, end_position)) = stream.next_command() else { break };
+        if refuses_writes && may_write(&argv) {
+            slice.has_refused_write = true;
             break;
         }
+        let end_offset = start_offset + (end_position - start_position) as u64;
         match argv.first() {
             None => {}
             Some(name) if name.eq_ignore_ascii_case(b"multi") => {
@@ -104,26 +181,27 @@ fn apply_stream(server: &mut Server) {
                 server.propagation.end_unit();
                 deliver::after_command(server);
             }
-            // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second reply.
-            Some(name) if name.eq_ignore_ascii_case(b"replconf") && is_getack(&argv) => {
-                acknowledge_at(&mut ReplicationContext::of(server), begin + (end - first) as u64, None);
+            Some(name) if name.eq_ignore_ascii_case(b"replconf") => {
+                let is_getack = argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
+                if is_getack {
+                    // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second
+                    // reply.
+                    acknowledge_at(&mut ReplicationContext::of(server), end_offset, None);
+                }
             }
-            Some(name) if name.eq_ignore_ascii_case(b"ping") => wants_ack_link |= argv.get(1) == Some(&LINK_REQUEST),
-            Some(name) if name.eq_ignore_ascii_case(b"replconf") => {}
+            Some(name) if name.eq_ignore_ascii_case(b"ping") => {
+                if argv.get(1) == Some(&LINK_REQUEST) {
+                    slice.wants_ack_link = true;
+                }
+            }
             Some(name) => {
                 if !in_multi {
                     server.propagation.begin_unit();
                 }
-                if let Err(error) = execute(server, index, &argv)
-                    && let Err(why) =
-                        propagation_error::report(server, Origin::Master, &String::from_utf8_lossy(name), &error)
-                {
-                    // Exit at once, so that the commands of this time slice are neither acknowledged nor written to the
-                    // AOF.
-                    log::warning(&why);
-                    return server.exit(1);
+                if let Err(error) = execute(server, index, &argv) {
+                    propagation_error::report(server, Origin::Master, &String::from_utf8_lossy(name), &error)?;
                 }
-                record_features(server, &argv, begin + (end - first) as u64);
+                record_features(server, &argv, end_offset);
                 if !in_multi {
                     server.propagation.end_unit();
                     if !server.keyspace.events.is_quiet() || !server.keyspace.garbage.is_empty() {
@@ -132,42 +210,14 @@ fn apply_stream(server: &mut Server) {
                 }
             }
         }
-        done = end;
-        count += 1;
-        if !in_multi && count % STEP_COMMANDS == 0 && server.host.mono_us() >= until {
+        slice.end_position = end_position;
+        slice.command_count += 1;
+        let may_yield = !in_multi && slice.command_count.is_multiple_of(STEP_COMMANDS);
+        if may_yield && server.host.mono_us() >= until {
             break;
         }
     }
-    let db = server.clients.at(index).map_or(0, |client| {
-        client.last_interaction = now;
-        client.net_input_bytes += (done - first) as u64;
-        client.commands_processed += count as u64;
-        client.db.0
-    });
-    // Replicas of this server receive the bytes unchanged.
-    stream.forget(done, |bytes| {
-        server.replication.has_diverged |= server.propagation.since(propagated) != Some(bytes);
-        server.replication.log.append(bytes);
-    });
-    server.replication.is_applying = false;
-    if let Some(master) = server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
-        master.stream = stream;
-        master.db = db;
-        master.ack_link.is_requested |= wants_ack_link;
-    }
-    if wants_ack_link {
-        connect_ack_link_if_due(&mut ReplicationContext::of(server));
-    }
-    server.replication.note_applied(server.propagation.offset());
-    master::wake_replicas(server);
-    if let Some(error) = disk_error.filter(|_| has_refused_write) {
-        return suspend_for_disk(server, &error);
-    }
-    // Acknowledge every `ACK_BYTES`, because the master limits how much unacknowledged data it sends.
-    let end = server.replication.offset();
-    if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
-        acknowledge(&mut ReplicationContext::of(server));
-    }
+    Ok(slice)
 }
 
 /// Records in the log the features of the command that was just executed, and that ends at the offset `end`. The command
@@ -194,8 +244,8 @@ fn prefetch(cx: &ReplicationContext<'_>, index: ClientIndex, stream: &Stream) {
 
 /// The persistence failure that forbids applying the master's writes, if there is one.
 fn disk_error(server: &Server) -> Option<CommandError> {
-    let counts = server.persistence.is_failing() && !server.config.replica_ignore_disk_write_errors;
-    if counts { gates::disk_refusal(server) } else { None }
+    let may_refuse = server.persistence.is_failing() && !server.config.replica_ignore_disk_write_errors;
+    if may_refuse { gates::disk_refusal(server) } else { None }
 }
 
 /// Can this command of the stream change data, or begin a transaction or script that does?
