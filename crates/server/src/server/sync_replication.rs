@@ -46,7 +46,7 @@ pub struct SyncReplication {
     /// Whether the operator has forced a takeover, which this node must begin as soon as it is a master.
     pub(crate) wants_takeover: bool,
     /// The sponsor (an in-sync member whose data this master has in full), and when it last asked for a sync.
-    pub(crate) sponsor: Option<(Sponsor, MonoTime)>,
+    pub(crate) sponsor: Option<SponsorContact>,
     /// The address of the member whose data this master has last failed to copy.
     pub(crate) failed_source: Option<String>,
     /// Whether this process has yet to serve requests. Until then, the voters may know of a record that was in this
@@ -69,19 +69,44 @@ pub struct SyncReplication {
     pub(crate) stats: Stats,
 }
 
+/// The latest PSYNC of a sponsor.
+#[derive(Clone, Copy)]
+pub(crate) struct SponsorContact {
+    pub(crate) sponsor: Sponsor,
+    pub(crate) heard_at: MonoTime,
+}
+
 /// The progress of writing the state file.
 pub struct Saving {
     pub file: StateFile,
     pub(crate) is_needed: bool,
     /// The number of the state file version that contains the newest voter registers.
     pub(crate) registers_number: u64,
-    /// For each version of the state file that may be on disk: its number, and its claim about this node's data.
-    pub(crate) claims: VecDeque<(u64, DataClaim)>,
-    /// Messages, each with the state file version that must be written before it is sent.
-    pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
-    /// A position in the AOF. Once this epoch is fsynced, it becomes the state file's proof that the data is complete.
-    pub(crate) next_mark: Option<(CommitEpoch, AofMark)>,
+    /// The claim of each version of the state file that may be on disk, oldest first.
+    pub(crate) claims: VecDeque<VersionClaim>,
+    pub(crate) outbox: VecDeque<QueuedMessage>,
+    pub(crate) next_mark: Option<PendingMark>,
     pub marked_at: MonoTime,
+}
+
+/// What one version of the state file claims about this node's data.
+pub(crate) struct VersionClaim {
+    pub(crate) file_version: u64,
+    pub(crate) claim: DataClaim,
+}
+
+/// A message that is sent once `file_version` of the state file is written.
+pub(crate) struct QueuedMessage {
+    pub(crate) file_version: u64,
+    pub(crate) to: Recipient,
+    pub(crate) message: Message,
+}
+
+/// A position in the AOF. Once `epoch` is fsynced, it becomes the state file's proof that the data is complete.
+#[derive(Clone, Copy)]
+pub(crate) struct PendingMark {
+    pub(crate) epoch: CommitEpoch,
+    pub(crate) mark: AofMark,
 }
 
 /// What a restarted node would conclude about its data from the state file.

@@ -50,4 +50,9 @@ impl SyncContext<'_> {
             now: server.now,
         }
     }
+
+    /// Does this node's shard have an in-sync set?
+    pub(super) fn has_in_sync_set(&self) -> bool {
+        self.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set)
+    }
 }

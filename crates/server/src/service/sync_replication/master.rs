@@ -1,5 +1,14 @@
 //! The master's side of synchronous replication: acquires the shard's in-sync record, maintains the in-sync set,
 //! commits writes, and decides which requests may run.
+//!
+//! | state | requests | ends when |
+//! |---|---|---|
+//! | starting (`is_starting`) | wait | a record is found or created, or the search for one ends |
+//! | no in-sync set | run, with asynchronous replication | a record is found or created |
+//! | acquiring the record | wait | a quorum has stored the record under this master's term |
+//! | leading (`is_leading`) | run while the lease is valid | the record is lost or retired, or the role changes |
+//!
+//! `keeps(Rule::..)` is always true in production. The simulator disables single rules to test its checkers.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -37,22 +46,25 @@ const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     if !server.persistence.has_started {
-        return update_admission(server, now);
+        update_admission(server, now);
+        return;
     }
     let electors = voting::electors(server, now);
     let before = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed().cloned());
     advance_proposer(&mut SyncContext::of(server), now, &electors);
     follow_record(server, now, before.as_ref());
     if server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading) {
-        let transfers = may_propagate(server).then(|| transfer::review(server));
+        let transfers = if may_propagate(server) { Some(transfer::review(server)) } else { None };
         propose_changes(&mut SyncContext::of(server), now, &electors, transfers);
         open_slots::step(server, now);
         // Acknowledgement links are not requested in a cluster, where a replica opens its link by itself. A replica
         // that has stopped together with this master would miss the request in the stream, and would need a full sync
         // after the restart.
-        let propagation = (may_propagate(server) && server.cluster.is_none()).then_some(&mut server.propagation);
+        let may_request_links = may_propagate(server) && server.cluster.is_none();
+        let propagation = may_request_links.then_some(&mut server.propagation);
         let sync = server.sync_replication.as_deref_mut();
-        for link in write_heartbeats(sync, &mut server.replication, &mut server.clients, propagation, now) {
+        let written_links = write_heartbeats(sync, &mut server.replication, &mut server.clients, propagation, now);
+        for link in written_links {
             note_output(server, link);
         }
     }
@@ -60,6 +72,8 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     status::update_master(server, now, &electors);
 }
 
+/// Passes the current facts to the proposer, and stores the register that it produces. The takeover is forced if the
+/// operator has requested it, or if the shard is empty or abandoned.
 fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) {
     let is_member = super::is_member(cx.sync_replication.as_deref(), cx.debug);
     let is_endorsed = voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
@@ -72,7 +86,9 @@ fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector
         return;
     };
     let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
-    if std::mem::take(wants_takeover) || has_nothing_to_lose && has_surveyed && !proposer.is_forced() {
+    let takes_over_unasked = has_nothing_to_lose && has_surveyed && !proposer.is_forced();
+    if *wants_takeover || takes_over_unasked {
+        *wants_takeover = false;
         proposer.force(now);
     }
     let myself = &Member { copy: stored.copy, address };
@@ -85,10 +101,9 @@ fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector
 /// Whether the operator has disabled synchronous replication while no member is available to take over and retire the
 /// in-sync set.
 fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
-    let is_quiet = |sync: &SyncReplication| {
-        now.since(sync.began_at.max(sync.timers.member_seen_at)) >= request_timeout_us(cx.config)
-    };
-    !cx.config.sync_replication && cx.sync_replication.as_deref().is_some_and(is_quiet)
+    let Some(sync) = cx.sync_replication.as_deref() else { return false };
+    let quiet_since = sync.began_at.max(sync.timers.member_seen_at);
+    !cx.config.sync_replication && now.since(quiet_since) >= request_timeout_us(cx.config)
 }
 
 /// Whether writes may be propagated now. The writes of a parked script must wait until the script has finished.
@@ -108,16 +123,21 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
         begin_term(server, now, &record);
     }
     list_members(&mut SyncContext::of(server), now);
-    if let Some(before) = before {
-        transfer::announce_ended_offers(&mut SyncContext::of(server), before, &record);
+    let Some(before) = before else { return };
+    transfer::announce_ended_offers(&mut SyncContext::of(server), before, &record);
+    if before.members != record.members {
+        handle_member_change(server, before, &record);
     }
-    let Some(before) = before.filter(|before| before.members != record.members) else { return };
+}
+
+/// Counts and logs a change of the in-sync set. If too few replicas remain, closes the clients that await a commit.
+fn handle_member_change(server: &mut Server, before: &Record, record: &Record) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let missing = |one: &Record, other: &Record| {
         one.members.iter().filter(|member| !other.has_member(member.copy)).count() as u64
     };
-    let dropped = missing(before, &record);
-    sync.stats.replicas_added += missing(&record, before);
+    let dropped = missing(before, record);
+    sync.stats.replicas_added += missing(record, before);
     sync.stats.replicas_dropped += dropped;
     // The members are the same, and only an address has changed.
     if dropped == 0 && before.members.len() == record.members.len() {
@@ -129,7 +149,9 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     } else {
         log::notice(&text)
     }
-    if dropped > 0 && record.members.len() <= server.config.min_sync_replicas as usize {
+    // The members include this master.
+    let has_too_few_replicas = record.members.len() <= server.config.min_sync_replicas as usize;
+    if dropped > 0 && has_too_few_replicas {
         unsynced::drop_uncommitted(server, "fewer replicas than min-sync-replicas have its writes");
     }
 }
@@ -175,7 +197,8 @@ fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     let Some(SyncReplication { proposer, members, follower, stored, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
-    let committed = proposer.committed().filter(|_| stores_first || proposer.proposed().is_none());
+    let waits_for_committed = stores_first || proposer.proposed().is_none();
+    let committed = if waits_for_committed { proposer.committed() } else { None };
     let records = committed.into_iter().chain(proposer.proposed());
     let listed: Vec<&Member> =
         records.flat_map(|record| &record.members).filter(|member| member.copy != stored.copy).collect();
@@ -200,9 +223,12 @@ fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]
     }
     wanted.members.push(Member { copy: stored.copy, address });
     wanted.members.sort_unstable();
-    wanted.transfers = transfers.unwrap_or(wanted.transfers);
+    if let Some(transfers) = transfers {
+        wanted.transfers = transfers;
+    }
     proposer.follow_electors(&mut wanted, electors);
     if !is_enabled && wanted.transfers.is_empty() {
+        // A record without members retires the in-sync set.
         wanted.members.clear();
     }
     if let Some(register) = proposer.propose(now, wanted) {
@@ -222,24 +248,29 @@ pub(crate) fn request_timeout_us(config: &Config) -> u64 {
 
 /// The address under which the record lists this node: the one that its cluster or its sentinels know it by.
 fn own_address(cx: &SyncContext<'_>) -> String {
-    let listed = cx
-        .sync_replication
-        .as_ref()
-        .and_then(|sync| Some(&sync.record()?.members.iter().find(|member| member.copy == sync.stored.copy)?.address));
+    let listed = cx.sync_replication.as_ref().and_then(|sync| {
+        let myself = sync.record()?.members.iter().find(|member| member.copy == sync.stored.copy)?;
+        Some(&myself.address)
+    });
     let config = cx.config;
-    let at = |host: &str| shown_address(host, if config.port == 0 { config.tls_port } else { config.port });
+    let port = if config.port == 0 { config.tls_port } else { config.port };
+    let with_port = |host: &str| shown_address(host, port);
     let known: Vec<String> = match &cx.cluster {
-        Some(cluster) => vec![at(&cluster.nodes().myself().address.ip)],
-        None if !config.replica_announce_ip.is_empty() => vec![at(&config.replica_announce_ip.display())],
+        Some(cluster) => vec![with_port(&cluster.nodes().myself().address.ip)],
+        None if !config.replica_announce_ip.is_empty() => vec![with_port(&config.replica_announce_ip.display())],
         None => {
             let voters = cx.sync_replication.iter().flat_map(|sync| &sync.voter_clients);
             let hosts = voters.filter_map(|id| cx.clients.get(*id)?.laddr.rsplit_once(':'));
-            hosts.map(|(host, _)| at(host.trim_matches(['[', ']']))).collect()
+            hosts.map(|(host, _)| with_port(host.trim_matches(['[', ']']))).collect()
         }
     };
     // Sentinels may reach this server at several addresses, so the address that is already listed is preferred.
     let current = known.iter().find(|address| Some(*address) == listed).or(known.first());
-    current.filter(|address| !address.starts_with(':')).or(listed).cloned().unwrap_or_else(|| at(""))
+    let has_host = |address: &str| !address.starts_with(':');
+    match current {
+        Some(address) if has_host(address) => address.clone(),
+        _ => listed.cloned().unwrap_or_else(|| with_port("")),
+    }
 }
 
 fn shown_address(host: &str, port: u16) -> String {
@@ -264,19 +295,21 @@ fn write_heartbeats(
     let Some(record) = sync.proposer.committed() else { return Vec::new() };
     let mut written = Vec::new();
     let mut lacks_link = false;
-    for (_, replica) in
-        replication.replicas.iter_mut().filter(|(_, replica)| replica.introduction.is_some() && replica.is_online())
-    {
+    for (_, replica) in replication.replicas.iter_mut() {
+        if replica.introduction.is_none() || !replica.is_online() {
+            continue;
+        }
         let Some(link) = replica.ack_link.and_then(|link| clients.get_mut(ClientId(link))) else {
             lacks_link = true;
             continue;
         };
-        let is_news = replica.told_record != Some(record.version);
-        if (is_due || is_news) && link.out.len() < UNSENT_BYTES_MAX {
+        let lacks_record = replica.told_record != Some(record.version);
+        if (is_due || lacks_record) && link.out.len() < UNSENT_BYTES_MAX {
             replica.told_record = Some(record.version);
-            let register = Register { promised: record.version.term, record: is_news.then(|| record.clone()) };
-            Heartbeat { stamp: now.0, copy: sync.stored.copy, shard: sync.stored.shard.clone(), register }
-                .emit(link.out.tail());
+            let register = Register { promised: record.version.term, record: lacks_record.then(|| record.clone()) };
+            let heartbeat =
+                Heartbeat { stamp: now.0, copy: sync.stored.copy, shard: sync.stored.shard.clone(), register };
+            heartbeat.emit(link.out.tail());
             written.push(link.id);
         }
     }
@@ -298,8 +331,10 @@ pub(crate) fn has_successor(sync: Option<&SyncReplication>, replication: &Replic
 
 /// Whether the committed in-sync record lists this replica, and the replica is running.
 pub(crate) fn is_successor(sync: Option<&SyncReplication>, replica: &Replica, now: MonoTime) -> bool {
-    let Some((sync, copy)) = sync.filter(|sync| sync.is_leading).zip(replica.acknowledged_copy) else { return false };
-    sync.proposer.committed().is_some_and(|record| record.has_member(copy)) && sync.members.is_present(now, copy)
+    let Some(sync) = sync else { return false };
+    let Some(copy) = replica.acknowledged_copy else { return false };
+    let is_listed = sync.proposer.committed().is_some_and(|record| record.has_member(copy));
+    sync.is_leading && is_listed && sync.members.is_present(now, copy)
 }
 
 /// Is there no successor yet, but a replica that can become one?
@@ -328,20 +363,21 @@ pub(crate) fn note_replica(sync: Option<&mut SyncReplication>) {
 
 /// Handles an acknowledgement received on a replica's acknowledgement link.
 pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
-    let Some((client, mut ack)) = cx.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
-    let Some((replica, mut sync)) = cx.replication.replicas.get(client).zip(cx.sync_replication.take()) else {
-        return;
-    };
+    let Some(client) = cx.replication.replicas.of_ack_link(link.0) else { return };
+    let Some(mut ack) = Ack::parse(text) else { return };
+    let Some(replica) = cx.replication.replicas.get(client) else { return };
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let is_superseded = sync.proposer.term().is_some_and(|term| ack.promised > term);
     if sync.is_leading && !is_superseded {
+        // A replica cannot have more than it was sent.
         ack.offset = ack.offset.min(replica.cursor);
         let address = || shown_address(cx.clients.replica_ip(cx.replication, ClientId(client)), replica.port);
         let now = MonoTime(cx.host.mono_us());
-        if sync.members.handle_ack(now, &ack, cx.replication.offset(), address) {
+        let needs_step = sync.members.handle_ack(now, &ack, cx.replication.offset(), address);
+        if needs_step {
             sync.wake();
         }
     }
-    *cx.sync_replication = Some(sync);
     if let Some(replica) = cx.replication.replicas.get_mut(client) {
         replica.acknowledged_copy = Some(ack.copy);
     }
@@ -353,12 +389,12 @@ pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
 /// Commits the writes that every member has acknowledged, and renews the lease. Called in each turn.
 #[must_use]
 pub(crate) fn commit(server: &mut Server) -> Option<Event> {
-    server.sync_replication.as_ref()?.committed_epoch?;
+    let committed_before = server.sync_replication.as_ref()?.committed_epoch?;
     let now = MonoTime(server.host.mono_us());
     let may_commit =
         proof::may_acknowledge(server.sync_replication.as_deref(), &server.persistence.aof, &server.config);
     let sync = server.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_open)?;
-    let before = (sync.committed_epoch, sync.admission.lease_until);
+    let lease_before = sync.admission.lease_until;
     while may_commit && let Some((epoch, at)) = sync.members.poll_commit() {
         debug_assert!(sync.committed_epoch < Some(epoch), "epochs commit in order");
         sync.committed_epoch = Some(epoch);
@@ -368,13 +404,14 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     let lease_until = lease_until(server, now);
     let sync = server.sync_replication.as_deref_mut()?;
     sync.admission.lease_until = lease_until;
-    if before == (sync.committed_epoch, lease_until) {
+    if sync.committed_epoch == Some(committed_before) && lease_until == lease_before {
         return None;
     }
     if sync.blocked_since.is_some() || !sync.transfers.finishing.is_empty() {
         sync.wake();
     }
-    if std::mem::take(&mut sync.admission.has_postponed) {
+    if sync.admission.has_postponed {
+        sync.admission.has_postponed = false;
         wake::resume_paused(server);
     }
     Some(Event::Replicated)
@@ -383,15 +420,17 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
 /// The time until which requests may run. Just after its promotion, a master that lacks `min-sync-replicas` returns a
 /// time in the past, so that requests wait while its replicas connect.
 fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
-    match server.sync_replication.as_deref() {
-        Some(sync)
-            if sync.is_leading && lacks_replicas(server) && now.since(sync.began_at) < timeout_us(&server.config) =>
-        {
-            MonoTime(0)
-        }
-        Some(sync) if sync.is_leading && server.keeps(Rule::Lease) => sync.members.lease_until(),
-        _ => MonoTime(u64::MAX),
+    const EXPIRED: MonoTime = MonoTime(0);
+    const UNLIMITED: MonoTime = MonoTime(u64::MAX);
+    let Some(sync) = server.sync_replication.as_deref() else { return UNLIMITED };
+    if !sync.is_leading {
+        return UNLIMITED;
     }
+    let awaits_replicas = lacks_replicas(server) && now.since(sync.began_at) < timeout_us(&server.config);
+    if awaits_replicas {
+        return EXPIRED;
+    }
+    if server.keeps(Rule::Lease) { sync.members.lease_until() } else { UNLIMITED }
 }
 
 fn lacks_replicas(server: &Server) -> bool {
@@ -403,61 +442,82 @@ fn lacks_replicas(server: &Server) -> bool {
 /// Derives from the in-sync record whether replies are held and which requests may run.
 pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let is_master = !server.is_replica() && server.sentinel.is_none();
-    let holds = is_master && server.has_in_sync_set();
-    let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
-    let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
+    let holds_replies = is_master && server.has_in_sync_set();
+    update_discovery(server, now, is_master, holds_replies);
     let lacks_replicas = lacks_replicas(server);
     let frozen = slot_transfer::frozen_slots(server);
-    let epoch = server.propagation.epoch();
-    let timeout_us = timeout_us(&server.config);
     let waits_out_leases = server.keeps(Rule::WaitOutLease);
-    let is_unsupported =
-        is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
-    let is_enabled = server.config.sync_replication;
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
-    if cannot_ask && sync.is_starting {
+
+    // A former master may serve requests until the lease that this node has granted to it expires.
+    let granted_lease_until = if waits_out_leases { sync.follower.free_at() } else { MonoTime(0) };
+    let awaits_lease_expiry = now < granted_lease_until;
+    if holds_replies && awaits_lease_expiry {
+        sync.timers.step_at = sync.timers.step_at.min(granted_lease_until);
+    }
+    let is_open = if holds_replies { sync.is_leading && !awaits_lease_expiry } else { !sync.is_starting };
+
+    let held_before = sync.committed_epoch.is_some();
+    if holds_replies && !held_before {
+        sync.committed_epoch = Some(server.propagation.epoch().previous());
+    } else if held_before && !holds_replies {
+        sync.committed_epoch = None;
+        sync.members = Default::default();
+    }
+
+    // Replicas get time to connect to a new master before it refuses writes for lack of them.
+    let is_new_term = holds_replies && now.since(sync.began_at) < timeout_us(&server.config);
+    let is_settled = is_open && !is_new_term;
+    let admission = &mut sync.admission;
+    admission.is_limited = holds_replies || (is_master && server.config.sync_replication);
+    admission.is_open = is_open;
+    admission.lacks_replicas = admission.is_limited && lacks_replicas && is_settled;
+    admission.frozen = frozen;
+
+    let lease_until = lease_until(server, now);
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.admission.lease_until = lease_until;
+    let is_blocked = sync.admission.is_limited && (!is_open || now >= lease_until);
+    if !is_blocked {
+        sync.blocked_since = None;
+    } else if sync.blocked_since.is_none() {
+        sync.blocked_since = Some(now);
+    }
+    if !is_master {
+        sync.admission.refusal = None;
+    }
+    if sync.admission.has_postponed {
+        sync.admission.has_postponed = false;
+        wake::resume_paused(server);
+    }
+    if held_before != holds_replies {
+        aof::follow(server);
+    }
+    server.update_write_restrictions();
+}
+
+/// Decides whether a node that has just started keeps waiting for the voters to report an in-sync record.
+fn update_discovery(server: &mut Server, now: MonoTime, is_master: bool, holds_replies: bool) {
+    let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
+    let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
+    let has_unsupported_voter =
+        is_master && !holds_replies && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    if !sync.is_starting {
+        return;
+    }
+    if cannot_ask {
+        // The timeout starts only when the voters can be asked.
         sync.began_at = now;
     }
     // A promised term without a record means that a replica has reported an in-sync set, or that this master is
     // creating one.
     let Register { promised, record } = sync.stored.own();
-    let is_set_named = server.cluster.is_none() && promised.number > 0 && record.is_none();
-    let may_discover = is_set_named || now.since(sync.began_at) < DISCOVERY_US;
-    sync.is_starting &= is_enabled && !holds && !is_unsupported && may_discover;
-    let free_at = if waits_out_leases { sync.follower.free_at() } else { MonoTime(0) };
-    if holds && now < free_at {
-        sync.timers.step_at = sync.timers.step_at.min(free_at);
+    let expects_record = server.cluster.is_none() && promised.number > 0 && record.is_none();
+    let has_timed_out = !expects_record && now.since(sync.began_at) >= DISCOVERY_US;
+    if !server.config.sync_replication || holds_replies || has_unsupported_voter || has_timed_out {
+        sync.is_starting = false;
     }
-    let is_open = match holds {
-        true => sync.is_leading && now >= free_at,
-        false => !sync.is_starting,
-    };
-    let held_before = sync.committed_epoch.is_some();
-    sync.committed_epoch = holds.then(|| sync.committed_epoch.unwrap_or(epoch.previous()));
-    if held_before && !holds {
-        sync.members = Default::default();
-    }
-    let is_settled = is_open && (!holds || now.since(sync.began_at) >= timeout_us);
-    let admission = &mut sync.admission;
-    admission.is_limited = holds || is_master && is_enabled;
-    admission.is_open = is_open;
-    admission.lacks_replicas = admission.is_limited && lacks_replicas && is_settled;
-    admission.frozen = frozen;
-    let lease_until = lease_until(server, now);
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
-    sync.admission.lease_until = lease_until;
-    let is_blocked = sync.admission.is_limited && (!is_open || now >= lease_until);
-    sync.blocked_since = is_blocked.then(|| sync.blocked_since.unwrap_or(now));
-    if !is_master {
-        sync.admission.refusal = None;
-    }
-    if std::mem::take(&mut sync.admission.has_postponed) {
-        wake::resume_paused(server);
-    }
-    if held_before != holds {
-        aof::follow(server);
-    }
-    server.update_write_restrictions();
 }
 
 /// Leaves the in-sync set if a member requests a partial resync from an offset beyond the data that this master loaded
@@ -467,12 +527,11 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
     let Server { sync_replication: Some(sync), replication, .. } = server else { return };
     let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
     let register = sync.stored.own();
-    let is_member = introduction
-        .filter(|replica| replica.is_eligible)
-        .zip(register.active())
-        .is_some_and(|(replica, record)| record.has_member(replica.copy) && replica.promised <= register.promised);
+    let Some(replica) = introduction else { return };
+    let Some(record) = register.active() else { return };
+    let can_take_over = replica.is_eligible && record.has_member(replica.copy) && replica.promised <= register.promised;
     let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
-    if sync.may_be_restored && is_member && is_ahead && replication.master.is_none() {
+    if sync.may_be_restored && can_take_over && is_ahead && replication.master.is_none() {
         log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
         super::replica::leave_set(&mut SyncContext::of(server));
         super::update_write_restrictions(server);
@@ -488,12 +547,14 @@ pub fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Resul
     if server.sync_replication.as_ref().is_some_and(|sync| sync.stored.shard.as_bytes() == shard) {
         return Ok(());
     }
-    let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
-    let promised = introduction.map(|introduction| introduction.promised).filter(|_| !server.is_replica());
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| server.cluster.is_none()) else {
+    if server.cluster.is_some() || server.is_replica() || !server.config.sync_replication {
         return Err(other_shard());
-    };
-    if let Some(promised) = promised.filter(|_| server.config.sync_replication && sync.stored.own().record.is_none()) {
+    }
+    let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
+    if let Some(&Introduction { promised, .. }) = introduction
+        && let Some(sync) = server.sync_replication.as_deref_mut()
+        && sync.stored.own().record.is_none()
+    {
         sync.is_starting = true;
         voting::merge_own(server.sync_replication.as_deref_mut(), &Register { promised, record: None });
         update_admission(server, server.now.mono);
@@ -532,12 +593,14 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
         // been retired.
         None => sync.admission.is_open && (member.is_none() || sync.stored.own().record.is_some()),
     };
-    let is_sponsored = sync
-        .sponsor
-        .is_some_and(|(sponsor, heard_at)| heard_at >= cx.now.mono && Some(sponsor.promised) == sync.proposer.term());
+    let is_sponsored = sync.sponsor.is_some_and(|contact| {
+        let is_from_this_turn = contact.heard_at >= cx.now.mono;
+        is_from_this_turn && Some(contact.sponsor.promised) == sync.proposer.term()
+    });
+    let is_taking_over = !sync.admission.is_open && sync.admission.refusal.is_none();
     if may_sync {
         Ok(())
-    } else if is_sponsored || sync.admission.refusal.is_none() && !sync.admission.is_open {
+    } else if is_sponsored || is_taking_over {
         Err(CommandError::coded("TRYAGAIN This master is taking over the in-sync set"))
     } else {
         Err(CommandError::coded(

@@ -45,12 +45,16 @@ pub fn wakes_at(server: &Server) -> Option<MonoTime> {
     server.sync_replication.as_ref().map(|sync| sync.timers.step_at)
 }
 
+/// Advances this node as a voter and, unless it is a sentinel, as a master or a replica.
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     voting::follow_shard(&mut SyncContext::of(server));
     let takes_part = server.sentinel.is_none() && (server.config.sync_replication || server.has_in_sync_set());
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.timers.step_at = now.plus_us(if takes_part { HEARTBEAT_US } else { VOTER_STEP_US });
-    if now.since(std::mem::replace(&mut sync.timers.stepped_at, now)) > 3 * HEARTBEAT_US {
+    let was_blocked = now.since(sync.timers.stepped_at) > 3 * HEARTBEAT_US;
+    sync.timers.stepped_at = now;
+    if was_blocked {
+        // The replicas did not cause this delay, so their timeouts restart.
         sync.members.excuse(now);
     }
     sync.stats.begin_period_if_due(now);
@@ -82,7 +86,10 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
     sync.wake();
     if !server.config.sync_replication && server.cluster.is_none() && sync.stored.own().record.is_none() {
         // Discard the stored term, which only recorded that a replica had reported an in-sync set.
-        sync.saving.is_needed |= sync.stored.registers.remove(&sync.stored.shard).is_some();
+        let removed = sync.stored.registers.remove(&sync.stored.shard);
+        if removed.is_some() {
+            sync.saving.is_needed = true;
+        }
     }
     if is_switched && !sync.is_leading {
         sync.began_at = now;
@@ -104,11 +111,16 @@ pub(crate) fn update_write_restrictions(server: &mut Server) {
     let now = server.now.mono;
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.proposer.resign(now);
-    (sync.members, sync.transfers, sync.sponsor, sync.failed_source) = Default::default();
+    sync.members = Default::default();
+    sync.transfers = Default::default();
+    sync.sponsor = None;
+    sync.failed_source = None;
     sync.is_leading = false;
     sync.is_successor = false;
-    sync.wants_takeover &= !is_replica;
-    sync.is_starting &= !is_replica;
+    if is_replica {
+        sync.wants_takeover = false;
+        sync.is_starting = false;
+    }
     sync.began_at = now;
     sync.blocked_since = None;
     sync.wake();
@@ -132,24 +144,29 @@ pub fn note_slot_change(
     keyspace: &mut Keyspace,
     now: Now,
 ) {
-    if let Some((sync, cluster)) = sync.filter(|sync| sync.record().is_some()).zip(cluster) {
-        cluster.save_config(now);
-        sync.has_changed_slots = true;
-        sync.awaits_nodes_conf = true;
-        if sync.committed_epoch.is_some() {
-            propagation.tell_replicas(&[b"PING"]);
-            keyspace.unsynced.note_all();
-        }
+    let Some(sync) = sync else { return };
+    let Some(cluster) = cluster else { return };
+    if !sync.has_in_sync_set() {
+        return;
+    }
+    cluster.save_config(now);
+    sync.has_changed_slots = true;
+    sync.awaits_nodes_conf = true;
+    if sync.committed_epoch.is_some() {
+        propagation.tell_replicas(&[b"PING"]);
+        keyspace.unsynced.note_all();
     }
 }
 
 /// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
 pub fn is_stuck(server: &Server) -> bool {
-    let is_stuck = |sync: &SyncReplication| {
-        sync.record().is_some()
-            && (sync.status.state != State::Active || !sync.status.reason.is_empty() && !sync.admission.lacks_replicas)
-    };
-    !server.is_replica() && server.sync_replication.as_deref().is_some_and(is_stuck)
+    let Some(sync) = server.sync_replication.as_deref() else { return false };
+    if server.is_replica() || !sync.has_in_sync_set() {
+        return false;
+    }
+    // An active master has a reason only if something is wrong. A takeover is no remedy for a lack of replicas.
+    let is_impaired = !sync.status.reason.is_empty() && !sync.admission.lacks_replicas;
+    sync.status.state != State::Active || is_impaired
 }
 
 /// Checks that this server may be promoted. `remedy` is the command that the error recommends for forcing a takeover.
@@ -157,25 +174,18 @@ pub fn is_stuck(server: &Server) -> bool {
 /// # Errors
 /// If this replica is outside its shard's in-sync set, so that only a forced takeover can promote it.
 pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
-    match server.sync_replication.as_deref() {
-        Some(sync)
-            if sync.record().is_some()
-                && server.is_replica()
-                && !is_member(server.sync_replication.as_deref(), &server.debug) =>
-        {
-            Err(CommandError::err(format!(
-                "This replica is not in the in-sync set, and may lack acknowledged writes. {remedy} promotes it anyway"
-            )))
-        }
-        _ => Ok(()),
+    let is_outside_set = server.has_in_sync_set() && !is_member(server.sync_replication.as_deref(), &server.debug);
+    if server.is_replica() && is_outside_set {
+        return Err(CommandError::err(format!(
+            "This replica is not in the in-sync set, and may lack acknowledged writes. {remedy} promotes it anyway"
+        )));
     }
+    Ok(())
 }
 
 /// Whether the newest in-sync record that this node knows lists this node's copy of the data.
 pub(crate) fn is_member(sync: Option<&SyncReplication>, debug: &DebugSwitches) -> bool {
     let Some(sync) = sync else { return false };
-    sync.stored
-        .own()
-        .active()
-        .is_some_and(|record| record.has_member(sync.stored.copy) || !debug.keeps(Rule::OnlyMembers))
+    let Some(record) = sync.stored.own().active() else { return false };
+    record.has_member(sync.stored.copy) || !debug.keeps(Rule::OnlyMembers)
 }

@@ -16,7 +16,7 @@ use crate::server::client::wake::{change_wait, unblock_client};
 use crate::server::slot_migration::SlotMigrations;
 use crate::server::slot_transfer;
 use crate::server::sync_replication::{SlotWait, SyncReplication};
-use crate::server::{Client, ClientId, Server};
+use crate::server::{ClientId, Server};
 use crate::service::sync_replication::SyncContext;
 
 use super::{master, voting};
@@ -34,39 +34,41 @@ pub fn begin(
     action: SlotAction,
     timeout_ms: u64,
 ) -> Option<Box<Block>> {
-    let (cluster, SlotAction::Node(to)) = (cx.cluster.as_deref()?, action) else { return None };
+    let SlotAction::Node(to) = action else { return None };
+    let cluster = cx.cluster.as_deref()?;
     let nodes = cluster.nodes();
-    let owner = cluster.nodes().owner(slot)?;
-    let peer = match (owner, to) {
-        (MYSELF, _) => cluster.migrating_to(slot).filter(|target| nodes.find(&target.id) == Some(to)).map(|_| to)?,
-        (_, MYSELF) => cluster.importing_from(slot).map(|_| owner)?,
-        _ => return None,
-    };
+    let owner = nodes.owner(slot)?;
+    let migration_target = cluster.migrating_to(slot).and_then(|target| nodes.find(&target.id));
+    let is_source = owner == MYSELF && migration_target == Some(to);
+    let is_target = owner != MYSELF && to == MYSELF && cluster.importing_from(slot).is_some();
+    if !is_source && !is_target {
+        return None;
+    }
+    let peer = if is_source { to } else { owner };
     let peer = nodes.get(peer)?.id;
     let shard = nodes.get(to)?.shard_id;
     if !slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, &peer) {
         return None;
     }
-    if owner == MYSELF {
+    if is_source {
         handle_request(cx, &peer, slot);
     }
-    let patience_ms = master::request_timeout_us(cx.config) / 1000;
+    let request_timeout_ms = master::request_timeout_us(cx.config) / 1000;
     let sync = cx.sync_replication.as_deref_mut()?;
     // Remove any earlier wait of this client, which must have timed out.
     sync.transfers.waits.retain(|wait| wait.client != client);
     sync.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
     sync.wake();
-    let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(patience_ms) };
+    let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(request_timeout_ms) };
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotNotTransferred))
 }
 
 /// Records, on the source, that the master `target` has requested this slot.
 pub(super) fn handle_request(cx: &mut SyncContext<'_>, target: &NodeId, slot: Slot) {
-    let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), target).filter(|_| {
-        slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, target)
-    }) else {
+    let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), target) else { return };
+    if !slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, target) {
         return;
-    };
+    }
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.transfers.requested.insert(slot, shard);
         sync.wake();
@@ -77,30 +79,24 @@ pub(super) fn handle_request(cx: &mut SyncContext<'_>, target: &NodeId, slot: Sl
 /// if its slot cannot be transferred.
 pub(super) fn new_offers(
     slot_moves: &SlotMigrations,
-    mut sync_replication: Option<&mut SyncReplication>,
+    sync_replication: Option<&mut SyncReplication>,
     keyspace: &Keyspace,
     cluster: Option<&Cluster>,
     record: &Record,
 ) -> Vec<Transfer> {
-    let Some(sync) = sync_replication.as_deref_mut() else { return Vec::new() };
-    let mut requested = std::mem::take(&mut sync.transfers.requested);
-    let own = sync.stored.shard.clone();
-    requested.retain(|slot, peer| {
-        *peer != own
-            && !record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot))
-            && may_transfer(slot_moves, keyspace, cluster, *slot, peer)
+    let Some(sync) = sync_replication else { return Vec::new() };
+    let own_shard = &sync.stored.shard;
+    sync.transfers.requested.retain(|slot, peer| {
+        let is_listed = record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot));
+        peer != own_shard && !is_listed && may_transfer(slot_moves, keyspace, cluster, *slot, peer)
     });
     let offer = |(slot, peer): (&Slot, &String)| Transfer {
-        name: format!("{NAME_PREFIX}{slot}-{own}-{}-{}", record.version.term.number, record.version.serial),
+        name: format!("{NAME_PREFIX}{slot}-{own_shard}-{}-{}", record.version.term.number, record.version.serial),
         peer: peer.clone(),
         slots: vec![(slot.index() as u16, slot.index() as u16)],
         step: TransferStep::Offered,
     };
-    let offers = requested.iter().map(offer).collect();
-    if let Some(sync) = sync_replication {
-        sync.transfers.requested = requested;
-    }
-    offers
+    sync.transfers.requested.iter().map(offer).collect()
 }
 
 /// Whether the slot may be transferred to the shard `peer`: this master owns it, it is empty, it is not migrating to
@@ -130,29 +126,32 @@ pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let mut waits = std::mem::take(&mut sync.transfers.waits);
-    waits.retain_mut(|wait| {
-        let is_waiting = |client: &Client| {
-            let blocked = client.blocked.as_ref();
-            blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotNotTransferred)
-        };
-        let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
-        let owner = nodes.and_then(|nodes| Some((nodes.get(nodes.owner(wait.slot)?)?, nodes.myself())));
-        let Some((owner, myself)) = owner.filter(|_| server.clients.get(wait.client).is_some_and(is_waiting)) else {
-            return false;
-        };
-        if owner.shard_id == wait.shard {
-            change_wait(server, wait.client, TimeoutReply::NodesSaved);
-            unblock_client(server, wait.client, None);
-            return false;
-        }
-        if myself.shard_id == wait.shard && now >= wait.request_at {
-            let source = owner.id;
-            wait.request_at = now.plus_us(HEARTBEAT_US);
-            voting::request_slot(&mut SyncContext::of(server), &source, wait.slot);
-        }
-        true
-    });
+    waits.retain_mut(|wait| advance_wait(server, wait, now));
     if let Some(sync) = server.sync_replication.as_deref_mut() {
         sync.transfers.waits = waits;
     }
+}
+
+/// Advances the wait of one client. Returns whether the client is still waiting.
+fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool {
+    let blocked = server.clients.get(wait.client).and_then(|client| client.blocked.as_ref());
+    let is_waiting = blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotNotTransferred);
+    if !is_waiting {
+        return false;
+    }
+    let Some(cluster) = &server.cluster else { return false };
+    let nodes = cluster.nodes();
+    let myself = nodes.myself();
+    let Some(owner) = nodes.owner(wait.slot).and_then(|owner| nodes.get(owner)) else { return false };
+    if owner.shard_id == wait.shard {
+        change_wait(server, wait.client, TimeoutReply::NodesSaved);
+        unblock_client(server, wait.client, None);
+        return false;
+    }
+    if myself.shard_id == wait.shard && now >= wait.request_at {
+        let source = owner.id;
+        wait.request_at = now.plus_us(HEARTBEAT_US);
+        voting::request_slot(&mut SyncContext::of(server), &source, wait.slot);
+    }
+    true
 }

@@ -6,7 +6,6 @@
 
 use std::path::Path;
 
-use crate::base::commit::CommitEpoch;
 use crate::base::time::MonoTime;
 use crate::config::{AppendFsync, Config};
 use crate::persistence::aof::manifest::Manifest;
@@ -14,7 +13,7 @@ use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::last_run::fingerprint;
 use crate::replication::sync_replication::stored::{AofMark, Proof};
 use crate::server::Server;
-use crate::server::sync_replication::{DataClaim, SyncReplication};
+use crate::server::sync_replication::{DataClaim, PendingMark, SyncReplication};
 use crate::service::sync_replication::SyncContext;
 
 use crate::service::decoder;
@@ -39,42 +38,59 @@ pub(super) fn fsyncs(aof: &Aof, config: &Config) -> bool {
 pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
     let Some(sync) = sync else { return false };
     let expected = if fsyncs(aof, config) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };
-    !sync.awaits_nodes_conf && sync.saving.claims.iter().all(|(_, claim)| *claim == expected)
+    !sync.awaits_nodes_conf && sync.saving.claims.iter().all(|version| version.claim == expected)
 }
 
 /// Has `appendfsync always` been turned off, while the state file may still claim it?
 pub(crate) fn has_stale_fsync_claim(server: &Server) -> bool {
-    let claims_fsync =
-        |sync: &SyncReplication| sync.saving.claims.iter().any(|(_, claim)| matches!(claim, DataClaim::Fsynced(_)));
-    server.sync_replication.as_deref().is_some_and(claims_fsync) && !fsyncs(&server.persistence.aof, &server.config)
+    let Some(sync) = &server.sync_replication else { return false };
+    let claims_fsync = sync.saving.claims.iter().any(|version| matches!(version.claim, DataClaim::Fsynced(_)));
+    claims_fsync && !fsyncs(&server.persistence.aof, &server.config)
 }
 
 /// Updates the proof to match the current persistence settings.
+///
+/// Under `appendfsync always` this takes two steps: the end of the AOF is noted, and becomes the proof once it is
+/// fsynced.
 pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
-    let is_wanted = fsyncs(&cx.persistence.aof, cx.config)
-        && (cx.config.sync_replication || cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set));
-    let aof = &cx.persistence.aof;
-    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| cx.persistence.has_started) else { return };
-    let saving = &mut sync.saving;
-    let proof = &mut sync.stored.proof;
-    if !is_wanted {
-        saving.next_mark = None;
-        saving.is_needed |= proof.take().is_some();
+    if !cx.persistence.has_started {
         return;
     }
-    let has_proof = matches!(proof, Some(Proof::AofAlways(_)));
-    if saving.next_mark.is_none() && (!has_proof || now.since(saving.marked_at) >= MARK_US) {
-        saving.next_mark = mark(aof).map(|mark| (cx.propagation.epoch(), mark));
+    let aof = &cx.persistence.aof;
+    let takes_part = cx.config.sync_replication || cx.has_in_sync_set();
+    let is_wanted = takes_part && fsyncs(aof, cx.config);
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
+    if !is_wanted {
+        sync.saving.next_mark = None;
+        set_proof(sync, None);
+        return;
     }
-    let is_synced = |epoch: CommitEpoch| {
-        aof.released >= epoch
-            || !aof.unsynced && aof.syncing_since.is_none() && aof.is_released(epoch, cx.propagation.ended_epoch())
-    };
-    if let Some((_, mark)) = saving.next_mark.take_if(|(epoch, _)| aof.trust == Trust::Good && is_synced(*epoch)) {
-        saving.marked_at = now;
-        saving.is_needed |= proof.replace(Proof::AofAlways(mark)) != Some(Proof::AofAlways(mark));
-    } else if !has_proof && saving.next_mark.is_some() {
+
+    let has_proof = matches!(sync.stored.proof, Some(Proof::AofAlways(_)));
+    let is_mark_due = !has_proof || now.since(sync.saving.marked_at) >= MARK_US;
+    if is_mark_due && sync.saving.next_mark.is_none() {
+        sync.saving.next_mark = mark(aof).map(|mark| PendingMark { epoch: cx.propagation.epoch(), mark });
+    }
+
+    let Some(pending) = sync.saving.next_mark else { return };
+    // On an idle server the mark's epoch does not end. It is then enough that all earlier writes are fsynced.
+    let is_aof_idle = !aof.unsynced && aof.syncing_since.is_none();
+    let is_all_fsynced = is_aof_idle && aof.is_released(pending.epoch, cx.propagation.ended_epoch());
+    let is_mark_fsynced = aof.released >= pending.epoch || is_all_fsynced;
+    if is_mark_fsynced && aof.trust == Trust::Good {
+        sync.saving.next_mark = None;
+        sync.saving.marked_at = now;
+        set_proof(sync, Some(Proof::AofAlways(pending.mark)));
+    } else if !has_proof {
         sync.timers.step_at = sync.timers.step_at.min(now.plus_us(POLL_US));
+    }
+}
+
+/// Replaces the proof, and schedules a write of the state file if it has changed.
+fn set_proof(sync: &mut SyncReplication, proof: Option<Proof>) {
+    if sync.stored.proof != proof {
+        sync.stored.proof = proof;
+        sync.saving.is_needed = true;
     }
 }
 
@@ -93,7 +109,10 @@ pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof
     if cx.config.appendonly {
         return mark(&cx.persistence.aof).map(Proof::AofClosed);
     }
-    has_saved.then(|| fingerprint(&*cx.host.disk(), &decoder::rdb_path(cx.config))).flatten().map(Proof::RdbSaved)
+    if !has_saved {
+        return None;
+    }
+    fingerprint(&*cx.host.disk(), &decoder::rdb_path(cx.config)).map(Proof::RdbSaved)
 }
 
 /// Whether the files that this process is about to load match this proof.

@@ -14,7 +14,7 @@ use crate::cluster::node::NodeId;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::proposer::Sponsor;
-use crate::server::sync_replication::SyncReplication;
+use crate::server::sync_replication::{SponsorContact, SyncReplication};
 use crate::server::{ClientId, DebugSwitches};
 use crate::service::sync_replication::SyncContext;
 
@@ -24,7 +24,8 @@ use crate::service::event::Event;
 /// The time within which a running member asks for a sync again.
 const MEMBER_SILENCE_US: u64 = 2_000_000;
 
-/// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
+/// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`. Returns an event if this master
+/// must copy that replica's data.
 #[must_use]
 pub fn handle_psync(
     cx: &mut SyncContext<'_>,
@@ -32,34 +33,35 @@ pub fn handle_psync(
     replid: &str,
     offset: Option<ReplOffset>,
 ) -> Option<Event> {
-    let (sync, requester) = cx.sync_replication.as_deref().zip(cx.replication.replicas.get(client.0))?;
-    let is_listed = |copy| sync.record().is_some_and(|record| record.has_member(copy));
-    let introduction = requester.introduction.as_ref();
-    let member = introduction.filter(|member| member.shard == sync.stored.shard && is_listed(member.copy))?;
+    let sync = cx.sync_replication.as_deref()?;
+    let requester = cx.replication.replicas.get(client.0)?;
+    let member = requester.introduction.as_ref()?;
+    let record = sync.record()?;
+    if member.shard != sync.stored.shard || !record.has_member(member.copy) {
+        return None;
+    }
     let now = MonoTime(cx.host.mono_us());
     if member.is_eligible {
+        // This member can replace the master, so no recovery is needed while it keeps asking.
         postpone(cx.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
         return None;
     }
-    if member.sponsored_slots != Some(slots_checksum(cx.cluster.as_deref()))
-        || now < sync.timers.recovery_at
-        || !is_needed(cx, now)
-    {
+    let has_same_slots = member.sponsored_slots == Some(slots_checksum(cx.cluster.as_deref()));
+    if !has_same_slots || now < sync.timers.recovery_at || !is_needed(cx, now) {
         return None;
     }
-    let replication = &cx.replication;
-    if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
+    let has_members_data = offset.is_some_and(|offset| cx.replication.includes(replid, offset));
+    if cx.replication.has_failed_command || !has_members_data {
+        if now < sync.timers.copy_at {
+            return None;
+        }
         let (host, port) = address_of(cx, client, requester);
-        return (now >= sync.timers.copy_at).then_some(Event::BehindMember {
-            host,
-            port,
-            offset: offset.unwrap_or(ReplOffset::ZERO),
-        });
+        return Some(Event::BehindMember { host, port, offset: offset.unwrap_or(ReplOffset::ZERO) });
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
     let sync = cx.sync_replication.as_deref_mut()?;
+    sync.sponsor = Some(SponsorContact { sponsor, heard_at: now });
     // The sponsor may have granted a lease until just now, so wait for it to expire as after a restart.
-    sync.sponsor = Some((sponsor, now));
     sync.follower = Follower::after_restart(now);
     // Postpone copying from other members: one sponsor is enough, and another member's history may have a different
     // replication ID.
@@ -67,6 +69,7 @@ pub fn handle_psync(
     None
 }
 
+/// Whether this node must recover: the voters regard it as the master, but it is outside the in-sync set.
 fn is_needed(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     cx.config.sync_replication
         && cx.shutdown_wait.is_none()
@@ -74,8 +77,8 @@ fn is_needed(cx: &SyncContext<'_>, now: MonoTime) -> bool {
         && voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
 }
 
-fn postpone(mut sync: Option<&mut SyncReplication>, until: MonoTime) {
-    if let Some(sync) = &mut sync {
+fn postpone(sync: Option<&mut SyncReplication>, until: MonoTime) {
+    if let Some(sync) = sync {
         sync.timers.recovery_at = sync.timers.recovery_at.max(until);
     }
 }
@@ -85,18 +88,21 @@ fn postpone(mut sync: Option<&mut SyncReplication>, until: MonoTime) {
 pub(super) fn poll_sponsor(cx: &mut SyncContext<'_>, now: MonoTime) -> Option<Sponsor> {
     // Postpone recovery if the set has members besides this master's former copy and the sponsor, because one of them
     // may be promotable.
-    if cx.sync_replication.as_ref()?.record()?.members.len() > 2
-        && !voting::is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug)
-    {
+    let has_other_members = cx.sync_replication.as_ref()?.record()?.members.len() > 2;
+    if has_other_members && !voting::is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug) {
         postpone(cx.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
     }
-    let (sponsor, heard_at) = cx.sync_replication.as_ref()?.sponsor?;
+    let SponsorContact { sponsor, heard_at } = cx.sync_replication.as_ref()?.sponsor?;
     (now.since(heard_at) < MEMBER_SILENCE_US).then_some(sponsor)
 }
 
+/// The host and port of a replica: those known to the cluster, or else those of its handshake.
 fn address_of(cx: &SyncContext<'_>, client: ClientId, replica: &Replica) -> (String, u16) {
-    let nodes = cx.cluster.as_ref().map(|cluster| cluster.nodes());
-    let node = nodes.and_then(|nodes| nodes.get(nodes.find(&NodeId::parse(&replica.node_id)?)?));
+    let node = cx.cluster.as_ref().and_then(|cluster| {
+        let id = NodeId::parse(&replica.node_id)?;
+        let key = cluster.nodes().find(&id)?;
+        cluster.nodes().get(key)
+    });
     match node.map(|node| &node.address) {
         Some(address) if cx.config.tls_replication => (address.ip.clone(), address.tls_port),
         Some(address) => (address.ip.clone(), address.port),
@@ -114,22 +120,24 @@ pub(super) fn sponsored_slots(
     let saving = &sync_replication?.saving;
     let is_saved = !saving.is_needed && saving.file.written() >= saving.registers_number;
     let has_open_slots = cluster.is_some_and(|cluster| cluster.has_open_slots() != (false, false));
-    (is_saved && super::is_member(sync_replication, debug) && !has_open_slots).then(|| slots_checksum(cluster))
+    let can_sponsor = is_saved && super::is_member(sync_replication, debug) && !has_open_slots;
+    can_sponsor.then(|| slots_checksum(cluster))
 }
 
 /// A checksum of the slots of this node's shard. It detects a master with an outdated nodes.conf, which would delete
 /// the keys of slots that the shard has gained since.
 fn slots_checksum(cluster: Option<&Cluster>) -> u64 {
-    let nodes = cluster.map(|cluster| cluster.nodes());
-    nodes.and_then(|nodes| nodes.get(nodes.my_master()?)).map_or(0, |master| crc64(0, master.slots.as_bytes()))
+    let Some(cluster) = cluster else { return 0 };
+    let nodes = cluster.nodes();
+    let master = nodes.my_master().and_then(|key| nodes.get(key));
+    master.map_or(0, |master| crc64(0, master.slots.as_bytes()))
 }
 
 /// Whether this client is a master that recovers from this member. If so, it may sync even though this replica's own
 /// link is down.
 pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
-    let Some((sync, requester)) = cx.sync_replication.as_deref().zip(cx.replication.replicas.get(client.0)) else {
-        return false;
-    };
+    let Some(sync) = cx.sync_replication.as_deref() else { return false };
+    let Some(requester) = cx.replication.replicas.get(client.0) else { return false };
     let is_same_shard = requester.introduction.as_ref().is_some_and(|master| master.shard == sync.stored.shard);
     let is_admitted =
         requester.offers.is_recovering && is_same_shard && super::is_member(cx.sync_replication.as_deref(), cx.debug);

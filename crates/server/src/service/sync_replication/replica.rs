@@ -21,11 +21,14 @@ const SURVEY_TRUST_US: u64 = 2_000_000;
 /// loaded.
 const CAUGHT_UP_US: u64 = 10_000_000;
 
+/// Makes this replica ask the voters for the in-sync record while its master is silent, and updates its status.
 pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {
-    let must_ask =
-        !has_master_contact(cx, now) && cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set);
+    let must_ask = !has_master_contact(cx, now) && cx.has_in_sync_set();
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
-    sync.may_be_restored &= must_ask || now.since(sync.began_at) < CAUGHT_UP_US;
+    let has_caught_up = !must_ask && now.since(sync.began_at) >= CAUGHT_UP_US;
+    if has_caught_up {
+        sync.may_be_restored = false;
+    }
     if must_ask {
         sync.proposer.begin_asking(now);
     } else {
@@ -45,11 +48,17 @@ fn has_master_contact(cx: &SyncContext<'_>, now: MonoTime) -> bool {
 /// The result only keeps ineligible candidates out of elections. A promoted replica checks again when it acquires the
 /// in-sync record.
 pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
-    let sync = cx.sync_replication.as_deref().filter(|_| cx.persistence.has_started)?;
+    if !cx.persistence.has_started {
+        return None;
+    }
+    let sync = cx.sync_replication.as_deref()?;
     let record = sync.record()?;
     let is_recent = sync.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
-    (has_master_contact(cx, now) || is_recent && sync.proposer.has_surveyed(record))
-        .then(|| super::is_member(cx.sync_replication.as_deref(), cx.debug))
+    let has_quorum_contact = is_recent && sync.proposer.has_surveyed(record);
+    if !has_master_contact(cx, now) && !has_quorum_contact {
+        return None;
+    }
+    Some(super::is_member(Some(sync), cx.debug))
 }
 
 /// The capability with which this replica offers to take part in synchronous replication, regardless of its own
@@ -88,9 +97,9 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
         }
         voting::join_shard(sync, heartbeat.shard);
     }
-    let is_news = sync.proposer.is_asking() || sync.follower.heard_on(Some(link)).is_none();
+    let is_new_contact = sync.proposer.is_asking() || sync.follower.heard_on(Some(link)).is_none();
     sync.follower.handle_heartbeat(now, link, heartbeat.copy, heartbeat.register.promised, heartbeat.stamp);
-    if is_news {
+    if is_new_contact {
         sync.wake();
     }
     voting::merge_own(cx.sync_replication.as_deref_mut(), &heartbeat.register);
@@ -98,20 +107,26 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
 
 /// The acknowledgement to send, if one is due.
 pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
-    let saving = &cx.sync_replication.as_ref().filter(|_| !cx.replication.has_failed_command)?.saving;
-    let link = cx.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
+    let saving = &cx.sync_replication.as_ref()?.saving;
+    let master = cx.replication.master.as_ref()?;
+    if cx.replication.has_failed_command || !master.is_up() {
+        return None;
+    }
+    let link = master.ack_link.link?;
     // Do not acknowledge before the state file is written: a member must know after a restart that its shard has an
     // in-sync record.
     let is_saved = saving.file.written() > 0;
-    if !is_saved
-        || !proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config)
-        || proof::is_always(cx.config) && !proof::fsyncs(&cx.persistence.aof, cx.config)
-    {
+    let aof = &cx.persistence.aof;
+    if !is_saved || !proof::may_acknowledge(cx.sync_replication.as_deref(), aof, cx.config) {
         return None;
     }
-    let offset = match proof::fsyncs(&cx.persistence.aof, cx.config) {
-        true => cx.replication.fsynced_offset(cx.persistence.aof.synced_offset),
-        false => cx.replication.offset(),
+    let offset = if proof::fsyncs(aof, cx.config) {
+        cx.replication.fsynced_offset(aof.synced_offset)
+    } else if proof::is_always(cx.config) {
+        // The configuration promises fsynced writes, but the AOF is not on yet.
+        return None;
+    } else {
+        cx.replication.offset()
     };
     let sync = cx.sync_replication.as_deref_mut()?;
     sync.follower.poll_ack(link, sync.stored.copy, sync.stored.own().promised, offset)
@@ -122,7 +137,7 @@ pub(crate) fn discard_copy(cx: &mut SyncContext<'_>) {
     cx.replication.has_failed_command = false;
     leave_set(cx);
     let may_change_shard = cx.cluster.is_none() && !cx.replication.is_recovering();
-    if let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| may_change_shard) {
+    if may_change_shard && let Some(sync) = cx.sync_replication.as_deref_mut() {
         // Switch to a new random shard ID, because the new data may come from a master without an in-sync set. A master
         // that has a set names its shard in its heartbeats.
         voting::join_shard(sync, cx.rng.hex_digits(40));
@@ -131,11 +146,13 @@ pub(crate) fn discard_copy(cx: &mut SyncContext<'_>) {
 
 /// Leaves the in-sync set until the next full sync, because this node's data may differ from its master's.
 pub(crate) fn note_failed_command(cx: &mut SyncContext<'_>) {
-    if !std::mem::replace(&mut cx.replication.has_failed_command, true) {
+    if !cx.replication.has_failed_command {
+        cx.replication.has_failed_command = true;
         leave_set(cx);
     }
 }
 
+/// Leaves the in-sync set by giving this node's data a new `CopyId`, which no record lists.
 pub(crate) fn leave_set(cx: &mut SyncContext<'_>) {
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.stored.copy = CopyId(cx.rng.next_u64());

@@ -11,15 +11,19 @@ use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::record::{CopyId, StoreId};
 use crate::replication::sync_replication::stored::{Proof, Stored};
 use crate::server::Server;
-use crate::server::sync_replication::{DataClaim, Saving, SyncReplication};
+use crate::server::sync_replication::{DataClaim, Saving, SyncReplication, VersionClaim};
 use crate::service::sync_replication::SyncContext;
 
 use super::proof;
 
+/// Beyond this many entries in `Saving::claims`, consecutive versions with the same claim share an entry.
+const SEPARATE_CLAIMS_MAX: usize = 8;
+
 impl Saving {
     /// Has a version of the state file been written since the last step?
     pub(super) fn has_new_write_result(&self) -> bool {
-        self.claims.get(1).is_some_and(|(number, _)| self.file.written() >= *number)
+        // The first entry is the version that was on disk at the last step.
+        self.claims.get(1).is_some_and(|next| self.file.written() >= next.file_version)
     }
 
     /// Records which version of the state file must be written to persist the current registers.
@@ -71,6 +75,7 @@ pub(super) fn open(cx: &mut SyncContext<'_>) {
     }
 }
 
+/// Creates `cx.sync_replication`, and the thread that writes its file. `on_disk` is the claim of the existing file.
 fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Result<(), String> {
     let path = path(cx);
     let now = cx.now.mono;
@@ -81,7 +86,7 @@ fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Resu
         file,
         is_needed: true,
         registers_number: 1,
-        claims: [(0, on_disk)].into(),
+        claims: [VersionClaim { file_version: 0, claim: on_disk }].into(),
         outbox: Default::default(),
         next_mark: None,
         marked_at: now,
@@ -146,40 +151,43 @@ pub(super) fn collect_write_results(cx: &mut SyncContext<'_>) {
     while saving.has_new_write_result() {
         saving.claims.pop_front();
     }
-    saving.is_needed |= saving.file.take_retry(cx.now.mono);
+    debug_assert!(!saving.claims.is_empty(), "the claim of the version on disk is kept");
+    let is_retry_due = saving.file.take_retry(cx.now.mono);
+    if is_retry_due {
+        saving.is_needed = true;
+    }
 }
 
 pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
     let Some(SyncReplication { saving, stored, .. }) = sync else { return };
-    if !std::mem::take(&mut saving.is_needed) {
+    if !saving.is_needed {
         return;
     }
+    saving.is_needed = false;
     saving.file.save(stored.emit());
-    let number = saving.file.ordered();
+    let file_version = saving.file.ordered();
     let claim = claim_of(stored);
-    // Versions pile up while the disk is full, so consecutive versions with the same claim share an entry.
-    if saving.claims.len() > 8 && saving.claims.back().is_some_and(|(_, last)| *last == claim) {
+    // Versions pile up while the disk is full.
+    let is_same_claim = saving.claims.back().is_some_and(|last| last.claim == claim);
+    if is_same_claim && saving.claims.len() > SEPARATE_CLAIMS_MAX {
         saving.claims.pop_back();
     }
-    saving.claims.push_back((number, claim));
+    saving.claims.push_back(VersionClaim { file_version, claim });
 }
 
 /// Records which files hold this node's data, after their last write. `has_saved`: the shutdown has saved the RDB file.
 pub(crate) fn note_shutdown(cx: &mut SyncContext<'_>, has_saved: bool) {
-    let Some(proof) = proof::at_shutdown(cx, has_saved)
-        .filter(|_| cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set))
-    else {
-        return;
-    };
+    let Some(proof) = proof::at_shutdown(cx, has_saved) else { return };
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
+    if !sync.has_in_sync_set() {
+        return;
+    }
     sync.stored.proof = Some(proof);
     sync.saving.is_needed = true;
-    save_if_needed(cx.sync_replication.as_deref_mut());
-    while cx
-        .sync_replication
-        .as_ref()
-        .is_some_and(|sync| sync.saving.file.is_written(sync.saving.file.ordered()).is_none())
-    {
+    save_if_needed(Some(sync));
+    // Wait until the write has succeeded or failed.
+    let file = &sync.saving.file;
+    while file.is_written(file.ordered()).is_none() {
         cx.host.wait_for_jobs();
     }
 }

@@ -15,69 +15,99 @@ use crate::dispatch::unsynced;
 /// A master reports that the voters do not answer once a change of its record has waited for this long.
 const UNANSWERED_US: u64 = 1_000_000;
 
+/// Updates a master's status, and the error for requests that have waited too long. A master that is down closes the
+/// clients that await a commit.
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let request_timeout_us = master::request_timeout_us(&server.config);
     let is_transferring = slot_transfer::is_pending(server.sync_replication.as_deref());
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
-    let since = &mut sync.transfers.frozen_since;
-    *since = is_transferring.then(|| since.unwrap_or(now));
-    let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= request_timeout_us);
-    // Each attempt to copy a member's data resets `blocked_since`, so after a failed copy the master counts as down
-    // without waiting.
-    let is_down = is_overdue(sync.blocked_since) || sync.failed_source.is_some() && sync.blocked_since.is_some();
-    let is_transfer_stuck = is_overdue(sync.transfers.frozen_since);
+    if !is_transferring {
+        sync.transfers.frozen_since = None;
+    } else if sync.transfers.frozen_since.is_none() {
+        sync.transfers.frozen_since = Some(now);
+    }
     let Some(sync) = server.sync_replication.as_deref() else { return };
-    let unsupported = electors
-        .iter()
-        .find(|elector| elector.is_unsupported)
-        .map(|elector| format!("voter {} cannot take part (Redis or Valkey or an older Russet)", elector.name))
-        .or_else(|| {
-            Some(format!(
-                "sentinel {} does not answer and may be unable to take part",
-                voting::silent_sentinel(sync, now)?
-            ))
-        });
-    let blocked = if is_down { State::Down } else { State::Waiting };
-    let (state, reason) = match (sync.record(), unsupported) {
-        _ if !sync.admission.is_limited => (State::Off, String::new()),
-        (Some(record), _) if sync.blocked_since.is_some() => (blocked, blocked_reason(server, sync, record, now)),
-        (None, _) if !sync.admission.is_open => (blocked, "asking the voters for the in-sync set".to_owned()),
-        (None, unsupported) => {
-            (State::Inactive, unsupported.unwrap_or_else(|| inactive_reason(server, sync, electors)))
-        }
-        (Some(_), _) if !server.config.sync_replication => (State::Unguaranteed, "being turned off".to_owned()),
-        (Some(_), Some(unsupported)) => (State::Unguaranteed, unsupported),
-        (Some(_), None) if is_transfer_stuck => {
-            (State::Active, "a slot migration waits for the other shard".to_owned())
-        }
-        (Some(record), None) if !has_voter_contact(server, sync, record, now) => (State::Active, no_quorum(server)),
-        (Some(_), None) if sync.admission.lacks_replicas => {
-            (State::Active, "writes are refused because fewer than min-sync-replicas are in sync".to_owned())
-        }
-        (Some(_), None) => (State::Active, String::new()),
+    let status = master_status(server, sync, now, electors);
+    let refusal = if status.state == State::Down {
+        let code = if server.cluster.is_some() { "CLUSTERDOWN" } else { "MASTERDOWN" };
+        Some(format!("{code} Synchronous replication: {}", status.reason))
+    } else if is_overdue(server, sync.transfers.frozen_since, now) {
+        Some("TRYAGAIN The slot is changing its owner, and the other shard does not answer".to_owned())
+    } else {
+        None
     };
-    let code = if server.cluster.is_some() { "CLUSTERDOWN" } else { "MASTERDOWN" };
-    let refusal = match state {
-        State::Down => Some(format!("{code} Synchronous replication: {reason}")),
-        _ => is_transfer_stuck
-            .then(|| "TRYAGAIN The slot is changing its owner, and the other shard does not answer".to_owned()),
-    };
-    if state == State::Down {
+    if status.state == State::Down {
         unsynced::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
     }
     if let Some(sync) = &mut server.sync_replication {
         sync.admission.refusal.clone_from(&refusal);
     }
-    set(server.sync_replication.as_deref_mut(), Status { state, reason });
+    set(server.sync_replication.as_deref_mut(), status);
+}
+
+/// Whether requests that began to wait at `since` must now be refused.
+fn is_overdue(server: &Server, since: Option<MonoTime>, now: MonoTime) -> bool {
+    since.is_some_and(|since| now.since(since) >= master::request_timeout_us(&server.config))
+}
+
+fn master_status(server: &Server, sync: &SyncReplication, now: MonoTime, electors: &[Elector]) -> Status {
+    if !sync.admission.is_limited {
+        return Status { state: State::Off, reason: String::new() };
+    }
+    let is_blocked = sync.blocked_since.is_some();
+    // Each attempt to copy a member's data resets `blocked_since`, so after a failed copy the master counts as down
+    // without waiting.
+    let has_failed_recovery = is_blocked && sync.failed_source.is_some();
+    let is_down = is_overdue(server, sync.blocked_since, now) || has_failed_recovery;
+    let blocked_state = if is_down { State::Down } else { State::Waiting };
+    let Some(record) = sync.record() else {
+        if !sync.admission.is_open {
+            return Status { state: blocked_state, reason: "asking the voters for the in-sync set".to_owned() };
+        }
+        let reason = unsupported_reason(sync, now, electors).unwrap_or_else(|| inactive_reason(server, sync, electors));
+        return Status { state: State::Inactive, reason };
+    };
+    if is_blocked {
+        Status { state: blocked_state, reason: blocked_reason(server, sync, record, now) }
+    } else if !server.config.sync_replication {
+        Status { state: State::Unguaranteed, reason: "being turned off".to_owned() }
+    } else if let Some(reason) = unsupported_reason(sync, now, electors) {
+        Status { state: State::Unguaranteed, reason }
+    } else {
+        Status { state: State::Active, reason: active_warning(server, sync, record, now) }
+    }
+}
+
+/// Describes a voter that does not support synchronous replication, or seems not to.
+fn unsupported_reason(sync: &SyncReplication, now: MonoTime, electors: &[Elector]) -> Option<String> {
+    if let Some(elector) = electors.iter().find(|elector| elector.is_unsupported) {
+        return Some(format!("voter {} cannot take part (Redis or Valkey or an older Russet)", elector.name));
+    }
+    let sentinel = voting::silent_sentinel(sync, now)?;
+    Some(format!("sentinel {sentinel} does not answer and may be unable to take part"))
+}
+
+/// What impairs an active master. Empty if it is healthy.
+fn active_warning(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> String {
+    if is_overdue(server, sync.transfers.frozen_since, now) {
+        "a slot migration waits for the other shard".to_owned()
+    } else if !has_voter_contact(server, sync, record, now) {
+        no_quorum(server)
+    } else if sync.admission.lacks_replicas {
+        "writes are refused because fewer than min-sync-replicas are in sync".to_owned()
+    } else {
+        String::new()
+    }
 }
 
 fn has_voter_contact(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
-    // Sentinels are polled every second. Cluster nodes are asked only when the record changes.
-    let since = match server.cluster {
-        Some(_) => sync.proposer.asking_since().filter(|since| now.since(*since) >= UNANSWERED_US),
-        None => Some(MonoTime(now.0.saturating_sub(3 * UNANSWERED_US))),
-    };
-    since.is_none_or(|since| sync.proposer.has_heard(record, since))
+    if server.cluster.is_none() {
+        // Sentinels are polled every second.
+        let since = MonoTime(now.0.saturating_sub(3 * UNANSWERED_US));
+        return sync.proposer.has_heard(record, since);
+    }
+    // Cluster nodes are asked only when the record changes.
+    let Some(asking_since) = sync.proposer.asking_since() else { return true };
+    now.since(asking_since) < UNANSWERED_US || sync.proposer.has_heard(record, asking_since)
 }
 
 fn takeover_command(server: &Server) -> &'static str {
@@ -117,8 +147,10 @@ fn blocked_reason(server: &Server, sync: &SyncReplication, record: &Record, now:
 }
 
 fn inactive_reason(server: &Server, sync: &SyncReplication, electors: &[Elector]) -> String {
+    if sync.saving.file.written() == 0 {
+        return "the state file cannot be written".to_owned();
+    }
     match electors.iter().find(|elector| !sync.proposer.answers().contains_key(&elector.name)) {
-        _ if sync.saving.file.written() == 0 => "the state file cannot be written".to_owned(),
         Some(elector) => format!("voter {} does not answer", elector.name),
         None if electors.is_empty() && server.cluster.is_none() => {
             "no sentinel that can take part monitors this server as a master (it must be a current Russet whose user has +replconf)".to_owned()
@@ -128,21 +160,33 @@ fn inactive_reason(server: &Server, sync: &SyncReplication, electors: &[Elector]
 }
 
 pub(super) fn update_replica(cx: &mut SyncContext<'_>, now: MonoTime) {
-    let Some(sync) = cx.sync_replication.as_deref() else { return };
-    let (state, reason) = match (sync.record(), replica::membership(cx, now)) {
-        (None, _) if cx.config.sync_replication => (State::Inactive, "no in-sync set is known yet".to_owned()),
-        (None, _) => (State::Off, String::new()),
-        (Some(_), _) if cx.replication.is_recovering() => (State::Waiting, "copying the data of a member".to_owned()),
-        (Some(_), _) if cx.replication.has_failed_command => {
-            (State::OutOfSync, "a command from the master has failed here; this replica needs a full sync".to_owned())
+    let status = replica_status(cx, now);
+    set(cx.sync_replication.as_deref_mut(), status);
+}
+
+fn replica_status(cx: &SyncContext<'_>, now: MonoTime) -> Status {
+    let sync = cx.sync_replication.as_deref();
+    let Some(record) = sync.and_then(SyncReplication::record) else {
+        if cx.config.sync_replication {
+            return Status { state: State::Inactive, reason: "no in-sync set is known yet".to_owned() };
         }
-        (Some(_), Some(true)) => (State::InSync, String::new()),
-        (Some(_), None) if super::is_member(cx.sync_replication.as_deref(), cx.debug) => {
-            (State::Waiting, "neither the master nor a majority of the voters answers".to_owned())
-        }
-        (Some(record), _) => (State::OutOfSync, format!("the in-sync set is {}", record.shown_members())),
+        return Status { state: State::Off, reason: String::new() };
     };
-    set(cx.sync_replication.as_deref_mut(), Status { state, reason });
+    if cx.replication.is_recovering() {
+        return Status { state: State::Waiting, reason: "copying the data of a member".to_owned() };
+    }
+    if cx.replication.has_failed_command {
+        let reason = "a command from the master has failed here; this replica needs a full sync".to_owned();
+        return Status { state: State::OutOfSync, reason };
+    }
+    match replica::membership(cx, now) {
+        Some(true) => Status { state: State::InSync, reason: String::new() },
+        None if super::is_member(sync, cx.debug) => Status {
+            state: State::Waiting,
+            reason: "neither the master nor a majority of the voters answers".to_owned(),
+        },
+        _ => Status { state: State::OutOfSync, reason: format!("the in-sync set is {}", record.shown_members()) },
+    }
 }
 
 /// Sets the status and logs the change. Short waits are not logged, because they are part of normal operation.

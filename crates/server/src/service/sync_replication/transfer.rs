@@ -10,7 +10,7 @@
 use crate::base::commit::CommitEpoch;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
-use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep};
+use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep, Version};
 use crate::server::Server;
 use crate::server::slot_migration::{MoveState, SlotMigration, SlotMigrations};
 use crate::server::slot_transfer::{is_pending, shard_of, slots_of, union};
@@ -26,51 +26,58 @@ const REFUSED: &str = "The target shard has refused the slots";
 /// a transfer.
 pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, record: Record) -> bool {
     let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
-    let names_this = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
-    let is_named = sync.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
+    let is_in_peer_record = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
+    let is_in_own_record = sync.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
     let known = sync.transfers.announced.get(&shard);
-    if (names_this || is_named || known.is_some()) && known.is_none_or(|known| known.version < record.version) {
+    let is_relevant = is_in_peer_record || is_in_own_record || known.is_some();
+    let is_newer = known.is_none_or(|known| known.version < record.version);
+    if is_relevant && is_newer {
         sync.transfers.announced.insert(shard, record);
         sync.wake();
     }
-    names_this && !is_named
+    is_in_peer_record && !is_in_own_record
 }
 
 /// Advances the slot transfers of a leading master. Returns the transfer entries that its in-sync record should
 /// contain.
 pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
-    let Some(sync) = server.sync_replication.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
+    if server.cluster.is_none() {
+        return Vec::new();
+    }
+    let Some(sync) = &server.sync_replication else { return Vec::new() };
     let Some(record) = sync.proposer.proposed().or(sync.proposer.committed()) else { return Vec::new() };
     let mut transfers = record.transfers.clone();
     let record = record.clone();
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(&mut SyncContext::of(server));
     forget_dissolved(&mut SyncContext::of(server));
-    transfers.retain(|transfer| {
-        let progress = progress(server, transfer);
-        if progress == Progress::Refused {
-            let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == transfer.name);
-            if let Some(number) = found.map(|(number, _)| *number) {
-                export::abort(server, number, REFUSED);
-            }
+    transfers.retain(|transfer| match progress(server, transfer) {
+        Progress::Unfinished => true,
+        Progress::Finished => false,
+        Progress::Refused => {
+            abort_refused_export(server, &transfer.name);
+            false
         }
-        progress == Progress::Unfinished
     });
-    let new = [
-        new_offers(server),
-        open_slots::new_offers(
-            &server.slot_moves,
-            server.sync_replication.as_deref_mut(),
-            &server.keyspace,
-            server.cluster.as_deref(),
-            &record,
-        ),
-        decisions(server, &listed),
-    ]
-    .concat()
-    .into_iter();
-    transfers.extend(new.filter(|transfer| !listed.contains(&transfer.name)));
+    let export_offers = new_offers(server);
+    let open_slot_offers = open_slots::new_offers(
+        &server.slot_moves,
+        server.sync_replication.as_deref_mut(),
+        &server.keyspace,
+        server.cluster.as_deref(),
+        &record,
+    );
+    let decided = decide_offers(server, &listed);
+    let entries = [export_offers, open_slot_offers, decided].concat();
+    transfers.extend(entries.into_iter().filter(|transfer| !listed.contains(&transfer.name)));
     transfers
+}
+
+fn abort_refused_export(server: &mut Server, name: &str) {
+    let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == name);
+    if let Some((&number, _)) = found {
+        export::abort(server, number, REFUSED);
+    }
 }
 
 /// Drops the stored records of shards that will never withdraw their slot offers.
@@ -88,15 +95,17 @@ fn forget_dissolved(cx: &mut SyncContext<'_>) {
 /// Whether a shard still takes part in slot transfers. False if it has been forgotten, replicates asynchronously, or
 /// has joined another shard after losing its last slot.
 fn is_participant(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, shard: &str) -> bool {
-    let Some((sync, cluster)) = sync.zip(cluster) else { return false };
+    let Some(sync) = sync else { return false };
+    let Some(cluster) = cluster else { return false };
     let nodes = cluster.nodes();
     // Ignore a replica whose master has moved to another shard: the replica may be down and not have followed yet.
     let is_in_shard = |node: &Node| {
         node.shard_id.as_str() == shard
             && node.master.and_then(|master| nodes.get(master)).is_none_or(|master| master.shard_id == node.shard_id)
     };
-    nodes.iter().any(|(_, node)| is_in_shard(node))
-        && sync.stored.registers.get(shard).is_none_or(|register| register.active().is_some())
+    let has_nodes = nodes.iter().any(|(_, node)| is_in_shard(node));
+    let is_asynchronous = sync.stored.registers.get(shard).is_some_and(|register| register.active().is_none());
+    has_nodes && !is_asynchronous
 }
 
 /// The state of a transfer in this shard's record.
@@ -108,31 +117,37 @@ enum Progress {
     Refused,
 }
 
+/// Compares an entry of this shard's record with the record that the other shard has last announced.
 fn progress(server: &Server, transfer: &Transfer) -> Progress {
-    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else {
-        return Progress::Unfinished;
-    };
-    let exists = is_participant(server.sync_replication.as_deref(), server.cluster.as_deref(), &transfer.peer);
-    let other = sync.transfers.announced.get(&transfer.peer);
-    let other_step = other
-        .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
-        .map(|entry| entry.step);
-    let is_unfinished = match (transfer.step, other_step) {
-        (TransferStep::Offered, Some(TransferStep::Taken(_))) if exists => {
-            slots_of(transfer).iter().any(|slot| cluster.nodes().is_in_own_shard(slot))
+    let Some(sync) = server.sync_replication.as_deref() else { return Progress::Unfinished };
+    let Some(cluster) = server.cluster.as_deref() else { return Progress::Unfinished };
+    let peer_takes_part = is_participant(Some(sync), Some(cluster), &transfer.peer);
+    let peer_record = sync.transfers.announced.get(&transfer.peer);
+    let peer_entry = peer_record.and_then(|record| record.transfers.iter().find(|entry| entry.name == transfer.name));
+    match transfer.step {
+        // This shard is the source.
+        TransferStep::Offered if !peer_takes_part => Progress::Refused,
+        TransferStep::Offered => match peer_entry.map(|entry| entry.step) {
+            None | Some(TransferStep::Offered) => Progress::Unfinished,
+            Some(TransferStep::Refused(_)) => Progress::Refused,
+            Some(TransferStep::Taken(_)) => {
+                let still_owns_slots = slots_of(transfer).iter().any(|slot| cluster.nodes().is_in_own_shard(slot));
+                if still_owns_slots { Progress::Unfinished } else { Progress::Finished }
+            }
+        },
+        // This shard is the target. Only a record that is newer than the offer shows that the source has removed it.
+        TransferStep::Taken(offer_version) | TransferStep::Refused(offer_version) => {
+            let has_newer_record = peer_record.is_some_and(|record| record.version > offer_version);
+            let is_offer_removed = has_newer_record && peer_entry.is_none();
+            if is_offer_removed || !peer_takes_part { Progress::Finished } else { Progress::Unfinished }
         }
-        (TransferStep::Offered, None | Some(TransferStep::Offered)) if exists => true,
-        (TransferStep::Offered, _) => return Progress::Refused,
-        (TransferStep::Taken(offer) | TransferStep::Refused(offer), _) => {
-            exists && (other_step.is_some() || other.is_none_or(|other| other.version <= offer))
-        }
-    };
-    if is_unfinished { Progress::Unfinished } else { Progress::Finished }
+    }
 }
 
+/// The `Offered` entries for the exports whose target has requested ownership of the slots.
 fn new_offers(server: &Server) -> Vec<Transfer> {
     let offered = server.slot_moves.exports.values().filter(|export| export.is_offered);
-    let offer = |about: &crate::server::slot_migration::SlotMigration| {
+    let offer = |about: &SlotMigration| {
         let slots =
             about.slots.ranges().into_iter().map(|range| (*range.start() as u16, *range.end() as u16)).collect();
         Some(Transfer {
@@ -145,30 +160,24 @@ fn new_offers(server: &Server) -> Vec<Transfer> {
     offered.filter_map(|export| offer(&export.about)).collect()
 }
 
+/// Another shard's offer of slots to this shard.
+struct ReceivedOffer {
+    /// The entry from this shard's point of view: its peer is the source.
+    offer: Transfer,
+    /// The version of the source's record that contains the offer.
+    version: Version,
+}
+
 /// Decides whether to take or refuse each slot transfer offered to this shard, except the transfers named in `listed`,
 /// which already have an entry in its record. Returns the new entries.
-fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
+fn decide_offers(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return Vec::new() };
     sync.transfers.finishing.retain(|name, _| !listed.contains(name));
-    let mut offers = Vec::new();
-    for (source, record) in &sync.transfers.announced {
-        let is_open = |transfer: &&Transfer| {
-            transfer.step == TransferStep::Offered
-                && transfer.peer == sync.stored.shard
-                && !listed.contains(&transfer.name)
-        };
-        offers.extend(
-            record
-                .transfers
-                .iter()
-                .filter(is_open)
-                .map(|offer| (Transfer { peer: source.clone(), ..offer.clone() }, record.version)),
-        );
-    }
+    let offers = undecided_offers(sync, listed);
     // Forget the imports whose offer is gone, because the source may have withdrawn an offer by force.
-    sync.transfers.finishing.retain(|name, _| offers.iter().any(|(offer, _)| offer.name == *name));
+    sync.transfers.finishing.retain(|name, _| offers.iter().any(|received| received.offer.name == *name));
     let mut decided = Vec::new();
-    for (offer, version) in offers {
+    for ReceivedOffer { offer, version } in offers {
         if let Some(number) = ready_import(&server.slot_moves, &offer.name)
             && let Some(sync) = &mut server.sync_replication
         {
@@ -176,10 +185,12 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
             // The keys become ordinary keys. They are in slots of another shard, so no client is served from them yet.
             import::finish(&mut MigrationContext::of(server), number, MoveState::Success, "");
         }
-        let step = match server.sync_replication.as_ref().and_then(|sync| sync.transfers.finishing.get(&offer.name)) {
+        let finished_in = server.sync_replication.as_ref().and_then(|sync| sync.transfers.finishing.get(&offer.name));
+        let step = match finished_in {
             None if open_slots::accepts(server, &offer) => TransferStep::Taken(version),
             None => TransferStep::Refused(version),
             Some(epoch) if is_durable(server, *epoch) => TransferStep::Taken(version),
+            // The decision waits until the end of the import is durable.
             Some(_) => continue,
         };
         decided.push(Transfer { step, ..offer });
@@ -187,29 +198,48 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     decided
 }
 
-/// The number of the import with this name, if it is complete and may be finished.
-fn ready_import(slot_moves: &SlotMigrations, name: &str) -> Option<u64> {
-    let is_ready = |about: &SlotMigration| about.name == name && about.state == MoveState::AskingForSlots;
-    let (&number, _) = slot_moves.imports.iter().find(|(_, import)| is_ready(&import.about))?;
-    (!slot_moves.prevent_failover).then_some(number)
+/// The offers to this shard whose names are not in `listed`.
+fn undecided_offers(sync: &SyncReplication, listed: &[String]) -> Vec<ReceivedOffer> {
+    let mut offers = Vec::new();
+    for (source, record) in &sync.transfers.announced {
+        for transfer in &record.transfers {
+            let is_offered_here = transfer.step == TransferStep::Offered && transfer.peer == sync.stored.shard;
+            if is_offered_here && !listed.contains(&transfer.name) {
+                let offer = Transfer { peer: source.clone(), ..transfer.clone() };
+                offers.push(ReceivedOffer { offer, version: record.version });
+            }
+        }
+    }
+    offers
 }
 
+/// The number of the import with this name, if it is complete and may be finished.
+fn ready_import(slot_moves: &SlotMigrations, name: &str) -> Option<u64> {
+    if slot_moves.prevent_failover {
+        return None;
+    }
+    let is_ready = |about: &SlotMigration| about.name == name && about.state == MoveState::AskingForSlots;
+    let (&number, _) = slot_moves.imports.iter().find(|(_, import)| is_ready(&import.about))?;
+    Some(number)
+}
+
+/// Whether the writes of `epoch` are on the in-sync replicas, and on disk if replies wait for that.
 fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
     let aof = &server.persistence.aof;
-    let is_gathered = epoch < server.propagation.epoch() || !server.propagation.enabled;
-    is_gathered
-        && server.is_committed(epoch)
-        && (!aof.holds_replies || aof.is_released(epoch, server.propagation.ended_epoch()))
+    let has_ended = epoch < server.propagation.epoch() || !server.propagation.enabled;
+    has_ended && server.is_committed(epoch) && aof.is_released(epoch, server.propagation.ended_epoch())
 }
 
 /// Claims the slots that the committed record assigns to this master, but that it does not own yet on the cluster bus.
 fn claim_slots(cx: &mut SyncContext<'_>) {
-    let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref_mut(), cx.cluster.as_deref_mut(), cx.now)
-    else {
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
+    let Some(cluster) = cx.cluster.as_deref_mut() else { return };
+    let now = cx.now;
+    let has_lease = sync.admission.is_open && now.mono < sync.admission.lease_until;
+    if !has_lease || !cluster.is_up_to_date(now) {
         return;
-    };
-    let is_current = sync.admission.is_open && now.mono < sync.admission.lease_until && cluster.is_up_to_date(now);
-    let Some(record) = sync.proposer.committed().filter(|_| is_current) else { return };
+    }
+    let Some(record) = sync.proposer.committed() else { return };
     let taken = union(record.transfers.iter().filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))));
     let mut missing = taken.clone().unwrap_or_default().without(&cluster.nodes().myself().slots);
     // A former master of this shard still owns the slots that it claimed just before its failover. Their keys are here,
@@ -229,7 +259,9 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
     }
     // Renew the claim, because a replica of the source may have been elected meanwhile. The voters have reported that
     // replica's epoch by now.
-    if std::mem::replace(&mut sync.transfers.had_taken, taken.is_some()) && taken.is_none() {
+    let has_last_transfer_ended = sync.transfers.had_taken && taken.is_none();
+    sync.transfers.had_taken = taken.is_some();
+    if has_last_transfer_ended {
         cluster.renew_claim(now);
     }
 }
@@ -256,18 +288,21 @@ fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item
 /// Sends the target's slot claim to the voters before the register that removes the offer. A voter that stores the
 /// register then refuses to elect a replica that has missed the claim and would serve the slots again.
 pub(super) fn send_claims_to_voters(cx: &mut SyncContext<'_>, voters: &[NodeId], register: &Register) {
-    let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref(), cx.cluster.as_deref_mut(), cx.now) else {
-        return;
-    };
-    let Some((committed, sent)) = sync.proposer.committed().zip(register.record.as_ref()) else { return };
-    for slot in ended_offers(committed, sent).filter_map(|transfer| slots_of(transfer).iter().next()) {
-        cluster.send_owner_of(now, voters, slot);
+    let Some(sync) = cx.sync_replication.as_deref() else { return };
+    let Some(cluster) = cx.cluster.as_deref_mut() else { return };
+    let Some(committed) = sync.proposer.committed() else { return };
+    let Some(sent) = &register.record else { return };
+    for transfer in ended_offers(committed, sent) {
+        if let Some(first_slot) = slots_of(transfer).iter().next() {
+            cluster.send_owner_of(cx.now, voters, first_slot);
+        }
     }
 }
 
 /// Is this a cluster master that is responsible for no key?
 pub(super) fn is_empty_shard(cx: &SyncContext<'_>) -> bool {
-    let is_empty =
-        |cluster: &Cluster| !cluster.nodes().myself().is_voter() && cluster.has_open_slots() == (false, false);
-    cx.cluster.as_deref().is_some_and(is_empty) && !is_pending(cx.sync_replication.as_deref())
+    let Some(cluster) = cx.cluster.as_deref() else { return false };
+    let owns_slots = cluster.nodes().myself().is_voter();
+    let (is_migrating, is_importing) = cluster.has_open_slots();
+    !owns_slots && !is_migrating && !is_importing && !is_pending(cx.sync_replication.as_deref())
 }

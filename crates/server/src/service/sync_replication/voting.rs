@@ -18,9 +18,9 @@ use crate::replication::Replication;
 use crate::replication::sync_replication::proposer::{Answer, Elector};
 use crate::replication::sync_replication::record::{Register, Voter};
 use crate::replication::sync_replication::wire::{Kind, Message, SentinelView};
-use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX, Sentinel};
+use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
 use crate::server::client::messages;
-use crate::server::sync_replication::{Recipient, SyncReplication};
+use crate::server::sync_replication::{QueuedMessage, Recipient, SyncReplication};
 use crate::server::{ClientId, Server};
 use crate::server::{DebugSwitches, slot_transfer};
 use crate::service::sync_replication::SyncContext;
@@ -68,7 +68,8 @@ pub(super) fn merge_own(sync: Option<&mut SyncReplication>, register: &Register)
 }
 
 fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
-    if sync.stored.merge(shard, register) {
+    let has_changed = sync.stored.merge(shard, register);
+    if has_changed {
         if shard == sync.stored.shard {
             sync.timers.member_seen_at = sync.timers.stepped_at;
         }
@@ -84,13 +85,14 @@ fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
         (None, Some(sentinel)) => sentinel.id(),
         (None, None) => "server",
     };
-    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|sync| sync.saving.outbox.len() < OUTBOX_MAX) else {
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
+    if sync.saving.outbox.len() >= OUTBOX_MAX {
         return;
-    };
+    }
     let from = Voter { name: Voter::name_of(id).to_owned(), store: sync.stored.store };
     let register = sync.stored.registers.get(shard).cloned().unwrap_or_default();
     let message = Message { from, shard: shard.to_owned(), register, kind };
-    sync.saving.outbox.push_back((sync.saving.registers_number, to, message));
+    sync.saving.outbox.push_back(QueuedMessage { file_version: sync.saving.registers_number, to, message });
     sync.wake();
 }
 
@@ -99,11 +101,14 @@ pub(super) fn ask_if_due(cx: &mut SyncContext<'_>, now: MonoTime) {
     let is_replica = cx.replication.is_replica();
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     // A master sends even a retired record, for the voters that have missed it.
-    if !sync.proposer.is_asking() && (is_replica || sync.stored.own().record.is_none()) {
+    let has_record_to_announce = !is_replica && sync.stored.own().record.is_some();
+    if !sync.proposer.is_asking() && !has_record_to_announce {
         return;
     }
     let has_transfers = sync.record().is_some_and(|record| !record.transfers.is_empty());
-    if sync.proposer.poll_ask(now, has_transfers || now < sync.timers.shutdown_failover_until) {
+    let is_urgent = has_transfers || now < sync.timers.shutdown_failover_until;
+    let is_due = sync.proposer.poll_ask(now, is_urgent);
+    if is_due {
         request(cx, Recipient::Voters);
     }
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
@@ -111,9 +116,11 @@ pub(super) fn ask_if_due(cx: &mut SyncContext<'_>, now: MonoTime) {
     }
 }
 
+/// Queues a request that carries the register of this node's shard.
 pub(super) fn request(cx: &mut SyncContext<'_>, to: Recipient) {
-    let is_excluded = is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug)
-        || awaits_failover(cx) && !may_stop_jointly(cx);
+    // A master that shuts down reports itself as excluded, which makes the sentinels replace it.
+    let wants_replacement = awaits_failover(cx) && !may_stop_jointly(cx);
+    let is_excluded = is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug) || wants_replacement;
     let Some(sync) = &*cx.sync_replication else { return };
     let version = sync.stored.own().version();
     let is_committed = sync.proposer.committed().is_some_and(|record| Some(record.version) == version);
@@ -125,9 +132,11 @@ pub(super) fn request(cx: &mut SyncContext<'_>, to: Recipient) {
 pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
     let now = cx.now.mono;
     let since = MonoTime(now.0.saturating_sub(SENTINEL_TRUST_US));
-    let is_heard =
-        |sync: &&mut SyncReplication| sync.record().is_some_and(|record| sync.proposer.has_heard(record, since));
-    let Some(sync) = cx.sync_replication.as_deref_mut().filter(is_heard) else { return false };
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return false };
+    let has_quorum = sync.record().is_some_and(|record| sync.proposer.has_heard(record, since));
+    if !has_quorum {
+        return false;
+    }
     log::notice("Asking the sentinels for a failover before shutting down.");
     sync.timers.shutdown_failover_until = now.plus_us(JOINT_STOP_US + SHUTDOWN_FAILOVER_US);
     sync.proposer.ask_now(now);
@@ -138,11 +147,18 @@ pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
 /// Is this a master that waits for the failover that it has asked for?
 pub(crate) fn awaits_failover(cx: &SyncContext<'_>) -> bool {
     let is_leaving = cx.sync_replication.as_ref().is_some_and(|sync| cx.now.mono < sync.timers.shutdown_failover_until);
-    is_leaving
-        && !cx.replication.is_replica()
-        && (!may_stop_jointly(cx) || master::has_successor(cx.sync_replication.as_deref(), cx.replication, cx.now.mono))
+    if !is_leaving || cx.replication.is_replica() {
+        return false;
+    }
+    if may_stop_jointly(cx) {
+        // The sentinels have not been asked yet, so the wait ends if the successor stops too.
+        return master::has_successor(cx.sync_replication.as_deref(), cx.replication, cx.now.mono);
+    }
+    true
 }
 
+/// Whether this master is in the first `JOINT_STOP_US` of its shutdown, in which its replicas may turn out to be
+/// shutting down as well.
 fn may_stop_jointly(cx: &SyncContext<'_>) -> bool {
     cx.sync_replication
         .as_ref()
@@ -162,70 +178,83 @@ pub(super) fn is_excluded(
     replication: &Replication,
     debug: &DebugSwitches,
 ) -> bool {
-    let Some(sync) = sync_replication.filter(|_| !replication.is_replica()) else { return false };
+    if replication.is_replica() {
+        return false;
+    }
+    let Some(sync) = sync_replication else { return false };
     let has_surveyed = sync.stored.own().active().is_some_and(|record| sync.proposer.has_surveyed(record));
     has_surveyed && !super::is_member(sync_replication, debug) && !sync.proposer.is_forced()
 }
 
 /// Sends the queued messages whose registers have been saved to disk.
 pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
-    while let Some(sync) = server.sync_replication.as_deref_mut()
-        && let written = sync.saving.file.written()
-        && let Some((_, to, message)) = sync.saving.outbox.pop_front_if(|(number, ..)| *number <= written)
-    {
-        let nodes = match to {
-            Recipient::Instance(instance) => {
-                if let Some(sentinel) = &mut server.sentinel {
-                    sentinel.send_sync_replication_reply(instance, &message.emit());
-                }
-                continue;
+    while let Some(sync) = server.sync_replication.as_deref_mut() {
+        let written_version = sync.saving.file.written();
+        let next = sync.saving.outbox.pop_front_if(|queued| queued.file_version <= written_version);
+        let Some(queued) = next else { return };
+        transmit(server, queued.to, &queued.message, now);
+    }
+}
+
+/// Sends a message over a sentinel's link, the hello channel or the cluster bus.
+fn transmit(server: &mut Server, to: Recipient, message: &Message, now: MonoTime) {
+    match to {
+        Recipient::Instance(instance) => {
+            if let Some(sentinel) = &mut server.sentinel {
+                sentinel.send_sync_replication_reply(instance, &message.emit());
             }
-            _ if server.cluster.is_none() => {
-                messages::publish(
-                    server,
-                    ChannelKind::Channel,
-                    HELLO_CHANNEL,
-                    &[SYNC_REPLICATION_PREFIX, &message.emit()].concat(),
-                    CommitEpoch::NONE,
-                );
-                continue;
-            }
-            Recipient::Node(id) => NodeId::parse(id.as_bytes()).into_iter().collect(),
-            Recipient::Voters => {
-                // Count this node's own answer, because it may be one of the voters.
-                count_answer(server.sync_replication.as_deref_mut(), &message, now);
-                let nodes = recipients(server, &message);
-                transfer::send_claims_to_voters(&mut SyncContext::of(server), &nodes, &message.register);
-                nodes
-            }
-        };
-        if let Some(cluster) = server.cluster.as_mut().filter(|_| !nodes.is_empty()) {
-            cluster.send_sync_replication_message(server.now, &nodes, &message.emit());
         }
+        Recipient::Node(_) | Recipient::Voters if server.cluster.is_none() => {
+            let payload = [SYNC_REPLICATION_PREFIX, &message.emit()].concat();
+            messages::publish(server, ChannelKind::Channel, HELLO_CHANNEL, &payload, CommitEpoch::NONE);
+        }
+        Recipient::Node(id) => {
+            if let Some(node) = NodeId::parse(id.as_bytes()) {
+                send_on_bus(server, &[node], message);
+            }
+        }
+        Recipient::Voters => {
+            // Count this node's own answer, because it may be one of the voters.
+            count_answer(server.sync_replication.as_deref_mut(), message, now);
+            let nodes = recipients(server, message);
+            transfer::send_claims_to_voters(&mut SyncContext::of(server), &nodes, &message.register);
+            if !nodes.is_empty() {
+                send_on_bus(server, &nodes, message);
+            }
+        }
+    }
+}
+
+fn send_on_bus(server: &mut Server, nodes: &[NodeId], message: &Message) {
+    if let Some(cluster) = &mut server.cluster {
+        cluster.send_sync_replication_message(server.now, nodes, &message.emit());
     }
 }
 
 /// The recipients of a register: the nodes whose reply is needed, and those that are not known to have it.
 fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
-    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_ref()) else {
-        return Vec::new();
-    };
+    let Some(sync) = &server.sync_replication else { return Vec::new() };
+    let Some(cluster) = &server.cluster else { return Vec::new() };
     let record = message.register.record.as_ref();
-    let named: BTreeSet<&str> =
+    let listed_voters: BTreeSet<&str> =
         record.iter().flat_map(|record| record.all_voters()).map(|voter| voter.name.as_str()).collect();
-    let peers: BTreeSet<&str> =
+    let transfer_shards: BTreeSet<&str> =
         record.iter().flat_map(|record| &record.transfers).map(|transfer| transfer.peer.as_str()).collect();
     let others = cluster.nodes().iter().filter(|(key, _)| *key != MYSELF).map(|(_, node)| node);
     let wanted = others.filter(|node| {
         let name = Voter::name_of(node.id.as_str());
         let answer = sync.proposer.answers().get(name);
         let is_outdated = record.is_some() && answer.is_none_or(|answer| answer.version < message.register.version());
-        sync.proposer.is_asking() && (node.is_voter() || named.contains(name))
-            || !server.is_replica() && (is_outdated || node.is_master() && peers.contains(node.shard_id.as_str()))
+        let is_voter = node.is_voter() || listed_voters.contains(name);
+        let is_transfer_peer = node.is_master() && transfer_shards.contains(node.shard_id.as_str());
+        let is_reply_needed = sync.proposer.is_asking() && is_voter;
+        let needs_announcement = !server.is_replica() && (is_outdated || is_transfer_peer);
+        is_reply_needed || needs_announcement
     });
     wanted.map(|node| node.id).collect()
 }
 
+/// Passes a voter's register to the proposer, if the message is about this node's shard.
 fn count_answer(sync: Option<&mut SyncReplication>, message: &Message, now: MonoTime) {
     let Some(sync) = sync.filter(|sync| sync.stored.shard == message.shard) else {
         return;
@@ -253,37 +282,45 @@ fn store(cx: &mut SyncContext<'_>, message: &Message) -> bool {
 
 /// Handles a message from another node of the cluster.
 pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8]) {
-    let Some(message) = Message::parse(bytes).filter(|message| message.from.name == Voter::name_of(sender.as_str()))
-    else {
-        return;
-    };
-    if !store(cx, &message) {
+    let Some(message) = Message::parse(bytes) else { return };
+    if message.from.name != Voter::name_of(sender.as_str()) {
         return;
     }
-    let is_committed = match message.kind {
-        Kind::Request { is_committed, .. } => is_committed,
+    let is_stored = store(cx, &message);
+    if !is_stored {
+        return;
+    }
+    match message.kind {
+        Kind::Request { is_committed, .. } => {
+            send(cx, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
+            if is_committed && let Some(record) = message.register.record {
+                let awaits_confirmation =
+                    transfer::note_committed(cx.sync_replication.as_deref_mut(), message.shard, record);
+                if awaits_confirmation {
+                    request(cx, Recipient::Node(sender.to_string()));
+                }
+            }
+        }
         Kind::Reply(_) => {
-            return count_answer(cx.sync_replication.as_deref_mut(), &message, MonoTime(cx.host.mono_us()));
+            let now = MonoTime(cx.host.mono_us());
+            count_answer(cx.sync_replication.as_deref_mut(), &message, now);
         }
         Kind::SlotRequest(slot) => {
-            return Slot::new(slot.into()).into_iter().for_each(|slot| open_slots::handle_request(cx, sender, slot));
+            if let Some(slot) = Slot::new(slot.into()) {
+                open_slots::handle_request(cx, sender, slot);
+            }
         }
-    };
-    send(cx, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
-    if let Some(record) = message.register.record.filter(|_| is_committed)
-        && transfer::note_committed(cx.sync_replication.as_deref_mut(), message.shard, record)
-    {
-        request(cx, Recipient::Node(sender.to_string()));
     }
 }
 
 /// Sends a restarted node its shard's record, because it may have restarted without its state file and without
 /// `sync-replication`.
 pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
-    let has_set = |shard: &String| {
-        cx.sync_replication.as_ref().and_then(|sync| sync.stored.registers.get(shard)?.active()).is_some()
-    };
-    if let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), node).filter(has_set) {
+    if let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), node)
+        && let Some(sync) = cx.sync_replication.as_deref()
+        && let Some(register) = sync.stored.registers.get(&shard)
+        && register.active().is_some()
+    {
         send(cx, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
     }
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
@@ -297,20 +334,25 @@ pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
 pub(crate) fn handle_server_request(cx: &mut SyncContext<'_>, instance: u64, group: &str, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes) else { return };
     let Kind::Request { is_excluded, .. } = message.kind else { return };
-    let is_foreign =
-        |sentinel: &Sentinel| message.register.record.is_some() && sentinel.is_foreign(group, &message.shard);
-    if cx.sentinel.as_deref().is_some_and(is_foreign) || !store(cx, &message) {
+    let has_record = message.register.record.is_some();
+    if has_record && cx.sentinel.as_deref().is_some_and(|sentinel| sentinel.is_foreign(group, &message.shard)) {
+        return;
+    }
+    let is_stored = store(cx, &message);
+    if !is_stored {
         return;
     }
     let (Some(sentinel), Some(sync)) = (cx.sentinel.as_deref_mut(), cx.sync_replication.as_deref_mut()) else { return };
     let is_master = sentinel.is_master_instance(group, instance);
-    if is_master && message.register.record.is_some() && sync.stored.shards.get(group) != Some(&message.shard) {
+    if is_master && has_record && sync.stored.shards.get(group) != Some(&message.shard) {
         sync.stored.shards.insert(group.to_owned(), message.shard.clone());
         sync.saving.note_register_change();
     }
     // A server that has lost its state file learns from the reply which shard it belongs to.
-    let known = sync.stored.shards.get(group).filter(|_| message.register.record.is_none());
-    let shard = known.unwrap_or(&message.shard).clone();
+    let shard = match sync.stored.shards.get(group) {
+        Some(known_shard) if !has_record => known_shard.clone(),
+        _ => message.shard.clone(),
+    };
     let members = message.register.record.as_ref().map_or(0, |record| record.members.len());
     sentinel.note_request(group, instance, members, is_excluded);
     let sentinels = sentinel.sentinels_of(group).map(|(id, is_up)| (Voter::name_of(id).to_owned(), is_up)).collect();
@@ -324,9 +366,14 @@ pub fn handle_sentinel_reply(cx: &mut SyncContext<'_>, client: ClientId, bytes: 
         return false;
     };
     let now = MonoTime(cx.host.mono_us());
-    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| cx.cluster.is_none()) else { return true };
+    if cx.cluster.is_some() {
+        return true;
+    }
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return true };
     sync.voter_clients.insert(client);
-    if message.shard != sync.stored.shard && message.register.record.is_some() && sync.stored.own().record.is_none() {
+    // A server that has lost its state file learns here which shard it belongs to.
+    let is_first_record = message.register.record.is_some() && sync.stored.own().record.is_none();
+    if is_first_record && message.shard != sync.stored.shard {
         join_shard(sync, message.shard.clone());
     }
     if message.shard == sync.stored.shard {
@@ -347,26 +394,34 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
         return voters.map(elector).collect();
     }
     let Some(sync) = &server.sync_replication else { return Vec::new() };
+    sentinel_electors(sync, now)
+}
+
+/// Chooses the voters among the sentinels, from the recent replies that regard this server as the master.
+fn sentinel_electors(sync: &SyncReplication, now: MonoTime) -> Vec<Elector> {
+    // A sentinel counts as reachable if any reply reports it as up.
     let mut reachable: BTreeMap<&str, bool> = BTreeMap::new();
     for (name, is_up) in sentinel_views(sync, now).filter(|view| view.is_master).flat_map(|view| &view.sentinels) {
         *reachable.entry(name).or_default() |= is_up;
     }
-    // A sentinel that its peers can reach, but that has never answered this server, does not support the protocol.
     let has_had_time = now.since(sync.began_at) >= SENTINEL_TRUST_US;
-    let is_named = |name: &str| sync.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
-    let elector = |(name, is_up): (&str, bool)| Elector {
-        name: name.to_owned(),
-        is_unsupported: is_up && has_had_time && !sync.proposer.answers().contains_key(name) && !is_named(name),
-    };
     let is_live =
         |name: &str| sync.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
     // Drop unresponsive sentinels from the voters once enough others respond. Sentinels never forget each other, so
     // replaced sentinels would otherwise eventually outnumber the live ones.
     let has_enough = has_had_time && reachable.keys().filter(|name| is_live(name)).count() >= VOTERS_MIN;
-    let counts = |Elector { name, is_unsupported }: &Elector| {
-        sync.record().is_none() || *is_unsupported || is_live(name) || is_named(name) && !has_enough
-    };
-    reachable.into_iter().map(elector).filter(counts).collect()
+    let mut electors = Vec::new();
+    for (name, is_up) in reachable {
+        let is_listed = sync.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
+        // A sentinel that its peers can reach, but that has never answered this server, does not support the protocol.
+        let has_answered = is_listed || sync.proposer.answers().contains_key(name);
+        let is_unsupported = is_up && has_had_time && !has_answered;
+        let is_still_needed = is_listed && !has_enough;
+        if !sync.has_in_sync_set() || is_unsupported || is_live(name) || is_still_needed {
+            electors.push(Elector { name: name.to_owned(), is_unsupported });
+        }
+    }
+    electors
 }
 
 /// Can this sentinel reach a majority of the voters of the master's in-sync set? True if it has none.
@@ -398,23 +453,28 @@ pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Clust
         // A former master may still own slots that its successor has not claimed, so owning slots is not enough to be a
         // rival.
         let outranks = |node: &Node| {
-            !myself.is_voter() || node.config_epoch > myself.config_epoch && !node.flags.has(NodeFlags::FAIL)
+            let is_newer_master = node.config_epoch > myself.config_epoch && !node.flags.has(NodeFlags::FAIL);
+            !myself.is_voter() || is_newer_master
         };
         let is_rival = |node: &Node| node.is_voter() && node.shard_id == myself.shard_id && outranks(node);
         return !cluster.is_unconfirmed() && !cluster.nodes().iter().any(|(_, node)| is_rival(node));
     }
     let Some(sync) = sync else { return false };
-    let lead: i64 = sentinel_views(sync, now).map(|view| if view.is_master { 1 } else { -1 }).sum();
-    sync.is_successor || lead > 0
+    let in_favor = sentinel_views(sync, now).filter(|view| view.is_master).count();
+    let against = sentinel_views(sync, now).filter(|view| !view.is_master).count();
+    sync.is_successor || in_favor > against
 }
 
 /// Passes the facts that elections depend on to the cluster.
 pub(super) fn report_to_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
-    let Some(sync) = cx.sync_replication.as_ref().filter(|_| cx.cluster.is_some()) else { return };
+    if cx.cluster.is_none() {
+        return;
+    }
+    let Some(sync) = cx.sync_replication.as_ref() else { return };
     let active = sync.stored.registers.iter().filter(|(_, register)| register.active().is_some());
     let facts = InSyncFacts {
         shards: active.filter_map(|(shard, _)| NodeId::parse(shard.as_bytes())).collect(),
-        is_member: replica::membership(cx, now).filter(|_| cx.replication.is_replica()),
+        is_member: if cx.replication.is_replica() { replica::membership(cx, now) } else { None },
         is_excluded: is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug),
         has_taken_slots: slot_transfer::taken_slots(cx.sync_replication.as_deref()).is_some(),
     };
@@ -427,12 +487,15 @@ pub(super) fn report_to_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
 fn report_to_sentinel(cx: &mut SyncContext<'_>) {
     let (Some(sentinel), Some(sync)) = (cx.sentinel.as_deref_mut(), cx.sync_replication.as_deref_mut()) else { return };
     let stored = &mut sync.stored;
-    let count = stored.shards.len();
     stored.shards.retain(|group, shard| {
-        sentinel
-            .set_in_sync_shard(group, stored.registers.get(shard).and_then(Register::active).map(|_| shard.as_str()))
+        let has_in_sync_set = stored.registers.get(shard).and_then(Register::active).is_some();
+        let in_sync_shard = has_in_sync_set.then_some(shard.as_str());
+        let is_monitored = sentinel.set_in_sync_shard(group, in_sync_shard);
+        if !is_monitored {
+            sync.saving.is_needed = true;
+        }
+        is_monitored
     });
-    sync.saving.is_needed |= stored.shards.len() != count;
 }
 
 /// Drops the registers of shards that no longer exist, and the replies of nodes that no longer exist.
@@ -450,9 +513,12 @@ pub(super) fn forget_orphans(cx: &mut SyncContext<'_>, now: MonoTime) {
         sync.voter_clients.retain(|id| cx.clients.get(*id).is_some());
     }
     let orphans = sync.stored.registers.keys().filter(|shard| !shards.contains(shard.as_str()));
-    sync.orphans = orphans.map(|shard| (shard.clone(), sync.orphans.get(shard).copied().unwrap_or(now))).collect();
-    for (shard, _) in sync.orphans.iter().filter(|(_, since)| now.since(**since) >= ORPHAN_US) {
-        sync.stored.registers.remove(shard);
-        sync.saving.is_needed = true;
+    let orphaned_since = |shard: &String| sync.orphans.get(shard).copied().unwrap_or(now);
+    sync.orphans = orphans.map(|shard| (shard.clone(), orphaned_since(shard))).collect();
+    for (shard, &since) in &sync.orphans {
+        if now.since(since) >= ORPHAN_US {
+            sync.stored.registers.remove(shard);
+            sync.saving.is_needed = true;
+        }
     }
 }
