@@ -9,6 +9,19 @@
 //! 4. REQUEST-FAILOVER is answered with FAILOVER-GRANTED. The target's claim on the bus completes the migration.
 //!    Without it the source keeps the slots and resumes writes after a timeout.
 //!
+//! | `MoveState` | event | next state |
+//! |---|---|---|
+//! | `Connecting` | the link opens | `AwaitingAnswer` |
+//! | `AwaitingAnswer` | the target accepts ESTABLISH | `WaitingToSnapshot` |
+//! | `WaitingToSnapshot` | no other export is scanning | `Snapshotting` |
+//! | `Snapshotting` | REQUEST-PAUSE | `WaitingToPause` |
+//! | `WaitingToPause` | little is left to send | `Paused` |
+//! | `Paused` | REQUEST-FAILOVER | `Granted` |
+//! | `Granted` | the target claims the slots | `Success` |
+//!
+//! Every state can end in `Failed`, and every state before `Granted` in `Cancelled`. An export to Redis 8
+//! (`export_redis`) skips `AwaitingAnswer` and `Paused`.
+//!
 //! The other end is `import`.
 
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
@@ -32,7 +45,7 @@ use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::time_share;
 
-use super::{export_redis, import, import_redis, tasks};
+use super::{export_redis, has_keys, import, import_redis, tasks};
 use crate::dispatch::{deliver, lookup_command};
 use crate::server::apply::follow_consumers;
 use crate::server::{peer, slot_transfer};
@@ -59,7 +72,8 @@ pub(crate) fn link(number: u64) -> LinkId {
 pub(crate) fn connect(cx: &mut MigrationContext<'_>, to: NodeKey) -> Option<u64> {
     let node = cx.cluster.as_ref()?.nodes().get(to)?;
     let number = cx.slot_moves.next_number();
-    cx.actions.push(peer::connect(cx.config, link(number), &node.address)?);
+    let action = peer::connect(cx.config, link(number), &node.address)?;
+    cx.actions.push(action);
     Some(number)
 }
 
@@ -72,10 +86,14 @@ pub(crate) fn greet(
     requests: &[&[&[u8]]],
 ) -> usize {
     let mut bytes = Vec::new();
-    if let Some([user, password]) = &login {
-        write_request(&mut bytes, &[b"AUTH", user, password]);
-    }
-    let replies = usize::from(login.is_some() || peer::write_auth(config, &mut bytes)) + requests.len();
+    let has_auth = match &login {
+        Some([user, password]) => {
+            write_request(&mut bytes, &[b"AUTH", user, password]);
+            true
+        }
+        None => peer::write_auth(config, &mut bytes),
+    };
+    let replies = requests.len() + usize::from(has_auth);
     for request in requests {
         write_request(&mut bytes, request);
     }
@@ -124,14 +142,19 @@ pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMigration, 
     about.state = state;
     about.message = message.to_owned();
     about.ended_at = cx.now.mono;
-    let (what, with) = if about.is_import { ("Import", about.source) } else { ("Export", about.target) };
+    let direction = if about.is_import { "Import" } else { "Export" };
+    let peer = if about.is_import { about.source } else { about.target };
     let name = &about.name;
     let slots = &about.slots;
     let state = state.name();
     let why = if message.is_empty() { String::new() } else { format!(": {}", log::user_data(message.trim_end())) };
-    log::notice(&format!("{what} {name} of slots {slots}, with node {with}: {state}{why}"));
-    let most = cx.config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize;
-    cx.slot_moves.note_ended(about, most);
+    log::notice(&format!("{direction} {name} of slots {slots}, with node {peer}: {state}{why}"));
+    cx.slot_moves.note_ended(about, ended_count_max(cx.config));
+}
+
+/// The number of finished migrations that are kept for CLUSTER GETSLOTMIGRATIONS.
+fn ended_count_max(config: &Config) -> usize {
+    config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize
 }
 
 /// Starts migrating slots to another master. `task` is the target's name for the migration, if the target requested it.
@@ -149,16 +172,19 @@ pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<N
         about.name = task.to_string();
     }
     let Some(number) = connect(&mut MigrationContext::of(server), to) else {
-        return note_end(
+        note_end(
             &mut MigrationContext::of(server),
             about,
             MoveState::Failed,
             "Unable to connect to target node: no address",
         );
+        return;
     };
     let migrations = &mut server.slot_moves;
     migrations.logins.retain(|number, _| migrations.exports.contains_key(number));
-    migrations.logins.extend(login.map(|login| (number, login)));
+    if let Some(login) = login {
+        migrations.logins.insert(number, login);
+    }
     start(server, number, about, None);
 }
 
@@ -167,10 +193,15 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, pull
     follow_flushes(server);
     let to_walk: Vec<Slot> = about.slots.iter().collect();
     let now = server.now.mono;
-    let client = puller.is_none().then(|| {
+    // A pseudo-client represents the outgoing link in CLIENT LIST. A pulling target has real connections.
+    let client = if puller.is_none() {
         let flags = ClientFlags::AUTHENTICATED.or(ClientFlags::REPLY_OFF).or(ClientFlags::SLOT_TARGET);
-        server.clients.add(Client { flags, created: now, last_interaction: now, ..Client::default() }).0
-    });
+        let (id, _index) =
+            server.clients.add(Client { flags, created: now, last_interaction: now, ..Client::default() });
+        Some(id)
+    } else {
+        None
+    };
     let export = Export {
         about,
         puller,
@@ -204,13 +235,12 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, pull
 
 /// Handles an established link.
 pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
-    let Some(export) = cx.slot_moves.exports.get(&number) else { return tasks::pull_opened(cx, number) };
+    let Some(export) = cx.slot_moves.exports.get(&number) else {
+        tasks::pull_opened(cx, number);
+        return;
+    };
     let about = &export.about;
-    let source = about.source.to_string();
-    let name = about.name.clone();
-    let mut words = vec![b"CLUSTER".to_vec(), b"SYNCSLOTS".to_vec(), b"ESTABLISH".to_vec(), b"SOURCE".to_vec()];
-    words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
-    words.extend(ranges_as_words(&about.slots));
+    let mut words = import::establish_command(about);
     let pinned = cx.keyspace.pinned_databases();
     if !pinned.is_empty() {
         words.extend([import::PINNED_OPTION.to_vec(), pinned.to_string().into_bytes()]);
@@ -247,7 +277,8 @@ pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
 /// Handles a link that closed or failed to connect.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(export) = server.slot_moves.exports.get(&number) else {
-        return tasks::pull_closed(&mut MigrationContext::of(server), number, end);
+        tasks::pull_closed(&mut MigrationContext::of(server), number, end);
+        return;
     };
     match (export.about.state, end) {
         // This is expected: the target closes the link when it claims the slots. The cluster bus reports the claim.
@@ -264,8 +295,9 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
 /// one. The second-to-last reply answers FUNCTION RESTORE, which may fail. Without functions it answers AUTH, which
 /// must succeed.
 fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
-    let is_tolerated = due == 2
-        && !["-WRONGPASS", "-ERR AUTH", "-ERR max number", "-DENIED"].iter().any(|start| reply.starts_with(start));
+    const LOGIN_ERRORS: [&str; 4] = ["-WRONGPASS", "-ERR AUTH", "-ERR max number", "-DENIED"];
+    let is_login_error = LOGIN_ERRORS.iter().any(|prefix| reply.starts_with(prefix));
+    let is_tolerated = due == 2 && !is_login_error;
     if is_tolerated {
         log::warning(&format!("Cannot copy the functions to the target node: {}", log::user_data(reply.trim_end())));
     }
@@ -276,21 +308,23 @@ fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else {
-        return tasks::pull_received(&mut MigrationContext::of(server), number, bytes);
+        tasks::pull_received(&mut MigrationContext::of(server), number, bytes);
+        return;
     };
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
     export.line.extend_from_slice(bytes);
     if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, tolerate_refused_functions) {
         // The reply to ESTABLISH is the last one, so an error in an earlier reply means that authentication has failed.
-        let message = match export.replies_due > 1 {
-            true => format!("Failed to AUTH to target node: {text}"),
-            false if text.starts_with("-ERR syntax") && !server.keyspace.pinned_databases().is_empty() => {
-                format!("The target does not support cluster-pinned-databases: {text}")
-            }
-            false => format!("Received error during handshake to target: {text}"),
+        let message = if export.replies_due > 1 {
+            format!("Failed to AUTH to target node: {text}")
+        } else if text.starts_with("-ERR syntax") && !server.keyspace.pinned_databases().is_empty() {
+            format!("The target does not support cluster-pinned-databases: {text}")
+        } else {
+            format!("Received error during handshake to target: {text}")
         };
-        return abort(server, number, &message);
+        abort(server, number, &message);
+        return;
     }
     if export.replies_due > 0 {
         return;
@@ -300,17 +334,21 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         export.about.updated = now.unix().0;
         send(&mut MigrationContext::of(server), number, &[b"ACK"]);
     }
+    handle_requests(server, number);
+}
+
+/// Handles the requests that the target has sent after the handshake. An invalid one aborts the export.
+fn handle_requests(server: &mut Server, number: u64) {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     let line = std::mem::take(&mut export.line);
     export.requests.push(&line);
     let mut requests = std::mem::take(&mut export.requests);
     let mut is_understood = requests.parse().is_ok();
-    let first = requests.position();
-    let mut done = first;
+    let mut done = requests.position();
     while is_understood && let Some((argv, end)) = requests.next_command() {
         done = end;
-        if let [_, _, what, ..] = argv.as_slice() {
-            is_understood = answer(server, number, &what.to_ascii_uppercase());
+        if let [_cluster, _syncslots, subcommand, ..] = argv.as_slice() {
+            is_understood = handle_request(server, number, &subcommand.to_ascii_uppercase());
         }
     }
     requests.forget(done, |_| ());
@@ -329,41 +367,45 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
 }
 
 /// Handles a request from the target. Returns false if the request is invalid in the current state.
-fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
-    let now = server.now.unix().0;
-    let is_recorded = server.slot_moves.exports.get(&number).is_some_and(|export| {
-        slot_transfer::is_recorded(
-            server.sync_replication.as_deref(),
-            server.cluster.as_deref(),
-            &server.config,
-            &server.debug,
-            &export.about.target,
-        )
-    });
+fn handle_request(server: &mut Server, number: u64, subcommand: &[u8]) -> bool {
     let is_fenced = server.is_fenced();
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return true };
-    let next = match (what, export.about.state) {
-        (b"ACK", _) => return true,
-        (b"REQUEST-PAUSE", MoveState::Snapshotting) if export.encoder.is_none() => MoveState::WaitingToPause,
-        (b"REQUEST-FAILOVER", MoveState::Paused) if !is_fenced => MoveState::Granted,
+    match (subcommand, export.about.state) {
+        (b"ACK", _) => {}
+        (b"REQUEST-PAUSE", MoveState::Snapshotting) if export.encoder.is_none() => {
+            export.about.state = MoveState::WaitingToPause;
+            export.about.updated = server.now.unix().0;
+            export.asked_at = Some(server.now.mono);
+        }
+        (b"REQUEST-FAILOVER", MoveState::Paused) if !is_fenced => grant_slots(server, number),
         _ => return false,
-    };
-    export.about.state = next;
-    export.about.updated = now;
-    if next == MoveState::WaitingToPause {
-        export.asked_at = Some(server.now.mono);
     }
-    assert!(next != MoveState::Granted || export.paused_at.is_some(), "writes are paused before slots are granted");
-    if next == MoveState::Granted && is_recorded {
+    true
+}
+
+/// Allows the target to claim the slots. Between shards with in-sync sets this is an offer in the in-sync record
+/// (`sync_replication::transfer`), and otherwise a message.
+fn grant_slots(server: &mut Server, number: u64) {
+    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+    assert!(export.paused_at.is_some(), "writes are paused before slots are granted");
+    export.about.state = MoveState::Granted;
+    export.about.updated = server.now.unix().0;
+    let is_recorded = slot_transfer::is_recorded(
+        server.sync_replication.as_deref(),
+        server.cluster.as_deref(),
+        &server.config,
+        &server.debug,
+        &export.about.target,
+    );
+    if is_recorded {
         export.is_offered = true;
         if let Some(sync) = &mut server.sync_replication {
             sync.wake();
         }
-    } else if next == MoveState::Granted {
+    } else {
         export.granted_at = Some(server.now.mono);
         send(&mut MigrationContext::of(server), number, &[b"FAILOVER-GRANTED"]);
     }
-    true
 }
 
 /// Queues a CLUSTER SYNCSLOTS message after all pending output.
@@ -383,7 +425,8 @@ fn send(cx: &mut MigrationContext<'_>, number: u64, words: &[&[u8]]) {
 fn flush(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return };
     if export.puller.is_some() {
-        return export_redis::flush(cx, number, false);
+        export_redis::flush(cx, number, false);
+        return;
     }
     while export.unsent < UNSENT_MAX
         && let Some(bytes) = export.outbox.pop_front()
@@ -424,9 +467,11 @@ pub(crate) fn feed(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, command
 /// The slot that a command changes.
 pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: DbIndex, argv: &[&[u8]]) -> Option<Slot> {
     let entry = commands.entry(lookup_command(commands, argv).ok()?);
+    if !entry.info().flags.has(Flags::WRITE) {
+        return None;
+    }
     match entry.key_place {
         KeyPlace::Nowhere => None,
-        _ if !entry.info().flags.has(Flags::WRITE) => None,
         KeyPlace::First => argv.get(1).map(|key| keyspace.slot_in(db, key)),
         _ => {
             let keys = entry.info().find_keys(argv).unwrap_or_default();
@@ -435,6 +480,7 @@ pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: Db
     }
 }
 
+/// Buffers a write for the export of its slot. If the slot's scan has not begun, the scan will see the write's result.
 fn forward_write(slot_moves: &mut SlotMigrations, slot: Slot, command: &[u8]) {
     let db = slot_moves.selected;
     for export in slot_moves.exports.values_mut().filter(|export| export.about.slots.has(slot)) {
@@ -467,8 +513,11 @@ pub fn work(server: &mut Server) {
         let is_due = server.slot_moves.exports.get(&number).is_some_and(|export| may_walk(server, export));
         let slice_us = time_share::slice_us(server, SLICE_US);
         let cx = &mut MigrationContext::of(server);
-        let walked = if is_due { walk(cx, number, slice_us) } else { Ok(()) };
-        if let Err(why) = walked.and_then(|()| collect(cx, number)) {
+        let mut result = if is_due { walk(cx, number, slice_us) } else { Ok(()) };
+        if result.is_ok() {
+            result = collect(cx, number);
+        }
+        if let Err(why) = result {
             abort(server, number, &why);
         }
         pause_if_ready(server, number);
@@ -488,6 +537,7 @@ fn may_delete(server: &Server) -> bool {
     server.slot_moves.has_leftovers && server.pause.until.is_none() && !is_role_uncertain(server)
 }
 
+/// Whether this export may start or continue its scan now.
 fn may_walk(server: &Server, export: &Export) -> bool {
     let has_room = export.waiting_bytes() + server.keyspace.snapshot_bytes_held() < server.memory.scan_window();
     match export.about.state {
@@ -499,8 +549,8 @@ fn may_walk(server: &Server, export: &Export) -> bool {
 
 /// Is any export scanning keys? Only one does at a time.
 fn is_walking(server: &Server) -> bool {
-    let is_it = |export: &Export| export.about.state == MoveState::Snapshotting && export.encoder.is_some();
-    server.slot_moves.exports.values().any(is_it)
+    let is_scanning = |export: &Export| export.about.state == MoveState::Snapshotting && export.encoder.is_some();
+    server.slot_moves.exports.values().any(is_scanning)
 }
 
 /// Scans keys for one time slice. An error aborts the export.
@@ -515,7 +565,6 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(),
         export.about.updated = cx.now.unix().0;
     }
     let until = cx.host.mono_us() + slice_us;
-    let databases = cx.keyspace.databases();
     while cx.host.mono_us() < until {
         let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
         let Some(encoder) = &mut export.encoder else { return Ok(()) };
@@ -528,10 +577,11 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(),
                 encoder.finish();
                 break;
             };
-            if (0..databases).all(|db| cx.keyspace.count_in_slot(DbIndex(db as u16), slot) == 0) {
+            if !has_keys(cx.keyspace, slot) {
                 export.walked.insert(slot);
                 continue;
             }
+            debug_assert!(export.held.is_empty(), "writes are held only during the scan of their slot");
             export.walking = Some(slot);
             cx.keyspace.begin_slot_walk(slot);
             continue;
@@ -593,23 +643,13 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
 /// Pauses writes to the slots once the target has requested it and has nearly caught up.
 fn pause_if_ready(server: &mut Server, number: u64) {
     let now = server.now.mono;
-    // Do not pause while this master is taking over slots itself: two masters that transfer slots to each other
-    // simultaneously would claim them with the same epoch.
-    let is_taking_over = server.slot_moves.is_taking_over();
-    let prevent = server.slot_moves.prevent_pause
-        || server.scripting.parked.is_some()
-        || is_taking_over
-        || slot_transfer::is_pending(server.sync_replication.as_deref())
-        || is_failing_over(server);
-    let config = &server.config;
-    let most = config.slot_migration_max_failover_repl_bytes;
-    let later = config.cluster_slot_migration_handoff_max_lag_bytes;
+    if !may_pause(server) {
+        return;
+    }
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
-    // The last chunk holds this turn's writes, and does not count as lag.
-    let before_this_turn = export.unsent + export.outbox_bytes - export.outbox.back().map_or(0, Vec::len);
-    let has_waited = export.asked_at.is_some_and(|at| now.since(at) >= SECOND_US);
-    let is_near = most < 0 || before_this_turn as u64 <= if has_waited { later.max(most as u64) } else { most as u64 };
-    if export.about.state != MoveState::WaitingToPause || prevent || export.encoder.is_some() || !is_near {
+    let is_requested = export.about.state == MoveState::WaitingToPause;
+    let is_snapshot_queued = export.encoder.is_none();
+    if !is_requested || !is_snapshot_queued || !is_lag_small(&server.config, export, now) {
         return;
     }
     debug_assert!(export.to_walk.is_empty(), "all slots are scanned before the pause");
@@ -623,11 +663,40 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     log::notice(&format!("Pausing writes to slots {} for the ownership transfer", export.about.slots));
     let is_pulled = export.puller.is_some();
     if is_pulled {
+        // A Redis target may claim the slots as soon as it reads STREAM-EOF.
         export.granted_at = Some(now);
         export.about.state = MoveState::Granted;
     }
     server.update_write_restrictions();
-    send(&mut MigrationContext::of(server), number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
+    let message: &[u8] = if is_pulled { b"STREAM-EOF" } else { b"PAUSED" };
+    send(&mut MigrationContext::of(server), number, &[message]);
+}
+
+/// Whether this master may start an ownership transfer now.
+fn may_pause(server: &Server) -> bool {
+    // Do not pause while this master is taking over slots itself: two masters that transfer slots to each other
+    // simultaneously would claim them with the same epoch.
+    let has_other_transfer =
+        server.slot_moves.is_taking_over() || slot_transfer::is_pending(server.sync_replication.as_deref());
+    let is_script_parked = server.scripting.parked.is_some();
+    !server.slot_moves.prevent_pause && !is_script_parked && !has_other_transfer && !is_failing_over(server)
+}
+
+/// Whether so little is left to send that writes may be paused. A second after the target's request, the larger of two
+/// limits applies.
+fn is_lag_small(config: &Config, export: &Export, now: MonoTime) -> bool {
+    if config.slot_migration_max_failover_repl_bytes < 0 {
+        return true;
+    }
+    let mut lag_bytes_max = config.slot_migration_max_failover_repl_bytes as u64;
+    let has_waited = export.asked_at.is_some_and(|at| now.since(at) >= SECOND_US);
+    if has_waited {
+        lag_bytes_max = lag_bytes_max.max(config.cluster_slot_migration_handoff_max_lag_bytes);
+    }
+    // The last chunk holds this turn's writes, and does not count as lag.
+    let last_chunk_bytes = export.outbox.back().map_or(0, Vec::len);
+    let lag_bytes = export.unsent + export.outbox_bytes - last_chunk_bytes;
+    lag_bytes as u64 <= lag_bytes_max
 }
 
 /// Is this master about to fail over to a replica? No ownership transfer starts during a failover.
@@ -654,7 +723,8 @@ fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
     note_end(&mut MigrationContext::of(server), export.about, state, message);
     server.update_write_restrictions();
     follow_consumers(server);
-    if !server.slot_moves.is_handing_over() && std::mem::take(&mut server.slot_moves.holds_clients) {
+    if !server.slot_moves.is_handing_over() && server.slot_moves.holds_clients {
+        server.slot_moves.holds_clients = false;
         wake::resume_paused(server);
     }
 }
@@ -667,13 +737,21 @@ pub(crate) fn abort(server: &mut Server, number: u64, message: &str) {
 /// CLUSTER CANCELSLOTMIGRATIONS: cancels all exports, or the one named, except those whose target may already own the
 /// slots. Returns the number of matching exports, including those exceptions.
 pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
-    let is_meant = |export: &Export| name.is_none_or(|name| export.about.name == name);
-    let meant = server.slot_moves.exports.iter().filter(|(_, export)| is_meant(export));
-    let meant: Vec<(u64, MoveState)> = meant.map(|(number, export)| (*number, export.about.state)).collect();
-    for (number, _) in meant.iter().filter(|(_, state)| *state != MoveState::Granted) {
-        finish(server, *number, MoveState::Cancelled, "");
+    let mut matching_count = 0;
+    let mut cancellable = Vec::new();
+    for (&number, export) in &server.slot_moves.exports {
+        if name.is_some_and(|name| export.about.name != name) {
+            continue;
+        }
+        matching_count += 1;
+        if export.about.state != MoveState::Granted {
+            cancellable.push(number);
+        }
     }
-    meant.len()
+    for number in cancellable {
+        finish(server, number, MoveState::Cancelled, "");
+    }
+    matching_count
 }
 
 /// Aborts the migrations that still accept writes. A paused migration does not grow, and its target may already own the
@@ -691,9 +769,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     let is_touched = |export: &Export| export.about.slots.iter().any(|slot| slots.has(slot));
     let touched = server.slot_moves.exports.iter().filter(|(_, export)| is_touched(export));
     for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
-        if let Some((state, message)) = outcome_without_slots(server, number) {
-            finish(server, number, state, message);
-        }
+        finish_without_slots(server, number);
     }
     if let Some(sync) = &mut server.sync_replication {
         sync.wake();
@@ -713,50 +789,60 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
 /// Handles this master becoming a replica, either of its successor or of the target that received its last slots.
 pub(crate) fn demoted(server: &mut Server) {
     for number in server.slot_moves.exports.keys().copied().collect::<Vec<_>>() {
-        if let Some((state, message)) = outcome_without_slots(server, number) {
-            finish(server, number, state, message);
-        }
+        finish_without_slots(server, number);
     }
 }
 
-/// The outcome of an export whose slots this node no longer owns. It has succeeded if the target owns them.
-fn outcome_without_slots(server: &Server, number: u64) -> Option<(MoveState, &'static str)> {
-    let (cluster, export) = server.cluster.as_ref().zip(server.slot_moves.exports.get(&number))?;
+/// Finishes an export whose slots this node no longer owns. It has succeeded if they were granted to the target, and
+/// the target owns them.
+fn finish_without_slots(server: &mut Server, number: u64) {
+    let Some(cluster) = &server.cluster else { return };
+    let Some(export) = server.slot_moves.exports.get(&number) else { return };
     let nodes = cluster.nodes();
     let target = nodes.find(&export.about.target);
-    let has_all = target.is_some() && export.about.slots.iter().all(|slot| nodes.owner(slot) == target);
-    match has_all && export.about.state == MoveState::Granted {
-        true => Some((MoveState::Success, "")),
-        false => Some((MoveState::Failed, "Slots are no longer owned by myself")),
+    let target_owns_all = target.is_some() && export.about.slots.iter().all(|slot| nodes.owner(slot) == target);
+    if target_owns_all && export.about.state == MoveState::Granted {
+        finish(server, number, MoveState::Success, "");
+    } else {
+        abort(server, number, "Slots are no longer owned by myself");
     }
 }
 
 /// Schedules the deletion of keys in slots that other nodes own.
 fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
-    let databases = (0..keyspace.databases()).map(|db| DbIndex(db as u16));
-    let slots: Vec<Slot> = slot_moves.leftovers.iter().collect();
-    let in_slot = |slot: &Slot| databases.clone().map(|db| keyspace.count_in_slot(db, *slot)).sum::<usize>();
-    let keys = slots.iter().map(in_slot).sum::<usize>() as u64;
-    let moves = &mut *slot_moves;
-    moves.trim.keys = keys;
-    moves.trim.trimmed = 0;
-    moves.trim.started += u64::from(!std::mem::replace(&mut moves.has_leftovers, true));
+    let mut key_count = 0;
+    for slot in slot_moves.leftovers.iter() {
+        for db in 0..keyspace.databases() {
+            key_count += keyspace.count_in_slot(DbIndex(db as u16), slot);
+        }
+    }
+    slot_moves.trim.keys = key_count as u64;
+    slot_moves.trim.trimmed = 0;
+    if !slot_moves.has_leftovers {
+        slot_moves.has_leftovers = true;
+        slot_moves.trim.started += 1;
+    }
 }
 
-/// Deletes keys in slots that other nodes own, for up to `us` microseconds.
-fn delete_leftovers(server: &mut Server, us: u64) {
+/// Deletes keys in slots that other nodes own, for up to `budget_us`. `u64::MAX` requests the deletion of all of them.
+fn delete_leftovers(server: &mut Server, budget_us: u64) {
     if server.is_replica() {
         // A replica deletes no leftover keys itself, because its master propagates the deletions.
         server.slot_moves.leftovers = SlotSet::default();
-        server.slot_moves.trim.cancelled += u64::from(std::mem::take(&mut server.slot_moves.has_leftovers));
+        if server.slot_moves.has_leftovers {
+            server.slot_moves.has_leftovers = false;
+            server.slot_moves.trim.cancelled += 1;
+        }
         return;
     }
     // A restarted master may be about to learn that it is now a replica. Its data must then still match its replication
     // offset, so nothing is deleted yet.
-    if us != u64::MAX && is_role_uncertain(server) || server.is_fenced() {
+    let can_wait = budget_us != u64::MAX;
+    let awaits_role = can_wait && is_role_uncertain(server);
+    if awaits_role || server.is_fenced() {
         return;
     }
-    let until = server.host.mono_us().saturating_add(us);
+    let until = server.host.mono_us().saturating_add(budget_us);
     server.slot_moves.leftovers = server.slot_moves.leftovers.without(&slot_transfer::protected_slots(server));
     let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
     for slot in leftovers {
@@ -786,12 +872,13 @@ fn is_role_uncertain(server: &Server) -> bool {
 /// Finds keys that a former master of this shard had not yet deleted.
 pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, cluster: Option<&Cluster>) {
     let Some(cluster) = cluster else { return };
-    let databases = keyspace.databases();
     for slot in Slot::all() {
-        let is_of_other = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
-        let has_keys = || (0..databases).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0);
-        let comes = || cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
-        if is_of_other && has_keys() && !comes() && !cluster.awaits_release(slot) {
+        let has_other_owner = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
+        if !has_other_owner || !has_keys(keyspace, slot) {
+            continue;
+        }
+        let is_importing = cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
+        if !is_importing && !cluster.awaits_release(slot) {
             slot_moves.leftovers.insert(slot);
         }
     }
@@ -810,7 +897,8 @@ pub fn end_leftovers(server: &mut Server) {
 /// Aborts all migrations after a flush: the peer has keys that no longer exist here.
 pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
-    if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
+    if flushes != server.slot_moves.flushes_seen {
+        server.slot_moves.flushes_seen = flushes;
         let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
         for number in numbers {
             abort(server, number, FLUSHED);
@@ -823,54 +911,82 @@ pub(crate) fn follow_flushes(server: &mut Server) {
 pub fn cron(server: &mut Server) {
     import::cron(server);
     tasks::cron(server);
-    let now = server.now.mono;
-    let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
-    let pause_max = server.config.cluster_slot_migration_write_pause_timeout.max(1) as u64 * 1000;
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for number in numbers {
         let Some(export) = server.slot_moves.exports.get(&number) else { continue };
         if is_killed(server, export.client) {
             abort(server, number, LOST_TARGET);
-            continue;
-        }
-        let is_due = |at: MonoTime| now.since(at) >= SECOND_US;
-        // A pulling target sends nothing until it has all keys; only its connections show that it is alive.
-        let is_pulled = export.puller.is_some() && export.about.state != MoveState::Connecting;
-        let is_open = !is_pulled
-            && !matches!(export.about.state, MoveState::Connecting | MoveState::AwaitingAnswer | MoveState::Granted);
-        if export.is_offered {
+        } else if export.is_offered {
             // An offer has no timeout: only the in-sync record of the target's shard resolves it.
         } else if let Some(granted_at) = export.granted_at {
-            // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is
-            // final.
-            let is_half = now.since(granted_at) >= pause_max / 2;
-            let is_over = now.since(granted_at) >= pause_max;
-            let Some(cluster) = server.cluster.as_mut().filter(|_| is_half) else { continue };
-            // This node may have been replaced while it was partitioned, so it asks the other nodes again once it is up
-            // to date.
-            let is_up_to_date = cluster.is_up_to_date(server.now);
-            let asked_at = export.others_asked_at.filter(|_| is_up_to_date);
-            if is_up_to_date && asked_at.is_none() {
-                cluster.ask_about_slots(server.now);
-            }
-            let has_waited = |at: &MonoTime| is_over && now.since(*at) >= pause_max / 2;
-            let is_taken_back = asked_at.filter(has_waited).is_some_and(|at| cluster.take_slots_back(server.now, at));
-            if let Some(export) = server.slot_moves.exports.get_mut(&number) {
-                export.others_asked_at = is_up_to_date.then_some(asked_at.unwrap_or(now));
-            }
-            if is_taken_back {
-                abort(server, number, UNPAUSED_EARLY);
-            }
-        } else if export.paused_at.is_some_and(|at| now.since(at) >= pause_max) {
-            abort(server, number, UNPAUSED_EARLY);
-        } else if !is_pulled && export.paused_at.is_none() && now.since(export.heard_at) >= silence_max {
-            abort(server, number, SILENT);
-        } else if is_open && !export.is_within_command && is_due(export.told_at) {
+            reclaim_if_unclaimed(server, number, granted_at);
+        } else if let Some(reason) = timeout_reason(&server.config, export, server.now.mono) {
+            abort(server, number, reason);
+        } else if is_heartbeat_due(export, server.now.mono) {
             send(&mut MigrationContext::of(server), number, &[b"ACK"]);
         }
     }
-    let most = server.config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize;
-    server.slot_moves.ended.truncate(most);
+    server.slot_moves.ended.truncate(ended_count_max(&server.config));
+}
+
+/// Takes back granted slots that the target has not claimed. After half the pause timeout, this node asks the other
+/// nodes about the slots. After another half it aborts the export, provided that a majority has answered.
+fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at: MonoTime) {
+    let now = server.now;
+    let timeout_us = pause_timeout_us(&server.config);
+    // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is final.
+    if now.mono.since(granted_at) < timeout_us / 2 {
+        return;
+    }
+    let Some(cluster) = &mut server.cluster else { return };
+    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+    debug_assert!(export.paused_at.is_some(), "writes stay paused while slots are granted");
+    if !cluster.is_up_to_date(now) {
+        // This node may have been replaced while it was partitioned, so it asks again once it is up to date.
+        export.others_asked_at = None;
+        return;
+    }
+    let Some(asked_at) = export.others_asked_at else {
+        cluster.ask_about_slots(now);
+        export.others_asked_at = Some(now.mono);
+        return;
+    };
+    let has_grant_expired = now.mono.since(granted_at) >= timeout_us;
+    let has_awaited_answers = now.mono.since(asked_at) >= timeout_us / 2;
+    if !has_grant_expired || !has_awaited_answers {
+        return;
+    }
+    let is_taken_back = cluster.take_slots_back(now, asked_at);
+    if is_taken_back {
+        abort(server, number, UNPAUSED_EARLY);
+    }
+}
+
+fn pause_timeout_us(config: &Config) -> u64 {
+    config.cluster_slot_migration_write_pause_timeout.max(1) as u64 * 1000
+}
+
+/// The error for an export that has timed out before its slots were granted.
+fn timeout_reason(config: &Config, export: &Export, now: MonoTime) -> Option<&'static str> {
+    if let Some(paused_at) = export.paused_at {
+        let is_pause_too_long = now.since(paused_at) >= pause_timeout_us(config);
+        return is_pause_too_long.then_some(UNPAUSED_EARLY);
+    }
+    // A pulling target sends nothing until it has all keys; only its connections show that it is alive.
+    if export.puller.is_some() && export.about.state != MoveState::Connecting {
+        return None;
+    }
+    let silence_us_max = config.repl_timeout.max(1) as u64 * SECOND_US;
+    let is_silent = now.since(export.heard_at) >= silence_us_max;
+    is_silent.then_some(SILENT)
+}
+
+/// Whether to send an ACK now. A pulling target gets none, and an ACK must not split a partially queued command.
+fn is_heartbeat_due(export: &Export, now: MonoTime) -> bool {
+    let is_transferring =
+        !matches!(export.about.state, MoveState::Connecting | MoveState::AwaitingAnswer | MoveState::Granted);
+    let may_send = is_transferring && export.puller.is_none() && !export.is_within_command;
+    may_send && now.since(export.told_at) >= SECOND_US
 }
 
 /// Has CLIENT KILL closed the pseudo-client that represents a link?

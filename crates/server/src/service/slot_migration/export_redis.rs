@@ -64,19 +64,17 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
     if !server.keyspace.pinned_databases().is_empty() {
         return Err(CommandError::err("The source has cluster-pinned-databases, which the target does not support"));
     }
-    if cluster.has_open_slots() != (false, false) {
+    let (is_migrating, is_importing) = cluster.has_open_slots();
+    if is_migrating || is_importing {
         return Err(CommandError::err("all slot states must be STABLE to start a slot migration task."));
     }
     let is_moving = |slot: Slot| server.slot_moves.exports.values().any(|export| export.about.slots.has(slot));
     if slots.iter().any(is_moving) {
         return Err(CommandError::err(BUSY));
     }
-    let target = server
-        .slot_moves
-        .pullers
-        .get(&client)
-        .copied()
-        .ok_or(CommandError::err("The node did not introduce itself"))?;
+    let Some(&target) = server.slot_moves.pullers.get(&client) else {
+        return Err(CommandError::err("The node did not introduce itself"));
+    };
     let myself = nodes.myself().id;
     let mut about = export::describe(&mut server.rng, server.now, false, slots, myself, target);
     if let Some(task) = NodeId::parse(task) {
@@ -98,36 +96,34 @@ pub fn open_channel(
     client: ClientId,
     task: &[u8],
 ) -> Result<(), CommandError> {
-    let waits = |number: &u64| {
-        let export = &slot_moves.exports[number];
+    let waiting = slot_moves.exports.values_mut().find(|export| {
         export.about.name.as_bytes() == task && export.about.state == MoveState::Connecting && export.puller.is_some()
-    };
-    let Some(number) = slot_moves.exports.keys().copied().find(waits) else {
+    });
+    let Some(export) = waiting else {
         return Err(CommandError::err(BUSY));
     };
-    let mut first = Vec::new();
+    // The functions precede the keys.
+    let mut preamble = Vec::new();
     let codes: Vec<&[u8]> = scripting.libraries.iter().map(|library| library.code.as_slice()).collect();
     if !codes.is_empty() {
         let payload = functions::dump(codes.into_iter());
-        write_request(&mut first, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]);
+        write_request(&mut preamble, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]);
     }
-    let now = now.unix().0;
-    if let Some(export) = slot_moves.exports.get_mut(&number) {
-        if let Some(puller) = &mut export.puller {
-            puller.keys = Some(client);
-        }
-        export.about.state = MoveState::WaitingToSnapshot;
-        export.about.updated = now;
-        export.outbox_bytes += first.len();
-        export.outbox.push_back(first);
+    if let Some(puller) = &mut export.puller {
+        puller.keys = Some(client);
     }
+    export.about.state = MoveState::WaitingToSnapshot;
+    export.about.updated = now.unix().0;
+    export.outbox_bytes += preamble.len();
+    export.outbox.push_back(preamble);
     Ok(())
 }
 
+/// The number of the export that uses this connection.
 fn number_of(slot_moves: &SlotMigrations, client: ClientId) -> Option<u64> {
-    let is_it = |puller: &Puller| puller.stream == client || puller.keys == Some(client);
+    let uses_client = |puller: &Puller| puller.stream == client || puller.keys == Some(client);
     let mut exports = slot_moves.exports.iter();
-    exports.find(|(_, export)| export.puller.as_ref().is_some_and(is_it)).map(|(number, _)| *number)
+    exports.find(|(_, export)| export.puller.as_ref().is_some_and(uses_client)).map(|(number, _)| *number)
 }
 
 /// `CLUSTER SYNCSLOTS ACK state offset`: the target has all keys.
@@ -156,7 +152,8 @@ pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
 pub(crate) fn client_gone(slot_moves: &mut SlotMigrations, client: ClientId) -> Option<u64> {
     slot_moves.pullers.remove(&client);
     let number = number_of(slot_moves, client)?;
-    (slot_moves.exports.get(&number)?.about.state != MoveState::Granted).then_some(number)
+    let export = slot_moves.exports.get(&number)?;
+    if export.about.state == MoveState::Granted { None } else { Some(number) }
 }
 
 /// Moves queued output to the connection, up to `UNSENT_MAX`. With `is_end_of_keys`, moves the whole rest of the

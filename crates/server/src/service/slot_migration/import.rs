@@ -3,6 +3,18 @@
 //!
 //! The AOF and the replicas get the same commands between ESTABLISH and FINISH, so neither a failover nor a restart
 //! exposes a partial import.
+//!
+//! | `MoveState` | event | next state |
+//! |---|---|---|
+//! | `AwaitingAck` | the source's first command | `ReceivingSnapshot` |
+//! | `ReceivingSnapshot` | SNAPSHOT-EOF, then a wait for the replicas; REQUEST-PAUSE is sent | `AwaitingPause` |
+//! | `AwaitingPause` | PAUSED, and the keys are durable; REQUEST-FAILOVER is sent | `AskingForSlots` |
+//! | `AskingForSlots` | FAILOVER-GRANTED | `Granted` |
+//! | `AskingForSlots` | an offer in the source's in-sync record | `Success` |
+//! | `Granted` | this master claims the slots | `Success` |
+//! | `OnMaster` (a replayed import) | FINISH, or this node becomes a master | a final state |
+//!
+//! Every state can end in `Failed`, and every state but `Granted` in `Cancelled`.
 
 use crate::base::commit::PropagationOffset;
 use crate::base::log;
@@ -99,7 +111,9 @@ pub fn read_ranges(argv: &[&[u8]], at: &mut usize) -> Result<SlotSet, CommandErr
     while let Some(first) = argv.get(*at).copied().and_then(crate::base::number::parse_i64) {
         let last = argv.get(*at + 1).ok_or(CommandError::err("No end slot for final slot range"))?;
         let slot_of = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok()).and_then(Slot::new);
-        let (Some(first), Some(last)) = (slot_of(Some(first)), slot_of(crate::base::number::parse_i64(last))) else {
+        let first = slot_of(Some(first));
+        let last = slot_of(crate::base::number::parse_i64(last));
+        let (Some(first), Some(last)) = (first, last) else {
             return Err(CommandError::err("Invalid or out of range slot"));
         };
         if first > last {
@@ -126,14 +140,17 @@ pub fn read_ranges(argv: &[&[u8]], at: &mut usize) -> Result<SlotSet, CommandErr
 /// If it is not a master, is fenced, or has slots in the migrating or importing state.
 pub fn check_can_begin(server: &Server) -> Result<(), CommandError> {
     let Some(cluster) = &server.cluster else { return Ok(()) };
-    match cluster.has_open_slots() {
-        _ if !cluster.nodes().myself().is_master() => {
-            Err(CommandError::err("Slot migration can only be used on primary nodes."))
-        }
-        _ if server.is_fenced() => Err(CommandError::err("This master does not hold its shard's in-sync set yet.")),
-        (true, _) => Err(CommandError::err("Slots are being manually migrated")),
-        (_, true) => Err(CommandError::err("Slots are being manually imported")),
-        _ => Ok(()),
+    let (is_migrating, is_importing) = cluster.has_open_slots();
+    if !cluster.nodes().myself().is_master() {
+        Err(CommandError::err("Slot migration can only be used on primary nodes."))
+    } else if server.is_fenced() {
+        Err(CommandError::err("This master does not hold its shard's in-sync set yet."))
+    } else if is_migrating {
+        Err(CommandError::err("Slots are being manually migrated"))
+    } else if is_importing {
+        Err(CommandError::err("Slots are being manually imported"))
+    } else {
+        Ok(())
     }
 }
 
@@ -200,6 +217,7 @@ fn begin(cx: &mut MigrationContext<'_>, proposal: Proposal, client: Option<Clien
     begin_as(cx, number, proposal, client);
 }
 
+/// Registers an import under `number`. `client` is the source's connection, or None if the import is replayed.
 pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Proposal, client: Option<ClientId>) {
     let Some(cluster) = &cx.cluster else { return };
     let myself = cluster.nodes().myself().id;
@@ -208,10 +226,10 @@ pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Pro
     about.name = name;
     about.state = if client.is_some() { MoveState::AwaitingAck } else { MoveState::OnMaster };
     // If this node has requested the migration, the request is now fulfilled and its link is closed.
-    let is_it = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
-    if let Some(number) = cx.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
-        export::close(cx.actions, number);
-        if let Some(pull) = cx.slot_moves.pulls.remove(&number) {
+    let is_fulfilled = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
+    if let Some((&pull_number, _)) = cx.slot_moves.pulls.iter().find(|(_, pull)| is_fulfilled(pull)) {
+        export::close(cx.actions, pull_number);
+        if let Some(pull) = cx.slot_moves.pulls.remove(&pull_number) {
             about.task = pull.about.name;
             about.retries = pull.about.retries;
         }
@@ -239,11 +257,15 @@ fn propagate_syncslots(propagation: &mut Propagation, argv: &[&[u8]]) {
     }
 }
 
+/// Sends a CLUSTER SYNCSLOTS message to the source, unless that is a Redis node, which has another protocol.
 fn send(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     let now = cx.now.mono;
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.told_at = now;
-    let Some(id) = import.client.filter(|_| import.fetch.is_none()) else { return };
+    if import.fetch.is_some() {
+        return;
+    }
+    let Some(id) = import.client else { return };
     if let Some(client) = cx.clients.get_mut(id) {
         write_request(client.out.tail(), &[b"CLUSTER", b"SYNCSLOTS", word]);
     }
@@ -254,10 +276,11 @@ fn send(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
 #[cold]
 pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
     let Some(client) = server.clients.at(index).map(|client| client.id) else { return };
-    let is_it = |(_, import): &(&u64, &mut Import)| import.client == Some(client);
     let now = server.now;
-    let Some((&number, import)) = server.slot_moves.imports.iter_mut().find(is_it) else {
-        return server.close_client(client, false);
+    let found = server.slot_moves.imports.iter_mut().find(|(_, import)| import.client == Some(client));
+    let Some((&number, import)) = found else {
+        server.close_client(client, false);
+        return;
     };
     import.heard_at = now.mono;
     import.about.acknowledged = now.unix().0;
@@ -266,11 +289,16 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     }
     let is_from_redis = import.fetch.is_some();
     let name = server.commands.entry(id).full_name.as_str();
-    if matches!(name.trim_start_matches('_'), "ft._restoreifnx" | "ft.dictadd" | "ft.dictdel" | "ft.synupdate") {
-        if is_from_redis || permission::check(server, index, id, argv).is_ok() {
-            return apply_definitions(server, index, id, argv, "search indexes");
+    let is_search_definition =
+        matches!(name.trim_start_matches('_'), "ft._restoreifnx" | "ft.dictadd" | "ft.dictdel" | "ft.synupdate");
+    if is_search_definition {
+        let is_permitted = is_from_redis || permission::check(server, index, id, argv).is_ok();
+        if is_permitted {
+            apply_definitions(server, index, id, argv, "search indexes");
+        } else {
+            abort(&mut MigrationContext::of(server), number, "The source may not create search indexes");
         }
-        return abort(&mut MigrationContext::of(server), number, "The source may not create search indexes");
+        return;
     }
     match name {
         "cluster|syncslots" => {
@@ -291,7 +319,8 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = unix_ms;
     if import.fetch.is_some() {
-        return import_redis::handle_syncslots(cx, number, word);
+        import_redis::handle_syncslots(cx, number, word);
+        return;
     }
     match (word, import.about.state) {
         (b"ACK", _) => {}
@@ -316,19 +345,20 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
 fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
     let online = server.working_replicas().count();
     let offset = server.replication.offset_of(offset);
-    let have_all = server.working_replicas().filter(|replica| replica.ack_offset >= offset).count();
+    let acknowledged = server.working_replicas().filter(|replica| replica.ack_offset >= offset).count();
     if online == 0 {
         return !has_electable_replica(server);
     }
     // A stalled replica delays the import only briefly if another replica has acknowledged.
-    have_all == online || server.now.mono.since(since) >= LAG_US_MAX && have_all > 0
+    let has_waited = server.now.mono.since(since) >= LAG_US_MAX;
+    acknowledged == online || (has_waited && acknowledged > 0)
 }
 
 /// Does the cluster know a running replica of this master that has data, and could therefore replace it?
 fn has_electable_replica(server: &Server) -> bool {
     let Some(cluster) = &server.cluster else { return false };
-    let is_excluded = NodeFlags::FAIL.or(NodeFlags::NOFAILOVER);
-    cluster.nodes().replicas_of(MYSELF).any(|(key, node)| !node.flags.has(is_excluded) && !cluster.is_loading(key))
+    let disqualifying = NodeFlags::FAIL.or(NodeFlags::NOFAILOVER);
+    cluster.nodes().replicas_of(MYSELF).any(|(key, node)| !node.flags.has(disqualifying) && !cluster.is_loading(key))
 }
 
 /// Asks each source to pause writes once the replicas have its snapshot, so that no writer waits while a replica
@@ -341,7 +371,8 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
         let replicas = &server.replication.replicas;
         if server.working_replicas().next().is_none() && has_electable_replica(server) {
             // Wait for a full sync in progress; the source still serves writes.
-            if replicas.attached().all(|(_, replica)| replica.is_online()) {
+            let is_any_syncing = replicas.attached().any(|(_, replica)| !replica.is_online());
+            if !is_any_syncing {
                 abort(&mut MigrationContext::of(server), number, NO_REPLICA);
             }
             continue;
@@ -357,37 +388,40 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
 /// Requests ownership of slots whose keys have all arrived and are as durable as the writes that the source
 /// acknowledged: on disk with `appendfsync always`, and on the replicas that are in sync.
 pub(crate) fn ask_when_safe(server: &mut Server) {
-    let now = server.now.mono;
-    let unix_ms = server.now.unix().0;
     let waiting = server.slot_moves.imports.iter().filter(|(_, import)| import.about.state == MoveState::AwaitingPause);
-    let waiting: Vec<_> = waiting.filter_map(|(number, import)| Some((*number, import.complete?))).collect();
-    for (number, (since, epoch, offset)) in waiting {
-        let is_safe = is_replicated(server, offset, since);
-        let is_synced = server.persistence.aof.is_released(epoch, server.propagation.ended_epoch())
-            && server.is_committed(epoch)
-            && !server.is_fenced();
-        let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
+    let waiting: Vec<u64> = waiting.map(|(number, _)| *number).collect();
+    for number in waiting {
+        let Some(import) = server.slot_moves.imports.get(&number) else { continue };
+        let Some((completed_at, epoch, offset)) = import.complete else { continue };
+        let is_on_disk = server.persistence.aof.is_released(epoch, server.propagation.ended_epoch());
+        let is_committed = server.is_committed(epoch) && !server.is_fenced();
+        let is_durable = is_replicated(server, offset, completed_at) && is_on_disk && is_committed;
+        let has_majority = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
+        // Wait while an export has paused writes, because two masters that transfer slots to each other simultaneously
+        // would claim them with the same epoch.
+        let has_paused_export = server.slot_moves.is_handing_over();
         if export::is_failing_over(server) {
             abort(&mut MigrationContext::of(server), number, FAILED_OVER);
-        } else if is_safe && is_synced && is_backed && !server.slot_moves.is_handing_over() {
-            // This branch waits while an export has paused writes (`is_handing_over`), because two masters that
-            // transfer slots to each other simultaneously would claim them with the same epoch.
-            if let Some(import) = server.slot_moves.imports.get_mut(&number) {
-                import.about.state = MoveState::AskingForSlots;
-                import.about.updated = unix_ms;
-                import.asked_at.get_or_insert(now);
-            }
-            // A Redis source grants the slots implicitly by ending its stream.
-            match server.slot_moves.imports.get_mut(&number).filter(|import| import.fetch.is_some()) {
-                Some(import) => {
-                    import.about.state = MoveState::Granted;
-                    claim(&mut MigrationContext::of(server), number);
-                }
-                None => send(&mut MigrationContext::of(server), number, b"REQUEST-FAILOVER"),
-            }
-        } else if now.since(since) >= 2 * LAG_US_MAX {
-            abort(&mut MigrationContext::of(server), number, if is_backed { TOO_SLOW } else { NO_MAJORITY });
+        } else if is_durable && has_majority && !has_paused_export {
+            request_ownership(&mut MigrationContext::of(server), number);
+        } else if server.now.mono.since(completed_at) >= 2 * LAG_US_MAX {
+            let reason = if has_majority { TOO_SLOW } else { NO_MAJORITY };
+            abort(&mut MigrationContext::of(server), number, reason);
         }
+    }
+}
+
+fn request_ownership(cx: &mut MigrationContext<'_>, number: u64) {
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
+    import.about.updated = cx.now.unix().0;
+    import.asked_at.get_or_insert(cx.now.mono);
+    if import.fetch.is_some() {
+        // A Redis source grants the slots implicitly by ending its stream.
+        import.about.state = MoveState::Granted;
+        claim(cx, number);
+    } else {
+        import.about.state = MoveState::AskingForSlots;
+        send(cx, number, b"REQUEST-FAILOVER");
     }
 }
 
@@ -408,24 +442,27 @@ fn apply_definitions(server: &mut Server, index: ClientIndex, id: CommandId, arg
     server.propagation.end_unit();
 }
 
+/// Executes and propagates a write from the source. The import is aborted if the write is outside its slots, does not
+/// fit into memory, or fails.
 fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
     let keys = info.find_keys(argv).unwrap_or_default();
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
     let db = server.clients.get_at(index).map_or(DbIndex(0), |client| client.db);
-    let is_of_slots = |(at, _): &(usize, _)| {
+    let is_in_imported_slot = |(at, _): &(usize, _)| {
         argv.get(*at).is_some_and(|key| import.about.slots.has(server.keyspace.slot_in(db, key)))
     };
-    if keys.is_empty() || !keys.iter().all(is_of_slots) || info.flags.has(Flags::SCRIPT_RUNNER) {
-        return abort(
-            &mut MigrationContext::of(server),
-            number,
-            "The source sent a command that does not belong to the slots",
-        );
+    if keys.is_empty() || !keys.iter().all(is_in_imported_slot) || info.flags.has(Flags::SCRIPT_RUNNER) {
+        abort(&mut MigrationContext::of(server), number, "The source sent a command that does not belong to the slots");
+        return;
     }
     let is_from_redis = import.fetch.is_some();
-    if info.flags.has(Flags::DENYOOM) && memory::make_room(server) == memory::Room::None && !may_overshoot(server) {
-        return abort(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
+    if info.flags.has(Flags::DENYOOM) {
+        let room = memory::make_room(server);
+        if room == memory::Room::None && !may_overshoot(server) {
+            abort(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
+            return;
+        }
     }
     let dirty = server.keyspace.dirty;
     server.keyspace.now = server.now.unix();
@@ -453,10 +490,14 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
 /// cache may exceed its limit slightly until then. Otherwise the data of a full shard would never fit into another
 /// shard of the same size.
 fn may_overshoot(server: &Server) -> bool {
+    let can_evict_any_key = memory::eviction_policy(server).is_some_and(|policy| !policy.volatile_only);
+    if !can_evict_any_key || server.memory.pressure.is_capped() {
+        return false;
+    }
     let limit = server.memory.data_limit;
-    memory::eviction_policy(server).is_some_and(|policy| !policy.volatile_only)
-        && !server.memory.pressure.is_capped()
-        && server.memory_usage().data.saturating_sub(limit) <= server.working_allowance().min(limit / 4)
+    let excess_bytes = server.memory_usage().data.saturating_sub(limit);
+    let excess_bytes_max = server.working_allowance().min(limit / 4);
+    excess_bytes <= excess_bytes_max
 }
 
 /// Executes a command on the hidden keys of an import. Clients cannot see these keys, so there are no keyspace events.
@@ -470,6 +511,7 @@ fn execute(
 ) -> Result<(), CommandError> {
     let vanished = server.keyspace.events.vanished.len();
     let queued = server.keyspace.compression.queued_bytes();
+    // Swap the hidden keys in for this command. The second exchange hides them again.
     server.keyspace.exchange_arrival(number);
     let notify_flags = std::mem::take(&mut server.keyspace.events.notify_flags);
     let result = call::replay(server, index, id, argv, &[]);
@@ -497,6 +539,7 @@ pub(crate) fn replay(
         return execute(server, index, number, id, argv);
     }
     if argv.first() == Some(&deliver::UNLINK_MOVED) {
+        // The key has moved to another node, so its deletion causes no keyspace notification.
         let earlier = server.keyspace.events.notifications.len();
         let result = call::replay(server, index, id, argv, &[]);
         server.keyspace.events.notifications.truncate(earlier);
@@ -519,9 +562,9 @@ pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), 
             begin_replicated(cx, proposal);
         }
         b"FINISH" => {
-            let (state, name, message) = parse_finish(argv)?;
-            let is_it = |(_, import): &(&u64, &Import)| import.about.name == name;
-            if let Some(number) = cx.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
+            let Finish { state, name, message } = parse_finish(argv)?;
+            let found = cx.slot_moves.imports.iter().find(|(_, import)| import.about.name == name);
+            if let Some((&number, _)) = found {
                 finish_locally(cx, number, state, &message);
             }
         }
@@ -531,19 +574,28 @@ pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), 
     Ok(())
 }
 
+/// Starts a replayed import. Earlier imports of any of its slots fail.
 pub(crate) fn begin_replicated(cx: &mut MigrationContext<'_>, proposal: Proposal) {
-    let taken: Vec<u64> = proposal.slots.iter().filter_map(|slot| cx.keyspace.arrival_of(slot)).collect();
-    for number in taken {
+    let overlapping: Vec<u64> = proposal.slots.iter().filter_map(|slot| cx.keyspace.arrival_of(slot)).collect();
+    for number in overlapping {
         finish_locally(cx, number, MoveState::Failed, "Another one has begun");
     }
     begin(cx, proposal, None);
 }
 
+/// The arguments of a FINISH message.
+struct Finish {
+    state: MoveState,
+    name: String,
+    message: String,
+}
+
 /// Parses `CLUSTER SYNCSLOTS FINISH STATE state NAME name MESSAGE text`.
-fn parse_finish(argv: &[&[u8]]) -> Result<(MoveState, String, String), CommandError> {
+fn parse_finish(argv: &[&[u8]]) -> Result<Finish, CommandError> {
     let value = |word: &str| {
-        let at = argv.iter().skip(3).step_by(2).position(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
-        at.and_then(|at| argv.get(4 + 2 * at)).map(|value| String::from_utf8_lossy(value).into_owned())
+        let mut options = argv.get(3..)?.chunks_exact(2);
+        let option = options.find(|option| option[0].eq_ignore_ascii_case(word.as_bytes()))?;
+        Some(String::from_utf8_lossy(option[1]).into_owned())
     };
     let (Some(state), Some(name)) = (value("STATE"), value("NAME")) else { return Err(CommandError::Syntax) };
     let state = match state.to_ascii_uppercase().as_str() {
@@ -551,7 +603,7 @@ fn parse_finish(argv: &[&[u8]]) -> Result<(MoveState, String, String), CommandEr
         "CANCELLED" => MoveState::Cancelled,
         _ => MoveState::Failed,
     };
-    Ok((state, name, value("MESSAGE").unwrap_or_default()))
+    Ok(Finish { state, name, message: value("MESSAGE").unwrap_or_default() })
 }
 
 /// Claims the slots that the source has granted, unless the grant is so old that the source may have resumed writes.
@@ -562,14 +614,19 @@ fn claim(cx: &mut MigrationContext<'_>, number: u64) {
     let now = cx.now;
     let Some(import) = cx.slot_moves.imports.get(&number) else { return };
     let pause_ms = cx.config.cluster_slot_migration_write_pause_timeout.clamp(1, PAUSE_MS) as u64;
-    if import.asked_at.is_none_or(|at| cx.host.mono_us().saturating_sub(at.0) > pause_ms * 500) {
-        return abort(cx, number, "The source was held up for too long");
+    let half_pause_us = pause_ms * 1000 / 2;
+    // Read the clock again, because the process may have stalled since this turn began.
+    let is_too_late = import.asked_at.is_none_or(|at| cx.host.mono_us().saturating_sub(at.0) > half_pause_us);
+    if is_too_late {
+        abort(cx, number, "The source was held up for too long");
+        return;
     }
     debug_assert!(import.complete.is_some(), "all keys arrive before their slots are claimed");
     let slots = import.about.slots.clone();
     let Some(cluster) = &mut cx.cluster else { return };
     if !cluster.is_up_to_date(now) {
-        return abort(cx, number, NO_MAJORITY);
+        abort(cx, number, NO_MAJORITY);
+        return;
     }
     cluster.claim_slots(now, &slots);
     finish(cx, number, MoveState::Success, "");
@@ -597,7 +654,8 @@ pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveStat
         );
     }
     finish_locally(cx, number, state, message);
-    if let Some(client) = client.filter(|_| !is_fetched) {
+    // `finish_locally` has closed the links to a Redis source already.
+    if !is_fetched && let Some(client) = client {
         cx.clients.close(cx.actions, client, false);
     }
 }
@@ -606,10 +664,11 @@ pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveStat
 /// learn of the failure.
 fn undo_at_replicas_of_redis(cx: &mut MigrationContext<'_>, number: u64) {
     let is_redis = |replica: &Replica| !replica.capa_russet && replica.version.is_none();
-    let has_some = cx.replication.replicas.iter().any(|(_, replica)| is_redis(replica));
-    let Some(import) = cx.slot_moves.imports.get(&number).filter(|_| has_some && cx.propagation.enabled) else {
+    let has_redis_replica = cx.replication.replicas.iter().any(|(_, replica)| is_redis(replica));
+    if !has_redis_replica || !cx.propagation.enabled {
         return;
-    };
+    }
+    let Some(import) = cx.slot_moves.imports.get(&number) else { return };
     for slot in import.about.slots.iter() {
         for db in (0..cx.keyspace.databases()).map(|db| DbIndex(db as u16)) {
             let keys = cx.keyspace.keys_in_slot(db, slot, usize::MAX);
@@ -630,14 +689,11 @@ pub(crate) fn finish_locally(cx: &mut MigrationContext<'_>, number: u64, state: 
     } else {
         cx.keyspace.drop_arrival(number);
     }
-    if let Some((fetch, client)) = import.fetch.as_ref().zip(import.client) {
-        import_redis::close_links(
-            cx.clients,
-            cx.actions,
-            fetch,
-            client,
-            Some(message).filter(|_| state != MoveState::Success),
-        );
+    if let Some(fetch) = &import.fetch
+        && let Some(client) = import.client
+    {
+        let failure = if state == MoveState::Success { None } else { Some(message) };
+        import_redis::close_links(cx.clients, cx.actions, fetch, client, failure);
     }
     export::note_end(cx, import.about, state, message);
 }
@@ -660,11 +716,9 @@ pub fn client_gone(server: &mut Server, client: ClientId) {
     if let Some(number) = export_redis::client_gone(&mut server.slot_moves, client) {
         export::abort(server, number, export::LOST_TARGET);
     }
-    let is_it = |(_, import): &(&u64, &Import)| import.client == Some(client);
-    if let Some(number) = server.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
-        if let Some(import) = server.slot_moves.imports.get_mut(&number) {
-            import.client = None;
-        }
+    let found = server.slot_moves.imports.iter_mut().find(|(_, import)| import.client == Some(client));
+    if let Some((&number, import)) = found {
+        import.client = None;
         abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
     }
 }
@@ -688,7 +742,7 @@ pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
 }
 
 /// The ESTABLISH command that starts a migration.
-fn establish_command(about: &SlotMigration) -> Vec<Vec<u8>> {
+pub(super) fn establish_command(about: &SlotMigration) -> Vec<Vec<u8>> {
     let source = about.source.to_string();
     let name = about.name.clone();
     let mut words: Vec<Vec<u8>> = [b"CLUSTER".as_slice(), b"SYNCSLOTS", b"ESTABLISH", b"SOURCE"].map(Vec::from).into();
@@ -712,8 +766,8 @@ pub(crate) fn begin_loaded(cx: &mut MigrationContext<'_>, name: &[u8], ranges: &
 
 /// Discards the imports replicated from a master whose dataset is being replaced.
 pub(crate) fn forget_replicated(cx: &mut MigrationContext<'_>) {
-    let all = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
-    for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
+    let replicated = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
+    for number in replicated.map(|(number, _)| *number).collect::<Vec<_>>() {
         finish_locally(cx, number, MoveState::Failed, "Another snapshot of the master has come");
     }
 }
@@ -724,14 +778,15 @@ pub fn settle_imports(cx: &mut MigrationContext<'_>) {
     if cx.replication.is_replica() {
         return;
     }
-    let all = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
-    for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
+    let replicated = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
+    for number in replicated.map(|(number, _)| *number).collect::<Vec<_>>() {
         let Some(slots) = cx.slot_moves.imports.get(&number).map(|import| import.about.slots.clone()) else {
             return;
         };
-        match export::owns_all(cx.cluster.as_deref(), &slots) {
-            true => finish(cx, number, MoveState::Success, ""),
-            false => abort(cx, number, FAILED_OVER),
+        if export::owns_all(cx.cluster.as_deref(), &slots) {
+            finish(cx, number, MoveState::Success, "");
+        } else {
+            abort(cx, number, FAILED_OVER);
         }
     }
 }
@@ -743,16 +798,19 @@ pub(crate) fn follow_owners(cx: &mut MigrationContext<'_>) {
     }
     let Some(cluster) = &cx.cluster else { return };
     let nodes = cluster.nodes();
-    let is_void = |import: &Import| {
+    let has_lost_source = |import: &Import| {
         let source = nodes.find(&import.about.source);
         source.is_none() || import.about.slots.iter().any(|slot| nodes.owner(slot) != source)
     };
-    let void = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some() && is_void(import));
-    for number in void.map(|(number, _)| *number).collect::<Vec<_>>() {
+    let obsolete =
+        cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some() && has_lost_source(import));
+    for number in obsolete.map(|(number, _)| *number).collect::<Vec<_>>() {
         abort(cx, number, "Slots are no longer owned by source node");
     }
 }
 
+/// Periodic work: aborts imports whose source is gone or silent, sends heartbeats, and merges the expiry times of
+/// imported keys.
 pub(crate) fn cron(server: &mut Server) {
     follow_owners(&mut MigrationContext::of(server));
     let now = server.now.mono;
@@ -772,5 +830,10 @@ pub(crate) fn cron(server: &mut Server) {
         }
     }
     let until = server.host.mono_us() + time_share::slice_us(server, MERGE_US);
-    while server.keyspace.merge_expiries() && server.host.mono_us() < until {}
+    loop {
+        let has_more = server.keyspace.merge_expiries();
+        if !has_more || server.host.mono_us() >= until {
+            break;
+        }
+    }
 }

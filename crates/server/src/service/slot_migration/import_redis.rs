@@ -1,5 +1,12 @@
 //! The target of a migration from a Redis 8 node; `export_redis` describes the protocol, and `import` stores and claims
 //! the slots. One link carries the snapshot. Writes arrive on a second link, and wait until the snapshot is complete.
+//!
+//! | `MoveState` | event | next state |
+//! |---|---|---|
+//! | `Connecting` | the link for the writes opens | `AwaitingAnswer` |
+//! | `AwaitingAnswer` | the handshakes of both links are complete | `ReceivingSnapshot` |
+//! | `ReceivingSnapshot` | all keys and nearly all writes are applied; ACK is sent | `AwaitingPause` |
+//! | `AwaitingPause` | STREAM-EOF has arrived, and the keys are durable | `Granted`, then `Success` |
 
 use crate::base::link::LinkEnd;
 use crate::base::slot::Slot;
@@ -59,10 +66,10 @@ pub(crate) fn begin(cx: &mut MigrationContext<'_>, from: NodeKey, name: &str, sl
 
 /// The number of the import that owns the link with this `number`.
 fn number_of(slot_moves: &SlotMigrations, number: u64) -> Option<u64> {
-    let is_it =
+    let owns_link =
         |fetch: &Fetch| fetch.writes.number == number || fetch.keys.as_ref().is_some_and(|keys| keys.number == number);
     let mut imports = slot_moves.imports.iter();
-    imports.find(|(_, import)| import.fetch.as_ref().is_some_and(is_it)).map(|(number, _)| *number)
+    imports.find(|(_, import)| import.fetch.as_ref().is_some_and(owns_link)).map(|(number, _)| *number)
 }
 
 /// Handles an established link: authenticates, and requests the snapshot or the write stream.
@@ -114,51 +121,58 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     let Some(number) = number_of(cx.slot_moves, from) else { return };
     let now = cx.now.mono;
     let unix_ms = cx.now.unix().0;
-    let most = cx.config.client_output_buffer_limit.replica.hard_bytes;
+    let buffered_max = cx.config.client_output_buffer_limit.replica.hard_bytes;
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.heard_at = now;
     import.about.acknowledged = unix_ms;
     let Some(fetch) = &mut import.fetch else { return };
-    let on_keys = from != fetch.writes.number;
-    let link = if on_keys { fetch.keys.as_mut() } else { Some(&mut fetch.writes) };
+    let is_snapshot_link = from != fetch.writes.number;
+    let link = if is_snapshot_link { fetch.keys.as_mut() } else { Some(&mut fetch.writes) };
     let Some(link) = link else { return };
-    let was_due = link.replies_due > 0;
-    match was_due {
-        true => link.line.extend_from_slice(bytes),
-        false => link.stream.push(bytes),
-    }
-    if was_due {
+    let was_in_handshake = link.replies_due > 0;
+    if was_in_handshake {
+        link.line.extend_from_slice(bytes);
         if let Err(text) = peer::take_statuses(&mut link.line, &mut link.replies_due, |_, _| false) {
-            return abort(cx, number, &format!("The source has refused: {}", text.trim_end()));
+            abort(cx, number, &format!("The source has refused: {}", text.trim_end()));
+            return;
         }
         if link.replies_due > 0 {
-            if link.replies_due == link.requests.len() {
+            // Each request waits for the reply to the previous one.
+            let are_sent_requests_answered = link.replies_due == link.requests.len();
+            if are_sent_requests_answered {
                 let next = link.requests.pop_front().unwrap_or_default();
                 cx.actions.push(send(from, next));
             }
             return;
         }
+        // The handshake is complete, and the bytes after its last reply are commands.
         let rest = std::mem::take(&mut link.line);
         link.stream.push(&rest);
+    } else {
+        link.stream.push(bytes);
     }
-    if !on_keys {
-        fetch.received += if was_due { fetch.writes.stream.len() as u64 } else { bytes.len() as u64 };
-        let buffered = fetch.writes.stream.len();
-        cx.slot_moves.input_bytes_peak = cx.slot_moves.input_bytes_peak.max(buffered);
-        if most > 0 && buffered as u64 > most {
-            return abort(cx, number, "Too much was written to the slots before their keys were here");
+
+    if is_snapshot_link {
+        if was_in_handshake {
+            import.about.state = MoveState::ReceivingSnapshot;
         }
-    }
-    if !was_due {
         return;
     }
-    if on_keys {
-        import.about.state = MoveState::ReceivingSnapshot;
-        return;
+    let buffered = fetch.writes.stream.len();
+    let command_bytes = if was_in_handshake { buffered } else { bytes.len() };
+    fetch.received += command_bytes as u64;
+    cx.slot_moves.input_bytes_peak = cx.slot_moves.input_bytes_peak.max(buffered);
+    if buffered_max > 0 && buffered as u64 > buffered_max {
+        abort(cx, number, "Too much was written to the slots before their keys were here");
+    } else if was_in_handshake {
+        let source = fetch.from;
+        open_snapshot_link(cx, number, source);
     }
-    // The source now waits for the second link, which carries the snapshot, so open it.
-    let from = fetch.from;
-    match connect(cx, from) {
+}
+
+/// Opens the second link, for which the source waits after the handshake of the first.
+fn open_snapshot_link(cx: &mut MigrationContext<'_>, number: u64, source: NodeKey) {
+    match connect(cx, source) {
         Some(second) => {
             let fetch = cx.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
             if let Some(fetch) = fetch {
@@ -175,6 +189,7 @@ pub(crate) fn link_closed(cx: &mut MigrationContext<'_>, closed: u64, end: LinkE
     let fetch = cx.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
     let keys = fetch.and_then(|fetch| fetch.keys.as_mut()).filter(|keys| keys.number == closed);
     if let Some(keys) = keys.filter(|keys| keys.stream.has_more()) {
+        // The buffered commands may complete the snapshot. If they do not, `work` aborts the import.
         keys.is_closed = true;
     } else {
         abort(cx, number, if end == LinkEnd::Refused { "Connection refused" } else { LOST_SOURCE });
@@ -183,14 +198,15 @@ pub(crate) fn link_closed(cx: &mut MigrationContext<'_>, closed: u64, end: LinkE
 
 /// Should this link be read now?
 pub fn takes_from(server: &Server, number: u64) -> bool {
-    let fetch =
-        number_of(&server.slot_moves, number).and_then(|number| server.slot_moves.imports.get(&number)?.fetch.as_ref());
-    fetch.is_none_or(|fetch| match &fetch.keys {
+    let Some(import_number) = number_of(&server.slot_moves, number) else { return true };
+    let Some(import) = server.slot_moves.imports.get(&import_number) else { return true };
+    let Some(fetch) = &import.fetch else { return true };
+    match &fetch.keys {
         Some(keys) if keys.number == number => keys.stream.len() < WAITING_MAX,
         // Writes made during the snapshot are buffered here, because the source would consider a link dead if it is not
         // read.
         _ => !fetch.has_all_keys || fetch.writes.stream.len() < LAG_MAX,
-    })
+    }
 }
 
 /// Is there more to execute?
@@ -207,14 +223,15 @@ pub(crate) fn work(server: &mut Server) {
     let fetches = server.slot_moves.imports.iter().filter(|(_, import)| import.fetch.is_some());
     for number in fetches.map(|(number, _)| *number).collect::<Vec<_>>() {
         apply(server, number);
-        if link_of(&mut server.slot_moves, number).is_some_and(|link| link.is_closed && !link.stream.has_more()) {
+        if current_link(&mut server.slot_moves, number).is_some_and(|link| link.is_closed && !link.stream.has_more()) {
             abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
         }
         acknowledge(&mut MigrationContext::of(server), number);
     }
 }
 
-fn link_of(slot_moves: &mut SlotMigrations, number: u64) -> Option<&mut FetchLink> {
+/// The link whose commands are executed now: that of the snapshot, and after the last key that of the writes.
+fn current_link(slot_moves: &mut SlotMigrations, number: u64) -> Option<&mut FetchLink> {
     let fetch = slot_moves.imports.get_mut(&number)?.fetch.as_mut()?;
     match &mut fetch.keys {
         Some(keys) => Some(keys),
@@ -222,14 +239,16 @@ fn link_of(slot_moves: &mut SlotMigrations, number: u64) -> Option<&mut FetchLin
     }
 }
 
+/// Executes the received commands of one import for one time slice.
 fn apply(server: &mut Server, number: u64) {
     let client = server.slot_moves.imports.get(&number).and_then(|import| import.client);
     let Some(index) = client.and_then(|client| server.clients.index_of(client)) else { return };
-    let Some(link) = link_of(&mut server.slot_moves, number) else { return };
+    let Some(link) = current_link(&mut server.slot_moves, number) else { return };
     let from = link.number;
     let mut stream = std::mem::take(&mut link.stream);
     if stream.parse().is_err() {
-        return abort(&mut MigrationContext::of(server), number, "The source sent something that is no command");
+        abort(&mut MigrationContext::of(server), number, "The source sent something that is no command");
+        return;
     }
     let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
     let mut done = stream.position();
@@ -257,7 +276,7 @@ fn apply(server: &mut Server, number: u64) {
     }
     stream.forget(done, |_| ());
     // Put the stream back only if the link is still current, because the snapshot link is closed after the last key.
-    if let Some(link) = link_of(&mut server.slot_moves, number).filter(|link| link.number == from) {
+    if let Some(link) = current_link(&mut server.slot_moves, number).filter(|link| link.number == from) {
         link.stream = stream;
     }
 }
@@ -283,7 +302,9 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let offset = offset.to_string();
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);
     // The source pauses writes no earlier than when it reads the previous ACK, so the pause is measured from that ACK.
-    import.asked_at = Some(fetch.told_at.replace(now).unwrap_or(now));
+    let previous_ack_at = fetch.told_at.unwrap_or(now);
+    import.asked_at = Some(previous_ack_at);
+    fetch.told_at = Some(now);
     import.about.state = MoveState::AwaitingPause;
     import.about.updated = unix_ms;
     cx.actions.push(Action::Send { link: link(number), bytes });
@@ -356,7 +377,9 @@ pub(crate) fn replay_task(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) {
                 Some(first.parse::<u64>().ok()?..=last.parse::<u64>().ok()?)
             });
             let slots: SlotSet = slots.flat_map(|range| range.map_while(Slot::new)).collect();
-            if let Some(source) = NodeId::parse(source.as_bytes()).filter(|_| !slots.is_empty()) {
+            if !slots.is_empty()
+                && let Some(source) = NodeId::parse(source.as_bytes())
+            {
                 import::begin_replicated(cx, Proposal { source, name: name.to_owned(), slots });
             }
         }

@@ -1,6 +1,9 @@
 //! The tasks of CLUSTER MIGRATION IMPORT: the target requests a migration from the source, and retries if it fails.
 //! redis-cli waits until a task is completed or cancelled, so each ends in one of these states. The migration itself is
 //! `import`.
+//!
+//! A task is in `pulls` until the source starts the migration, then in `imports`, and finally in `ended`. With a
+//! Redis 8 source it starts in `imports`. `cron` restarts a failed task, or cancels it if it should not be retried.
 
 use crate::base::link::LinkEnd;
 use crate::cluster::node::{Node, NodeId, NodeKey};
@@ -17,6 +20,7 @@ use super::{export, import, import_redis};
 const SECOND_US: u64 = 1_000_000;
 /// Maximum number of retries of a task. The delay is one second after the first failure, and doubles after each retry.
 const RETRIES_MAX: u32 = 6;
+const NO_ADDRESS: &str = "The address of the source is not known";
 const CANCELLED_AT_SOURCE: &str = "The task was cancelled at its source";
 
 /// Asks the owner of these slots to migrate them to this node (CLUSTER MIGRATION IMPORT). Returns the task name.
@@ -34,44 +38,44 @@ pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
     name
 }
 
+/// Starts one attempt of a task, in the protocol that the source supports.
 fn ask_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
-    if server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).is_some_and(Node::is_redis_8) {
-        if about.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
-            export::end_leftovers(server);
-        }
-        export::follow_flushes(server);
-        if !import_redis::begin(&mut MigrationContext::of(server), from, &about.name, about.slots.clone()) {
-            export::note_end(
-                &mut MigrationContext::of(server),
-                about,
-                MoveState::Failed,
-                "The address of the source is not known",
-            );
-        } else if let Some(import) =
-            server.slot_moves.imports.values_mut().find(|import| import.about.is_named(&about.name))
-        {
-            import.about.retries = about.retries;
-        }
+    let source = server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from));
+    if source.is_some_and(Node::is_redis_8) {
+        ask_redis_source(server, about, from);
         return;
     }
-    let begun_at = server.now.mono;
-    match export::connect(&mut MigrationContext::of(server), from) {
-        Some(number) => {
-            let pull = Pull { about, replies_due: 0, line: Vec::new(), begun_at };
-            server.slot_moves.pulls.insert(number, pull);
-        }
-        None => export::note_end(
-            &mut MigrationContext::of(server),
-            about,
-            MoveState::Failed,
-            "The address of the source is not known",
-        ),
+    let cx = &mut MigrationContext::of(server);
+    let Some(number) = export::connect(cx, from) else {
+        export::note_end(cx, about, MoveState::Failed, NO_ADDRESS);
+        return;
+    };
+    let pull = Pull { about, replies_due: 0, line: Vec::new(), begun_at: cx.now.mono };
+    cx.slot_moves.pulls.insert(number, pull);
+}
+
+fn ask_redis_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
+    // Keys left over from an earlier export of these slots would be mistaken for imported keys.
+    if about.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
+        export::end_leftovers(server);
+    }
+    export::follow_flushes(server);
+    let cx = &mut MigrationContext::of(server);
+    let has_begun = import_redis::begin(cx, from, &about.name, about.slots.clone());
+    if !has_begun {
+        export::note_end(cx, about, MoveState::Failed, NO_ADDRESS);
+        return;
+    }
+    if let Some(import) = cx.slot_moves.imports.values_mut().find(|import| import.about.is_named(&about.name)) {
+        import.about.retries = about.retries;
     }
 }
 
+/// Sends CLUSTER MIGRATESLOTS on a task's new link. Any other link is passed to `import_redis`.
 pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(pull) = cx.slot_moves.pulls.get(&number) else {
-        return import_redis::link_opened(cx, number);
+        import_redis::link_opened(cx, number);
+        return;
     };
     let mut words = vec![b"CLUSTER".to_vec(), b"MIGRATESLOTS".to_vec()];
     words.extend(export::ranges_as_words(&pull.about.slots));
@@ -80,29 +84,33 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     // Valkey nodes reject the task name, and give the migration a name of their own.
     let task = pull.about.name.clone();
     let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
-    let replies_due = export::greet(cx.actions, cx.config, number, None, &[&naming]) + 1;
+    let greeting_replies = export::greet(cx.actions, cx.config, number, None, &[&naming]);
     let mut bytes = Vec::new();
     write_request(&mut bytes, &words);
     cx.actions.push(Action::Send { link: export::link(number), bytes });
     if let Some(pull) = cx.slot_moves.pulls.get_mut(&number) {
-        pull.replies_due = replies_due;
+        pull.replies_due = greeting_replies + 1;
         pull.about.state = MoveState::AwaitingAnswer;
     }
 }
 
 pub(crate) fn pull_received(cx: &mut MigrationContext<'_>, number: u64, bytes: &[u8]) {
     let Some(pull) = cx.slot_moves.pulls.get_mut(&number) else {
-        return import_redis::link_received(cx, number, bytes);
+        import_redis::link_received(cx, number, bytes);
+        return;
     };
     pull.line.extend_from_slice(bytes);
-    if let Err(text) = peer::take_statuses(&mut pull.line, &mut pull.replies_due, |_, due| due == 2) {
+    // The second-to-last reply answers TASK-ID, which Valkey rejects.
+    let may_fail = |_: &str, replies_due| replies_due == 2;
+    if let Err(text) = peer::take_statuses(&mut pull.line, &mut pull.replies_due, may_fail) {
         end_pull(cx, number, MoveState::Failed, &text);
     }
 }
 
 pub(crate) fn pull_closed(cx: &mut MigrationContext<'_>, number: u64, end: LinkEnd) {
     if !cx.slot_moves.pulls.contains_key(&number) {
-        return import_redis::link_closed(cx, number, end);
+        import_redis::link_closed(cx, number, end);
+        return;
     }
     let text = if end == LinkEnd::Refused { "Connection refused" } else { "Connection lost to source" };
     end_pull(cx, number, MoveState::Failed, text);
@@ -118,11 +126,11 @@ fn end_pull(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, messag
 /// CLUSTER MIGRATION CANCEL: cancels all imports, or the one named, except those whose slots are already granted.
 /// Returns the number cancelled.
 pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
-    let is_meant =
+    let should_cancel =
         |about: &SlotMigration| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
-    let imports = cx.slot_moves.imports.iter().filter(|(_, import)| is_meant(&import.about));
+    let imports = cx.slot_moves.imports.iter().filter(|(_, import)| should_cancel(&import.about));
     let imports: Vec<u64> = imports.map(|(number, _)| *number).collect();
-    let pulls = cx.slot_moves.pulls.iter().filter(|(_, pull)| is_meant(&pull.about));
+    let pulls = cx.slot_moves.pulls.iter().filter(|(_, pull)| should_cancel(&pull.about));
     let pulls: Vec<u64> = pulls.map(|(number, _)| *number).collect();
     for number in &imports {
         import::finish(cx, *number, MoveState::Cancelled, "");
@@ -131,7 +139,7 @@ pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
         end_pull(cx, *number, MoveState::Cancelled, "");
     }
     let mut count = imports.len() + pulls.len();
-    for about in cx.slot_moves.ended.iter_mut().filter(|about| about.is_failed_task() && is_meant(about)) {
+    for about in cx.slot_moves.ended.iter_mut().filter(|about| about.is_failed_task() && should_cancel(about)) {
         about.state = MoveState::Cancelled;
         count += 1;
     }
@@ -145,10 +153,10 @@ pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
 pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), CommandError> {
     let name = task.to_string();
     let is_called_off = |about: &SlotMigration| about.state == MoveState::Cancelled || about.message == export::FLUSHED;
-    match server.slot_moves.ended.iter().any(|about| about.is_named(&name) && is_called_off(about)) {
-        true => Err(CommandError::err(CANCELLED_AT_SOURCE)),
-        false => Ok(()),
+    if server.slot_moves.ended.iter().any(|about| about.is_named(&name) && is_called_off(about)) {
+        return Err(CommandError::err(CANCELLED_AT_SOURCE));
     }
+    Ok(())
 }
 
 /// Times out requests to unresponsive sources, and retries failed tasks.
@@ -160,7 +168,9 @@ pub(crate) fn cron(server: &mut Server) {
         end_pull(&mut MigrationContext::of(server), number, MoveState::Failed, export::SILENT);
     }
     let is_due = |about: &SlotMigration| {
-        about.is_failed_task() && about.retries.is_some_and(|retries| now.since(about.ended_at) >= SECOND_US << retries)
+        let Some(retries) = about.retries else { return false };
+        let delay_us = SECOND_US << retries;
+        about.is_failed_task() && now.since(about.ended_at) >= delay_us
     };
     if let Some(at) = server.slot_moves.ended.iter().position(is_due) {
         let may_begin = import::check_can_begin(server).is_ok();
@@ -180,13 +190,18 @@ fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Op
         moves.imports.values().map(|import| &import.about).chain(moves.pulls.values().map(|pull| &pull.about));
     // `ended` is sorted newest first, so the entries before `at` ended later than the failed task.
     let mut later = running.chain(moves.ended.range(..at).filter(|about| about.retries.is_some()));
-    let is_replaced = later.any(|other| failed.slots.without(&other.slots) != failed.slots);
+    let shares_slots = |other: &SlotMigration| failed.slots.without(&other.slots) != failed.slots;
+    let is_replaced = later.any(shares_slots);
     let is_called_off = failed.message == export::FLUSHED || failed.message.contains(CANCELLED_AT_SOURCE);
-    let is_wanted = may_begin && !is_replaced && !is_called_off && failed.retries < Some(RETRIES_MAX);
-    let has_all = |source: &NodeKey| failed.slots.iter().all(|slot| nodes.owner(slot) == Some(*source));
-    let Some(source) = nodes.find(&failed.source).filter(|source| is_wanted && has_all(source)) else {
-        cx.slot_moves.ended[at].state = MoveState::Cancelled;
-        return None;
+    let has_retries_left = failed.retries.is_none_or(|retries| retries < RETRIES_MAX);
+    let is_wanted = may_begin && !is_replaced && !is_called_off && has_retries_left;
+    let owns_all_slots = |source: NodeKey| failed.slots.iter().all(|slot| nodes.owner(slot) == Some(source));
+    let source = match nodes.find(&failed.source) {
+        Some(source) if is_wanted && owns_all_slots(source) => source,
+        _ => {
+            cx.slot_moves.ended[at].state = MoveState::Cancelled;
+            return None;
+        }
     };
     let failed = cx.slot_moves.ended.remove(at)?;
     let mut about = export::describe(cx.rng, cx.now, true, failed.slots, failed.source, failed.target);
