@@ -1,5 +1,14 @@
 //! Graceful shutdown: a master in a cluster or with an in-sync set fails over, any other master waits for its replicas
 //! to catch up, and then the data are saved.
+//!
+//! | `HandOver` | the shutdown waits for | next state |
+//! |---|---|---|
+//! | `AwaitingSync` | a replica that can take over | `Asked` |
+//! | `Asked` | the failover | `Done`; `None` if no replica has taken over |
+//! | `Done` | clients to learn of the new master | exit |
+//! | `None` | lagging replicas, with writes paused | exit |
+//!
+//! `shutdown-timeout` ends the wait in any state. SHUTDOWN ABORT, or a failure to save, cancels the shutdown.
 
 use crate::base::commit::CommitEpoch;
 use crate::base::log;
@@ -38,65 +47,74 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
         Some(wait) => wait.request = request,
         None => log::warning("User requested shutdown..."),
     }
-    let is_leaving = !request.now && server.shutdown_wait.is_none() && try_start_failover(server, request);
-    if !request.now
-        && (server.shutdown_wait.is_some()
-            || is_leaving
-            || awaits_sync(server, request)
-            || can_wait(server) && has_lagging(server))
-    {
-        if server.shutdown_wait.is_none() {
-            let until = server.now.mono.plus_us(server.config.shutdown_timeout as u64 * 1_000_000);
-            let hand_over = if is_leaving {
-                HandOver::Asked
-            } else if awaits_sync(server, request) {
-                log::notice("Waiting for a replica to finish its sync before shutting down, so that it can take over.");
-                HandOver::AwaitingSync
-            } else {
-                HandOver::None
-            };
-            server.shutdown_wait = Some(ShutdownWait { request, until, hand_over });
-            if hand_over == HandOver::None {
-                hold_writes(server);
-            }
-        }
+    if !request.now && server.shutdown_wait.is_none() {
+        begin_wait_if_needed(server, request);
+    }
+    let must_wait = !request.now && server.shutdown_wait.is_some();
+    if must_wait {
         if let Some(index) = index {
             wait_for_end(&mut server.clients, index);
         }
         return;
     }
-    if !finish(server, request)
-        && let Some(index) = index
-    {
+    let is_exiting = finish(server, request);
+    if !is_exiting && let Some(index) = index {
         write_error(server, index, FAILED);
+    }
+}
+
+/// Sets `shutdown_wait` if the shutdown must wait for a failover, for a replica's sync or for lagging replicas.
+fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
+    let has_started_failover = try_start_failover(server, request);
+    if !has_started_failover && !awaits_sync(server, request) {
+        if !can_wait(server) {
+            return;
+        }
+        log_pending_writes(server);
+        if !has_lagging(server) {
+            return;
+        }
+    }
+    let hand_over = if has_started_failover {
+        HandOver::Asked
+    } else if awaits_sync(server, request) {
+        log::notice("Waiting for a replica to finish its sync before shutting down, so that it can take over.");
+        HandOver::AwaitingSync
+    } else {
+        HandOver::None
+    };
+    let until = server.now.mono.plus_us(server.config.shutdown_timeout as u64 * 1_000_000);
+    server.shutdown_wait = Some(ShutdownWait { request, until, hand_over });
+    if hand_over == HandOver::None {
+        hold_writes(server);
     }
 }
 
 /// Starts a failover, if one is wanted and possible, and returns whether it did. In a cluster, only a Russet replica
 /// can be asked to take over.
 fn try_start_failover(server: &mut Server, request: ShutdownRequest) -> bool {
-    let now = server.now;
-    let has_successor = match server.has_in_sync_set() {
-        true => sync_replication::master::has_successor(
-            server.sync_replication.as_deref(),
-            &server.replication,
-            server.now.mono,
-        ),
-        false => online(server).any(|(_, replica)| replica.capa_russet),
+    if !wants_failover(server, request) || !has_successor(server) {
+        return false;
+    }
+    let Some(cluster) = &mut server.cluster else {
+        return sync_replication::voting::ask_for_failover(&mut SyncContext::of(server));
     };
-    let kept = if request.failover { Durability::None } else { durability(&server.config) };
-    wants_failover(server, request)
-        && has_successor
-        && match &mut server.cluster {
-            Some(cluster) => {
-                let has_started = cluster.hand_over_keeping(now, kept);
-                if request.failover {
-                    cluster.forgo_failback();
-                }
-                has_started
-            }
-            None => sync_replication::voting::ask_for_failover(&mut SyncContext::of(server)),
-        }
+    // An explicitly requested failover accepts a replica with weaker persistence, and is not followed by a failback.
+    let durability_min = if request.failover { Durability::None } else { durability(&server.config) };
+    let has_started = cluster.hand_over_keeping(server.now, durability_min);
+    if request.failover {
+        cluster.forgo_failback();
+    }
+    has_started
+}
+
+fn has_successor(server: &Server) -> bool {
+    if server.has_in_sync_set() {
+        let sync = server.sync_replication.as_deref();
+        sync_replication::master::has_successor(sync, &server.replication, server.now.mono)
+    } else {
+        online(server).any(|(_, replica)| replica.capa_russet)
+    }
 }
 
 fn wants_failover(server: &Server, request: ShutdownRequest) -> bool {
@@ -105,15 +123,15 @@ fn wants_failover(server: &Server, request: ShutdownRequest) -> bool {
 
 /// Would the shard lose its data or stay down, unless this master waits for a replica that has requested a sync?
 fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
-    let mut replicas = server.replication.replicas.attached().map(|(_, replica)| replica);
-    let is_needed = match server.has_in_sync_set() {
-        true => sync_replication::master::expects_successor(server),
-        false => {
-            let is_volatile = durability(&server.config) == Durability::None && !request.save;
-            is_volatile && replicas.any(|replica| !replica.node_id.is_empty() && !replica.is_online())
-        }
-    };
-    wants_failover(server, request) && is_needed
+    if !wants_failover(server, request) {
+        return false;
+    }
+    if server.has_in_sync_set() {
+        return sync_replication::master::expects_successor(server);
+    }
+    let is_volatile = durability(&server.config) == Durability::None && !request.save;
+    let is_syncing_cluster_node = |replica: &Replica| !replica.node_id.is_empty() && !replica.is_online();
+    is_volatile && server.replication.replicas.attached().any(|(_, replica)| is_syncing_cluster_node(replica))
 }
 
 /// Pauses writes until the replicas have acknowledged everything written so far.
@@ -135,11 +153,16 @@ fn can_wait(server: &Server) -> bool {
         && server.scripting.parked.is_none()
 }
 
-fn has_lagging(server: &mut Server) -> bool {
-    // The log offset must include this turn's writes. A parked script has none: it started while writes were paused.
+/// Appends this turn's writes to the replication log, so that `has_lagging` counts them.
+fn log_pending_writes(server: &mut Server) {
+    // A parked script has no writes: it started while writes were paused.
     if server.scripting.parked.is_none() {
         aof::write_now(server);
     }
+}
+
+/// Whether a replica has not acknowledged the whole log, or a reply still waits for the in-sync set.
+fn has_lagging(server: &Server) -> bool {
     let has_held_replies = !server.is_fenced() && server.clients.iter().any(|client| server.awaits_commit(client));
     has_held_replies || online(server).any(|(_, replica)| !server.replication.is_all(replica.ack_offset))
 }
@@ -150,16 +173,23 @@ pub fn resume(server: &mut Server) {
     let now = server.now.mono;
     let is_over = match hand_over {
         HandOver::AwaitingSync => {
-            if try_start_failover(server, request) || !awaits_sync(server, request) {
+            let has_started_failover = try_start_failover(server, request);
+            // If there is no sync left to wait for, the state `Asked` finds that no failover runs, and moves on.
+            if has_started_failover || !awaits_sync(server, request) {
                 server.shutdown_wait = Some(ShutdownWait { request, until, hand_over: HandOver::Asked });
             }
             false
         }
         HandOver::Asked => !poll_failover(server),
         HandOver::Done(until) => has_lingered(server, until),
-        HandOver::None => !has_lagging(server),
+        HandOver::None => {
+            log_pending_writes(server);
+            !has_lagging(server)
+        }
     };
-    if (now >= until || is_over) && !(server.is_replica() && awaits_first_aof(server, request)) {
+    let is_due = is_over || now >= until;
+    let awaits_aof = server.is_replica() && awaits_first_aof(server, request);
+    if is_due && !awaits_aof {
         if hand_over == HandOver::AwaitingSync {
             log::warning(
                 "No replica has finished its sync within shutdown-timeout; shutting down without a failover. The shard is \
@@ -189,6 +219,7 @@ fn poll_failover(server: &mut Server) -> bool {
         server.host.refuse_clients();
         return true;
     }
+    log_pending_writes(server);
     let must_wait = has_lagging(server);
     if must_wait {
         hold_writes(server);
@@ -206,8 +237,13 @@ fn has_lingered(server: &Server, until: MonoTime) -> bool {
     let now = server.now.mono;
     let is_application =
         |client: &Client| !client.flags.has(ClientFlags::PEER) && !client.is_sentinel() && !client.awaits_exit();
-    let may_end_early = now.plus_us(linger_us(server).saturating_sub(IDLE_LINGER_US)) >= until;
-    now >= until || may_end_early && !server.clients.iter().any(is_application)
+    if now >= until {
+        return true;
+    }
+    // Without applications, only the first `IDLE_LINGER_US` of the period are needed.
+    let optional_us = linger_us(server).saturating_sub(IDLE_LINGER_US);
+    let may_end_early = now.plus_us(optional_us) >= until;
+    may_end_early && !server.clients.iter().any(is_application)
 }
 
 /// Whether a shutdown requested by a signal must wait for the initial AOF rewrite, which cannot be aborted.
@@ -218,10 +254,10 @@ pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
 
 /// SHUTDOWN ABORT. False if no shutdown is in progress.
 pub fn abort(server: &mut Server) -> bool {
-    let was_waiting = server.shutdown_wait.is_some();
-    if server.shutdown_asap.take().is_none() && !was_waiting {
+    if server.shutdown_asap.is_none() && server.shutdown_wait.is_none() {
         return false;
     }
+    server.shutdown_asap = None;
     log::notice("Shutdown manually aborted.");
     cancel_shutdown(server);
     true
@@ -250,7 +286,8 @@ fn cancel_shutdown(server: &mut Server) {
 /// Shuts down now, unless that would lose data that must be persisted. Returns false if the server keeps running.
 fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
     report_replica_lag(server);
-    if prepare(server, request) {
+    let may_exit = prepare(server, request);
+    if may_exit {
         server.shutdown = Some(request);
         return true;
     }
@@ -306,71 +343,64 @@ fn abort_rewrite(cx: &mut PersistenceContext<'_>, is_forced: bool) -> bool {
 /// Prepares the server to exit. False if it must not exit; the reason is logged. Otherwise no more requests are
 /// executed, because their writes would not be persisted.
 pub(crate) fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
-    if request.safe
-        && !request.force
-        && server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter())
-    {
+    let owns_slots = server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter());
+    if request.safe && !request.force && owns_slots {
         log::warning("Refusing to shut down: this master still owns slots (SAFE).");
         return false;
     }
     server.host.set_ending(true);
     let had_saved = server.persistence.saves > 0;
-    let is_ready = server.persistence.loading.is_some() || save_before_exit(server, request);
-    if is_ready {
-        if !had_saved && server.persistence.saves > 0 && server.clients.iter().any(Client::is_sentinel) {
-            publish(server, ChannelKind::Channel, HELLO_CHANNEL, SAVED_AT_EXIT, CommitEpoch::NONE);
+    // A partially loaded dataset must not replace the files.
+    if server.persistence.loading.is_none() {
+        let may_exit = save_before_exit(server, request);
+        if !may_exit {
+            return false;
         }
-        server.stop_serving();
-        full_sync::remove_file(&mut server.replication, &mut *server.host);
-        // Release the claims on the data files now, so that a replacement server can claim them however long this
-        // process takes to exit.
-        server.persistence.claims = Claims::default();
     }
-    is_ready
+    let was_first_save = !had_saved && server.persistence.saves > 0;
+    if was_first_save && server.clients.iter().any(Client::is_sentinel) {
+        publish(server, ChannelKind::Channel, HELLO_CHANNEL, SAVED_AT_EXIT, CommitEpoch::NONE);
+    }
+    server.stop_serving();
+    full_sync::remove_file(&mut server.replication, &mut *server.host);
+    // Release the claims on the data files now, so that a replacement server can claim them however long this
+    // process takes to exit.
+    server.persistence.claims = Claims::default();
+    true
 }
 
+/// Aborts the background saves, completes the AOF, and saves the final RDB file if one is wanted. Returns false if the
+/// server must not exit.
 fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     if let Some(running) = &server.scripting.parked {
         // The script will never finish, so its changes are discarded.
         server.propagation.discard_unit(running.unit);
     }
-    if snapshot::cancel_and_remove_file(&mut server.persistence, &mut server.keyspace, &*server.host) {
+    let was_saving = snapshot::cancel_and_remove_file(&mut server.persistence, &mut server.keyspace, &*server.host);
+    if was_saving {
         log::warning("Aborting the background save in progress.");
     }
     // Force the shutdown while a script is parked, because a rewrite makes no progress then and waiting for it would
     // not help.
     let is_forced = request.force || server.scripting.parked.is_some();
     let had_rewrite = server.persistence.aof.rewrite.is_some();
-    if !abort_rewrite(&mut PersistenceContext::of(server), is_forced) {
+    let may_exit = abort_rewrite(&mut PersistenceContext::of(server), is_forced);
+    if !may_exit {
         return false;
     }
     let event = snapshot::abort_full_sync(&mut PersistenceContext::of(server), "the server is shutting down");
     commit::route(server, event);
     if server.persistence.aof.state != AofState::Off {
-        log::notice("Calling fsync() on the AOF file.");
-        aof::write_and_sync(server);
-        aof::wait_for_background(server);
-        if !is_forced && is_aof_incomplete(server) {
-            log::notice("Rewriting the incomplete AOF before exiting.");
-            snapshot_queue::wait_until_free(server);
-            if rewrite::begin(server).is_ok() {
-                snapshot_queue::wait_until_free(server);
-                aof::wait_for_background(server);
-            }
-        }
-        commit::release(server);
+        complete_aof(server, is_forced);
     }
-    // Unchanged data must not replace what another server has saved to a shared file meanwhile.
-    let is_worth_saving =
-        server.persistence.claims.holds_rdb() || server.keyspace.dirty != server.persistence.dirty_saved;
-    let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty() && is_worth_saving);
     let mut has_saved = false;
-    if wants_save {
+    if wants_final_save(server, request) {
         log::notice("Saving the final RDB snapshot before exiting.");
         let result = snapshot_queue::save_now(server);
         has_saved = result.is_ok();
-        let is_shared = matches!(result, Err(snapshot::SaveRefusal::Taken(_))) && !request.save;
-        if !(has_saved || is_shared && save_beside(server)) {
+        let is_file_taken = matches!(result, Err(snapshot::SaveRefusal::Taken(_)));
+        let is_on_disk = if is_file_taken && !request.save { save_beside(server) } else { has_saved };
+        if !is_on_disk {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {
                 if had_rewrite {
@@ -382,11 +412,8 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
         }
     }
     // This check comes after the RDB save, because a supervisor may kill a server that refuses to exit.
-    if server.config.appendonly
-        && server.persistence.aof.state == AofState::WaitRewrite
-        && !is_forced
-        && !request.nosave
-    {
+    let lacks_initial_aof = server.config.appendonly && server.persistence.aof.state == AofState::WaitRewrite;
+    if lacks_initial_aof && !is_forced && !request.nosave {
         log::warning("Error writing the initial AOF, can't exit. SHUTDOWN FORCE exits without it.");
         return false;
     }
@@ -395,6 +422,35 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     super::last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true
+}
+
+/// Fsyncs the AOF and releases the replies that waited for it. An incomplete AOF is rewritten, unless `is_forced`.
+fn complete_aof(server: &mut Server, is_forced: bool) {
+    log::notice("Calling fsync() on the AOF file.");
+    aof::write_and_sync(server);
+    aof::wait_for_background(server);
+    if !is_forced && is_aof_incomplete(server) {
+        log::notice("Rewriting the incomplete AOF before exiting.");
+        snapshot_queue::wait_until_free(server);
+        if rewrite::begin(server).is_ok() {
+            snapshot_queue::wait_until_free(server);
+            aof::wait_for_background(server);
+        }
+    }
+    commit::release(server);
+}
+
+fn wants_final_save(server: &Server, request: ShutdownRequest) -> bool {
+    if request.save {
+        return true;
+    }
+    let has_save_points = !server.config.save.0.is_empty();
+    if request.nosave || !has_save_points {
+        return false;
+    }
+    // Unchanged data must not replace what another server has saved to a shared file meanwhile.
+    let has_unsaved_changes = server.keyspace.dirty != server.persistence.dirty_saved;
+    server.persistence.claims.holds_rdb() || has_unsaved_changes
 }
 
 /// Saves unsaved changes under another name, because the RDB file belongs to another server. Returns false on failure.
