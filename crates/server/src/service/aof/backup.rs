@@ -1,5 +1,17 @@
 //! BACKUP. An AOF rewrite produces the base, which is hard-linked into the backup directory. Sealing does the same for
 //! the incremental files and writes a manifest. A disabled AOF is enabled for the duration of the backup.
+//!
+//! To *pin* a file is to create that hard link, which the AOF's background job does.
+//!
+//! | from | to | when |
+//! |---|---|---|
+//! | `Idle`, `Failed` | `Pending` | BACKUP START |
+//! | `Pending` | `Snapshotting` | nothing else is running, so the rewrite begins |
+//! | `Snapshotting` | `Incrementing` | the new base is pinned |
+//! | `Incrementing` | `Sealing` | BACKUP SEAL |
+//! | `Sealing` | `Sealed` | the incremental files are pinned, and the manifest is written |
+//! | `Pending` to `Sealing` | `Failed` | a step fails, the AOF is disabled, or BACKUP ABORT |
+//! | `Sealed`, `Failed` | `Idle` | BACKUP CLEANUP, or a sealed backup reaches `backup-sealed-ttl` |
 
 use std::path::{Path, PathBuf};
 
@@ -93,14 +105,13 @@ pub(crate) fn begin_pending(server: &mut Server) {
     backup.removes_aof = removes_aof;
     let has_begun = if turns_on { rewrite::turn_on(server).is_ok() } else { rewrite::request(server).is_ok() };
     if !has_begun {
-        return fail(
-            server,
-            if turns_on {
-                "failed to temporarily enable AOF for backup"
-            } else {
-                "failed to start AOF rewrite for backup"
-            },
-        );
+        let why = if turns_on {
+            "failed to temporarily enable AOF for backup"
+        } else {
+            "failed to start AOF rewrite for backup"
+        };
+        fail(server, why);
+        return;
     }
     server.persistence.backup.state = BackupState::Snapshotting;
     server.persistence.backup.start_time = server.now.unix().seconds();
@@ -117,21 +128,22 @@ pub(crate) fn handle_base_written(persistence: &mut Persistence, host: &dyn Host
     }
 }
 
-/// Hard-links AOF files into the backup directory, then writes `manifest` there, if given.
+/// Asks the background job to hard-link the AOF files `names` into the backup directory, and then to write `manifest`
+/// there, if given. `pinned` handles the result.
 fn pin(persistence: &mut Persistence, host: &dyn Host, mut names: Vec<Vec<u8>>, manifest: Option<&Manifest>) {
     let disk = host.disk();
     let backup = &mut persistence.backup;
     let aof = &mut persistence.aof;
     let links =
         names.iter().map(|name| (disk.absolute(&aof.names.path(name)), backup.dir.join(path_of(name)))).collect();
-    let there = Names::new(&backup.dir, aof.names.stem());
-    let manifest = manifest.map(|manifest| {
-        names.push(there.manifest());
-        NewManifest {
-            temp: there.path(&there.temp_manifest()),
-            path: there.path(&there.manifest()),
-            text: manifest.emit(),
-        }
+    let backup_names = Names::new(&backup.dir, aof.names.stem());
+    if manifest.is_some() {
+        names.push(backup_names.manifest());
+    }
+    let manifest = manifest.map(|manifest| NewManifest {
+        temp: backup_names.path(&backup_names.temp_manifest()),
+        path: backup_names.path(&backup_names.manifest()),
+        text: manifest.emit(),
     });
     backup.pin += 1;
     backup.pinning = names;
@@ -148,6 +160,7 @@ pub(super) fn pinned(
     let now = cx.now;
     let backup = &mut cx.persistence.backup;
     if number != backup.pin {
+        // This is the late result of an earlier request.
         return Ok(());
     }
     match (backup.state, result) {
@@ -165,13 +178,12 @@ pub(super) fn pinned(
             backup.sealed = now.mono;
             log::notice(&format!("BACKUP: sealed backup in {}", cx.config.backupdirname.display()));
         }
-        (BackupState::Sealing, Err(failure)) => {
-            let (reply, why) = match failure {
-                PinFailure::Distrust => return Err(Failure::UNSYNCED),
-                PinFailure::Link => ("Can't pin the INCR AOF for the backup", "failed to pin INCR AOF"),
-                PinFailure::Manifest => ("Can't write the backup manifest", "failed to write backup manifest"),
-            };
-            return Err(Failure { reply, why });
+        (BackupState::Sealing, Err(PinFailure::Distrust)) => return Err(Failure::UNSYNCED),
+        (BackupState::Sealing, Err(PinFailure::Link)) => {
+            return Err(Failure { reply: "Can't pin the INCR AOF for the backup", why: "failed to pin INCR AOF" });
+        }
+        (BackupState::Sealing, Err(PinFailure::Manifest)) => {
+            return Err(Failure { reply: "Can't write the backup manifest", why: "failed to write backup manifest" });
         }
         // The backup was aborted in the meantime. The abort has already arranged the removal of its files.
         _ => {}
@@ -198,7 +210,8 @@ pub fn seal(server: &mut Server, in_transaction: bool) -> Result<Option<u64>, Co
 
 /// Seals a backup whose BACKUP SEAL was issued in a transaction.
 pub fn seal_after_turn(server: &mut Server) {
-    if std::mem::take(&mut server.persistence.backup.seals_after_turn) {
+    if server.persistence.backup.seals_after_turn {
+        server.persistence.backup.seals_after_turn = false;
         // A failure is reported only by BACKUP STATUS and the log, because the client's reply is already buffered
         // (though not yet sent).
         let _ = seal_now(server);
@@ -206,13 +219,13 @@ pub fn seal_after_turn(server: &mut Server) {
     }
 }
 
+/// Stops appending to the current incremental file, and requests that all incremental files be pinned. The backup is
+/// sealed once the background job has executed the returned number of requests.
 fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     aof::write_now(server);
-    let is_written = |server: &Server| {
-        let aof = &server.persistence.aof;
-        aof.trust == Trust::Good && aof.writer.as_ref().is_some_and(|writer| writer.pending() == 0)
-    };
-    if !is_written(server) {
+    let aof = &server.persistence.aof;
+    let is_written = aof.trust == Trust::Good && aof.writer.as_ref().is_some_and(|writer| writer.pending() == 0);
+    if !is_written {
         fail(server, "failed to fsync INCR AOF");
         return Err(CommandError::err(CANNOT_SYNC));
     }
@@ -220,12 +233,17 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     server.persistence.aof.manifest.end_last_incremental(offset.0);
     let manifest = server.persistence.aof.manifest.for_backup();
     let names = manifest.incremental.iter().map(|file| file.name.clone()).collect();
+    // A hard link shares the file's content, so later writes must not go to a pinned file. A temporary AOF is disabled
+    // below; any other continues in a new file.
     if is_temporary(server) {
         aof::write_and_sync(server);
-    } else if rewrite::open_incremental(server, false).is_err() {
-        server.persistence.aof.manifest.reopen_last_incremental(0);
-        fail(server, "failed to rotate the live AOF");
-        return Err(CommandError::err("Can't rotate the live AOF after sealing the backup"));
+    } else {
+        let rotation = rewrite::open_incremental(server, false);
+        if rotation.is_err() {
+            server.persistence.aof.manifest.reopen_last_incremental(0);
+            fail(server, "failed to rotate the live AOF");
+            return Err(CommandError::err("Can't rotate the live AOF after sealing the backup"));
+        }
     }
     server.persistence.backup.state = BackupState::Sealing;
     pin(&mut server.persistence, &*server.host, names, Some(&manifest));
@@ -245,19 +263,23 @@ fn stop_temporary_file(server: &mut Server) {
     }
     server.persistence.backup.turned_on_aof = false;
     aof::turn_off(server);
-    if !server.persistence.backup.removes_aof {
-        return;
+    if server.persistence.backup.removes_aof {
+        remove_aof_files(&mut server.persistence, &*server.host);
     }
-    let disk = server.host.disk();
-    let aof = &mut server.persistence.aof;
-    let manifest = std::mem::take(&mut aof.manifest);
-    let committing = aof.committing.as_mut().map(|committing| {
+}
+
+/// Asks the background job to remove all files of the AOF, including those of a rewrite that is being committed.
+fn remove_aof_files(persistence: &mut Persistence, host: &dyn Host) {
+    let disk = host.disk();
+    let aof = &mut persistence.aof;
+    debug_assert!(aof.writer.is_none(), "the AOF is closed before its files are removed");
+    let mut manifests = vec![std::mem::take(&mut aof.manifest)];
+    if let Some(committing) = &mut aof.committing {
         committing.is_unwanted = true;
-        std::mem::take(&mut committing.manifest)
-    });
-    let all = [Some(manifest), committing].into_iter().flatten();
-    let names = all.flat_map(|manifest| manifest.files().chain(&manifest.history).cloned().collect::<Vec<_>>());
-    let paths = names.map(|file| disk.absolute(&aof.names.path(&file.name))).collect();
+        manifests.push(std::mem::take(&mut committing.manifest));
+    }
+    let files = manifests.iter().flat_map(|manifest| manifest.files().chain(&manifest.history));
+    let paths = files.map(|file| disk.absolute(&aof.names.path(&file.name))).collect();
     // The manifest is removed first, so that a crash does not leave it without its files.
     aof.send(Order::Remove(vec![disk.absolute(&aof.names.path(&aof.names.manifest()))]));
     aof.send(Order::SyncDir(disk.absolute(aof.names.dir())));
@@ -282,7 +304,9 @@ pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>
     backup.state = BackupState::Failed;
     backup.error = why.to_owned();
     backup.seals_after_turn = false;
-    let names = std::mem::take(&mut backup.files).into_iter().chain(std::mem::take(&mut backup.pinning));
+    let pinned_names = std::mem::take(&mut backup.files);
+    let requested_names = std::mem::take(&mut backup.pinning);
+    let names = pinned_names.into_iter().chain(requested_names);
     let paths: Vec<PathBuf> = names.map(|name| backup.dir.join(path_of(&name))).collect();
     if !paths.is_empty() {
         server.persistence.aof.send(Order::Remove(paths));
@@ -314,6 +338,7 @@ pub fn clean_up(cx: &mut PersistenceContext<'_>) -> Result<Option<u64>, CommandE
     }
     let disk = cx.host.disk();
     let backup = std::mem::take(&mut cx.persistence.backup);
+    // As in `start`, the numbers of hard-link requests keep increasing across backups.
     cx.persistence.backup.pin = backup.pin;
     let dir = if backup.dir.as_os_str().is_empty() {
         disk.absolute(Path::new(cx.config.backupdirname.display().as_ref()))
@@ -334,8 +359,9 @@ pub fn clean_up(cx: &mut PersistenceContext<'_>) -> Result<Option<u64>, CommandE
 pub fn cron(cx: &mut PersistenceContext<'_>) {
     let ttl = cx.config.backup_sealed_ttl;
     let backup = &cx.persistence.backup;
-    let age = cx.now.mono.since(backup.sealed) / 1_000_000;
-    if backup.state != BackupState::Sealed || ttl <= 0 || age < ttl.unsigned_abs() {
+    let age_seconds = cx.now.mono.since(backup.sealed) / 1_000_000;
+    let is_expired = ttl > 0 && age_seconds >= ttl.unsigned_abs();
+    if backup.state != BackupState::Sealed || !is_expired {
         return;
     }
     log::notice(&format!("BACKUP: auto cleaning sealed backup after {ttl} seconds"));

@@ -3,24 +3,46 @@
 //! `node`.
 //!
 //! With `always`, a background job makes one fsync for all writes of a turn. The turns that run during an fsync form
-//! the group for the next one.
+//! the group for the next one. A *turn* is one iteration of the event loop, and an *epoch* numbers a turn that writes.
+//! An epoch is *released* once its replies may be sent.
+//!
+//! `AofState` records whether the AOF is enabled:
+//!
+//! | from | to | when |
+//! |---|---|---|
+//! | `Off` | `On` | the server starts with `appendonly yes` (`open_at_start`) |
+//! | `Off` | `WaitRewrite` | the AOF is enabled at run time (`rewrite::turn_on`) |
+//! | `WaitRewrite` | `On` | the files of its first rewrite are installed (`rewrite::committed`) |
+//! | `On`, `WaitRewrite` | `Off` | the AOF is disabled (`turn_off`), or `rewrite::turn_on` fails |
+//!
+//! `Trust` records whether its files can be written. Clients' writes are refused unless it is `Good`.
+//!
+//! | from | to | when |
+//! |---|---|---|
+//! | `Good` | `WriteFailed` | a write fails; the commands stay in the buffer |
+//! | `WriteFailed` | `Good` | a retry succeeds, or the file was temporary and is removed |
+//! | `Good`, `WriteFailed` | `Lost` | an fsync, a manifest update or the background job fails (`mark_untrusted`) |
+//! | `Lost` | `Good` | a rewrite has replaced all files |
+//! | any | `Good` | the AOF is disabled |
 
 pub mod backup;
 pub mod rewrite;
 
 use std::io;
-use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::base::commit::PropagationOffset;
-use crate::base::disk::reason;
+use crate::base::disk::{Disk, reason};
 use crate::base::host::Host;
 use crate::base::log;
+use crate::base::time::MonoTime;
 use crate::config::{AppendFsync, Config};
 use crate::keyspace::SnapshotSize;
 use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Background, Order, sync_names};
-use crate::persistence::aof::manifest::Names;
+use crate::persistence::aof::checksum::SharedChecksum;
+use crate::persistence::aof::manifest::{Manifest, Names};
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::rdb::save::FileSink;
@@ -35,6 +57,7 @@ use crate::service::PersistenceContext;
 use super::{epoch, snapshot};
 use crate::dispatch::unsynced;
 
+/// Recomputes whether writes are propagated and whether replies are held, after a change of the AOF's state.
 pub use crate::server::apply::follow_consumers as follow;
 
 /// The interval of `everysec`, and the delay between retries after a failure.
@@ -47,10 +70,12 @@ const GATHERING_MAX_US: u64 = 1000;
 /// The bounds on how long a turn waits for its own fsync under `appendfsync always`, so that its replies need not wait
 /// for another turn. Within these bounds it waits as long as the turn has taken so far. If requests are queued, it
 /// waits only the minimum.
-const SYNC_WAIT_US: std::ops::Range<u64> = 300..1000;
-/// After an fsync exceeds `SYNC_WAIT_US`, turns stop waiting for a backoff period within this range. The period doubles
-/// with each consecutive slow fsync.
-const SYNC_WAIT_PAUSES_US: RangeInclusive<u64> = 1000..=128_000;
+const SYNC_WAIT_US_MIN: u64 = 300;
+const SYNC_WAIT_US_MAX: u64 = 1000;
+/// After an fsync has outlasted that wait, turns stop waiting for a backoff period within these bounds. The period
+/// doubles with each consecutive slow fsync.
+const SYNC_BACKOFF_US_MIN: u64 = 1000;
+const SYNC_BACKOFF_US_MAX: u64 = 128_000;
 /// The longest time that a write to the AOF is postponed while an fsync is running, because the write could block
 /// behind the fsync.
 const POSTPONE_US: u64 = 2 * SECOND_US;
@@ -67,10 +92,11 @@ pub(super) fn prepare(cx: &mut PersistenceContext<'_>) -> io::Result<()> {
     cx.persistence.aof.names = names(cx.config);
     let disk = cx.host.disk();
     let dir = disk.absolute(cx.persistence.aof.names.dir());
-    disk.create_dir(&dir).inspect_err(|error| {
+    if let Err(error) = disk.create_dir(&dir) {
         let dir = cx.persistence.aof.names.dir().display();
-        log::warning(&format!("Can't open or create append-only dir {dir}: {}", reason(error)));
-    })?;
+        log::warning(&format!("Can't open or create append-only dir {dir}: {}", reason(&error)));
+        return Err(error);
+    }
     start_background(cx.persistence, cx.host)
 }
 
@@ -94,53 +120,26 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     let disk = server.host.disk();
     let mut manifest = std::mem::take(&mut server.persistence.aof.manifest);
     let names = server.persistence.aof.names.clone();
-    let before = manifest.clone();
-    let loaded = std::mem::take(&mut server.persistence.aof.loaded_checksum);
+    let loaded_manifest = manifest.clone();
+    let checksum = std::mem::take(&mut server.persistence.aof.loaded_checksum);
     if manifest.is_empty() {
-        let is_rdb = server.config.aof_use_rdb_preamble;
-        let name = manifest.new_base(&names, is_rdb);
-        log::notice(&format!("Creating AOF base file {} on server start", String::from_utf8_lossy(&name)));
-        let path = names.path(&name);
-        if is_rdb {
-            let size = SnapshotSize {
-                dbs: Vec::new(),
-                has_field_expiry: false,
-                has_stream_extras: false,
-                has_arrays: false,
-                pinned: Default::default(),
-            };
-            let temp = names.path(&names.temp_manifest());
-            let file = FileSink::new(disk.clone(), &temp, &path, false, server.host.breathe());
-            RdbWriter::new(snapshot::rdb_options(server, size, true), loaded.sink(file)).finish()?;
-        } else {
-            disk.create(&path)?.sync()?;
-        }
+        create_empty_base(server, &disk, &names, &mut manifest, &checksum)?;
     }
     // Fsync the files and their directory, because a killed process may have left unsynced writes and renames. From
     // here on they count as durable.
-    manifest.files().try_for_each(|file| disk.sync(&names.path(&file.name)))?;
-    sync_names(&*disk, names.dir())?;
-    let mut writer = match manifest.incremental.last() {
-        Some(last) => {
-            log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));
-            let path = names.path(&last.name);
-            let file = disk.open_append(&path)?;
-            let len = disk.size(&path)?;
-            server.propagation.resume(PropagationOffset(manifest.reopen_last_incremental(len)));
-            Writer::with_checksum(file, len, loaded.lock().clone())
-        }
-        None => {
-            let name = manifest.new_incremental(&names, server.propagation.offset().0);
-            log::notice(&format!("Creating AOF incr file {} on server start", String::from_utf8_lossy(&name)));
-            Writer::with_checksum(disk.create(&names.path(&name))?, 0, loaded.lock().next_file())
-        }
-    };
-    if manifest != before {
-        server.persistence.aof.new_manifest(&manifest, |path| disk.absolute(path)).persist(&*disk)?;
+    for file in manifest.files() {
+        disk.sync(&names.path(&file.name))?;
     }
-    let others = manifest.incremental.len().saturating_sub(1);
-    let sized = manifest.base.iter().chain(&manifest.incremental[..others]);
-    let other_bytes = sized.filter_map(|file| disk.size(&names.path(&file.name)).ok()).sum();
+    sync_names(&*disk, names.dir())?;
+    let mut writer = open_last_incremental(&mut server.propagation, &*disk, &names, &mut manifest, &checksum)?;
+    if manifest != loaded_manifest {
+        let new_manifest = server.persistence.aof.new_manifest(&manifest, |path| disk.absolute(path));
+        new_manifest.persist(&*disk)?;
+    }
+    // The writer knows the size of the last incremental file. The other files no longer change.
+    let closed_count = manifest.incremental.len().saturating_sub(1);
+    let closed_files = manifest.base.iter().chain(&manifest.incremental[..closed_count]);
+    let other_bytes = closed_files.filter_map(|file| disk.size(&names.path(&file.name)).ok()).sum();
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
     if aof.tells_position {
@@ -159,62 +158,138 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     Ok(())
 }
 
+/// Creates a base file without keys, and lists it in `manifest`.
+fn create_empty_base(
+    server: &mut Server,
+    disk: &Arc<dyn Disk>,
+    names: &Names,
+    manifest: &mut Manifest,
+    checksum: &SharedChecksum,
+) -> io::Result<()> {
+    let is_rdb = server.config.aof_use_rdb_preamble;
+    let name = manifest.new_base(names, is_rdb);
+    log::notice(&format!("Creating AOF base file {} on server start", String::from_utf8_lossy(&name)));
+    let path = names.path(&name);
+    if !is_rdb {
+        let file = disk.create(&path)?;
+        return file.sync();
+    }
+    let size = SnapshotSize {
+        dbs: Vec::new(),
+        has_field_expiry: false,
+        has_stream_extras: false,
+        has_arrays: false,
+        pinned: Default::default(),
+    };
+    let temp = names.path(&names.temp_manifest());
+    let file = FileSink::new(disk.clone(), &temp, &path, false, server.host.breathe());
+    let options = snapshot::rdb_options(server, size, true);
+    RdbWriter::new(options, checksum.sink(file)).finish()?;
+    Ok(())
+}
+
+/// Opens the last incremental file of `manifest` for appending, and resumes the propagation offset at its end. If the
+/// manifest has no such file, one is created and listed. `checksum` covers the existing files.
+fn open_last_incremental(
+    propagation: &mut Propagation,
+    disk: &dyn Disk,
+    names: &Names,
+    manifest: &mut Manifest,
+    checksum: &SharedChecksum,
+) -> io::Result<Writer> {
+    let Some(last) = manifest.incremental.last() else {
+        let name = manifest.new_incremental(names, propagation.offset().0);
+        log::notice(&format!("Creating AOF incr file {} on server start", String::from_utf8_lossy(&name)));
+        let file = disk.create(&names.path(&name))?;
+        return Ok(Writer::with_checksum(file, 0, checksum.lock().next_file()));
+    };
+    log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));
+    let path = names.path(&last.name);
+    let file = disk.open_append(&path)?;
+    let len = disk.size(&path)?;
+    let end_offset = manifest.reopen_last_incremental(len);
+    propagation.resume(PropagationOffset(end_offset));
+    Ok(Writer::with_checksum(file, len, checksum.lock().clone()))
+}
+
 /// Waits briefly for the fsync that this turn requested, if replies depend on it and recent fsyncs were fast. Returns
 /// true if it has completed.
 pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
-    let is_done = |server: &Server| server.persistence.aof.background.as_ref().is_none_or(|job| job.waiting() == 0);
-    if server.held.is_empty()
-        || !aof.holds_replies
-        || aof.syncing_since != Some(now)
-        || now < aof.slow_until && !is_done(server)
-    {
+    let has_waiting_replies = !server.held.is_empty() && aof.holds_replies;
+    let was_requested_in_this_turn = aof.syncing_since == Some(now);
+    if !has_waiting_replies || !was_requested_in_this_turn {
         return false;
     }
-    let start = server.host.mono_us();
-    let turn_us =
-        if server.overload.detector.recent_delay_us() < SYNC_WAIT_US.start { start.saturating_sub(now.0) } else { 0 };
-    let wait_us = turn_us.clamp(SYNC_WAIT_US.start, SYNC_WAIT_US.end);
-    while !is_done(server) {
-        let waited = server.host.mono_us().saturating_sub(start);
-        if waited >= wait_us {
-            let aof = &mut server.persistence.aof;
-            let pause = aof.sync_wait_pause_us.max(*SYNC_WAIT_PAUSES_US.start());
-            aof.slow_until = now.plus_us(pause);
-            aof.sync_wait_pause_us = (pause * 2).min(*SYNC_WAIT_PAUSES_US.end());
+    let is_backing_off = now < aof.slow_until;
+    if is_backing_off && has_pending_orders(aof) {
+        return false;
+    }
+    let start_us = server.host.mono_us();
+    let has_queued_requests = server.overload.detector.recent_delay_us() >= SYNC_WAIT_US_MIN;
+    let wait_us = if has_queued_requests {
+        SYNC_WAIT_US_MIN
+    } else {
+        let turn_us = start_us.saturating_sub(now.0);
+        turn_us.clamp(SYNC_WAIT_US_MIN, SYNC_WAIT_US_MAX)
+    };
+    while has_pending_orders(&server.persistence.aof) {
+        let waited_us = server.host.mono_us().saturating_sub(start_us);
+        if waited_us >= wait_us {
+            begin_sync_backoff(&mut server.persistence.aof, now);
             return false;
         }
-        server.host.wait_for_jobs_at_most(wait_us - waited);
+        server.host.wait_for_jobs_at_most(wait_us - waited_us);
     }
     server.persistence.aof.sync_wait_pause_us = 0;
     settle(server);
     true
 }
 
-/// Whether a write may be postponed until the sync in flight completes.
+/// Does the background job have requests left to execute?
+fn has_pending_orders(aof: &Aof) -> bool {
+    aof.background.as_ref().is_some_and(|background| background.waiting() > 0)
+}
+
+/// Stops turns from waiting for their fsync for one backoff period, and doubles the next period.
+fn begin_sync_backoff(aof: &mut Aof, now: MonoTime) {
+    let backoff_us = aof.sync_wait_pause_us.max(SYNC_BACKOFF_US_MIN);
+    aof.slow_until = now.plus_us(backoff_us);
+    aof.sync_wait_pause_us = (backoff_us * 2).min(SYNC_BACKOFF_US_MAX);
+}
+
+/// Is the AOF on, with no unresolved disk error?
+fn is_healthy(aof: &Aof) -> bool {
+    aof.state == AofState::On && aof.trust == Trust::Good
+}
+
+/// Whether a write may be postponed until the sync in flight completes, or until a failed write is due for a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Postpone {
     Allowed,
     Never,
 }
 
+/// Writes the buffered commands to the open incremental file, and requests an fsync if one is due.
 pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let now = server.now.mono;
     let waiting_clients = server.held.len();
     let policy = server.config.appendfsync;
     let aof = &mut server.persistence.aof;
-    let takes_commands = aof.takes_commands();
+    if !aof.takes_commands() {
+        return;
+    }
     // A kill loses postponed commands, so they wait for nothing but an fsync of their own file, as in Redis.
     let is_syncing = aof.background.as_ref().is_some_and(|background| background.is_syncing());
-    let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) else { return };
+    let Some(writer) = &mut aof.writer else { return };
     if writer.pending() == 0 {
-        return sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
+        sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
+        return;
     }
-    if policy == AppendFsync::EverySec
-        && is_syncing
-        && let (Postpone::Allowed, Some(since)) = (postpone, aof.syncing_since)
-    {
+    let may_postpone = postpone == Postpone::Allowed;
+    let waits_for_fsync = may_postpone && policy == AppendFsync::EverySec && is_syncing;
+    if waits_for_fsync && let Some(since) = aof.syncing_since {
         if now.since(since) < POSTPONE_US {
             return;
         }
@@ -224,57 +299,75 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
              to complete, this may slow down the server.",
         );
     }
-    let is_retry = matches!(aof.trust, Trust::WriteFailed(_));
-    // After writes were lost, this file becomes valid only when a rewrite completes. Until then the state stays
-    // `Trust::Lost`, whether the write succeeds or fails.
-    let is_lost = matches!(aof.trust, Trust::Lost(_));
-    if (is_retry || is_lost) && postpone == Postpone::Allowed && now.since(aof.last_retry) < SECOND_US {
+    let waits_for_retry = aof.trust != Trust::Good && now.since(aof.last_retry) < SECOND_US;
+    if may_postpone && waits_for_retry {
         return;
     }
     if server.debug.aof_flush_sleep_us > 0 {
         server.host.sleep_us(server.debug.aof_flush_sleep_us);
     }
-    let start = server.host.mono_us();
+    let start_us = server.host.mono_us();
     let result = writer.write();
-    let us = server.host.mono_us().saturating_sub(start);
-    let event = match (aof.syncing_since, &server.persistence.running) {
-        (Some(_), _) => "aof-write-pending-fsync",
-        (None, Some(_)) => "aof-write-active-child",
-        (None, None) => "aof-write-alone",
-    };
-    server.ext_mut().stats.aof_write_us += us;
-    let aof = &mut server.persistence.aof;
-    server.metrics.note_latency(&server.config, server.now, event, us / 1000);
-    server.metrics.note_latency(&server.config, server.now, "aof-write", us / 1000);
+    let write_us = server.host.mono_us().saturating_sub(start_us);
+    record_write_latency(server, write_us);
     match result {
         Ok(()) => {
-            if is_retry {
-                log::warning("AOF write error looks solved. The server can write again.");
-                aof.trust = Trust::Good;
-            }
-            aof.unsynced = true;
-            aof.written_offset = server.propagation.ended_at();
+            handle_write_success(&mut server.persistence.aof, server.propagation.ended_at());
             sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
         }
-        Err(error) => {
-            if !is_retry {
-                log::warning(&format!("Error writing to the AOF file: {}", reason(&error)));
-            }
-            aof.last_retry = now;
-            if !is_lost {
-                aof.trust = Trust::WriteFailed(reason(&error));
-                unsynced::drop_unacknowledged(server);
-            }
-        }
+        Err(error) => handle_write_error(server, &error),
     }
 }
 
-/// Requests a sync if `appendfsync` calls for one and none is in flight.
+/// Adds the duration of a write to the statistics and to the latency monitor.
+fn record_write_latency(server: &mut Server, write_us: u64) {
+    let event = if server.persistence.aof.syncing_since.is_some() {
+        "aof-write-pending-fsync"
+    } else if server.persistence.running.is_some() {
+        "aof-write-active-child"
+    } else {
+        "aof-write-alone"
+    };
+    server.ext_mut().stats.aof_write_us += write_us;
+    server.metrics.note_latency(&server.config, server.now, event, write_us / 1000);
+    server.metrics.note_latency(&server.config, server.now, "aof-write", write_us / 1000);
+}
+
+/// Records that all commands up to `written_offset` are in the file. This ends `Trust::WriteFailed`, but not
+/// `Trust::Lost`, which needs a rewrite.
+fn handle_write_success(aof: &mut Aof, written_offset: PropagationOffset) {
+    if matches!(aof.trust, Trust::WriteFailed(_)) {
+        log::warning("AOF write error looks solved. The server can write again.");
+        aof.trust = Trust::Good;
+    }
+    aof.unsynced = true;
+    aof.written_offset = written_offset;
+}
+
+/// Records a failed write, which `flush` retries later.
+fn handle_write_error(server: &mut Server, error: &io::Error) {
+    let aof = &mut server.persistence.aof;
+    let was_retry = matches!(aof.trust, Trust::WriteFailed(_));
+    if !was_retry {
+        log::warning(&format!("Error writing to the AOF file: {}", reason(error)));
+    }
+    aof.last_retry = server.now.mono;
+    // After writes were lost, the AOF becomes valid only when a rewrite completes. The state must not become
+    // `WriteFailed`, which a successful retry would end.
+    if matches!(aof.trust, Trust::Lost(_)) {
+        return;
+    }
+    aof.trust = Trust::WriteFailed(reason(error));
+    unsynced::drop_unacknowledged(server);
+}
+
+/// Requests a sync if `appendfsync` calls for one and none is in flight. `waiting_clients` is the number of clients
+/// whose replies are held.
 fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
     let now = cx.now.mono;
-    let spared = cx.config.no_appendfsync_on_rewrite && cx.persistence.running.is_some();
+    let skips_fsync = cx.config.no_appendfsync_on_rewrite && cx.persistence.running.is_some();
     let aof = &mut cx.persistence.aof;
-    let may_sync = aof.state == AofState::On && aof.trust == Trust::Good && aof.unsynced && aof.syncing_since.is_none();
+    let may_sync = is_healthy(aof) && aof.unsynced && aof.syncing_since.is_none();
     let is_due = match cx.config.appendfsync {
         AppendFsync::No => false,
         AppendFsync::Always => aof.gathers_until(waiting_clients).is_none_or(|until| now >= until),
@@ -287,13 +380,15 @@ fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
         aof.writer.as_ref().is_none_or(|writer| writer.pending() == 0),
         "an epoch is written before it is synced or released"
     );
-    if spared {
+    if skips_fsync {
+        // While a snapshot is running, `no-appendfsync-on-rewrite` releases the replies without an fsync.
         aof.released = cx.propagation.ended_epoch();
     } else {
         request_sync(cx);
     }
 }
 
+/// Asks the background job to fsync the open incremental file.
 fn request_sync(cx: &mut PersistenceContext<'_>) {
     let now = cx.now.mono;
     let aof = &mut cx.persistence.aof;
@@ -311,15 +406,19 @@ fn request_sync(cx: &mut PersistenceContext<'_>) {
 pub fn settle(server: &mut Server) {
     let Some(background) = &server.persistence.aof.background else { return };
     if background.is_gone() {
-        return replace_background(server);
+        replace_background(server);
+        return;
     }
-    let waiting = background.waiting();
-    let done = background.done();
-    let (epoch, offset) = background.synced();
+    // The job publishes a result before it counts the request as done. The counts are read first, so that no request
+    // is seen as done without its failure.
+    let is_idle = background.waiting() == 0;
+    let orders_done = background.done();
+    let (synced_epoch, synced_offset) = background.synced();
     let failure = background.take_failure();
     let commit = background.take_commit();
     let pin = background.take_pin();
     if let Some(why) = failure {
+        // `mark_untrusted` ignores an AOF that is off, but replies may still wait for its final fsync.
         if server.persistence.aof.turning_off.is_some() {
             unsynced::drop_unacknowledged(server);
         }
@@ -328,37 +427,52 @@ pub fn settle(server: &mut Server) {
     if let Some(result) = commit {
         rewrite::committed(server, result);
     }
-    if let Some((number, result)) = pin
-        && let Err(failure) = backup::pinned(&mut PersistenceContext::of(server), number, result)
-    {
-        backup::interrupt(server, failure);
+    if let Some((number, result)) = pin {
+        let outcome = backup::pinned(&mut PersistenceContext::of(server), number, result);
+        if let Err(failure) = outcome {
+            backup::interrupt(server, failure);
+        }
     }
-    let always = server.config.appendfsync == AppendFsync::Always;
+    if is_idle {
+        finish_sync(server);
+    }
     let aof = &mut server.persistence.aof;
-    if waiting == 0
-        && let Some(since) = aof.syncing_since.take()
-        && always
-    {
-        let us = server.now.mono.since(since);
-        server.metrics.note_latency(&server.config, server.now, "aof-fsync-always", us / 1000);
-        let patience = (us / GATHERING_PART).min(GATHERING_MAX_US);
-        aof.gathering = (server.held.len(), server.now.mono.plus_us(patience));
-    }
     if aof.state == AofState::On {
-        aof.synced_offset = aof.synced_offset.max(offset);
+        aof.synced_offset = aof.synced_offset.max(synced_offset);
     }
     if aof.state == AofState::On || aof.turning_off.is_some() {
-        debug_assert!(epoch <= server.propagation.ended_epoch(), "only ended epochs are synced");
-        aof.released = aof.released.max(epoch);
+        debug_assert!(synced_epoch <= server.propagation.ended_epoch(), "only ended epochs are synced");
+        aof.released = aof.released.max(synced_epoch);
     }
-    if aof.turning_off.is_some_and(|orders| done >= orders) {
+    let has_turned_off = aof.turning_off.is_some_and(|orders| orders_done >= orders);
+    if has_turned_off {
         aof.turning_off = None;
         follow(server);
     }
-    if server.persistence.aof.background.as_mut().is_some_and(|background| background.take_listed(done)) {
-        follow(server);
+    if let Some(background) = &mut server.persistence.aof.background {
+        // Under every fsync policy, replies are held until the manifest lists a new incremental file.
+        let has_listed_new_file = background.take_listed(orders_done);
+        if has_listed_new_file {
+            follow(server);
+        }
     }
-    wake_aof_waiters(server, done);
+    wake_aof_waiters(server, orders_done);
+}
+
+/// Records the end of the fsync in flight, if any. Under `appendfsync always`, the next fsync then waits briefly for as
+/// many clients as are held now (see `GATHERING_PART`).
+fn finish_sync(server: &mut Server) {
+    let aof = &mut server.persistence.aof;
+    let Some(since) = aof.syncing_since.take() else { return };
+    if server.config.appendfsync != AppendFsync::Always {
+        return;
+    }
+    let sync_us = server.now.mono.since(since);
+    server.metrics.note_latency(&server.config, server.now, "aof-fsync-always", sync_us / 1000);
+    let expected_clients = server.held.len();
+    let delay_us = (sync_us / GATHERING_PART).min(GATHERING_MAX_US);
+    let deadline = server.now.mono.plus_us(delay_us);
+    aof.gathering = (expected_clients, deadline);
 }
 
 /// Handles a background job that exited because of a bug. Its pending requests are lost, so the files are no longer
@@ -369,7 +483,9 @@ fn replace_background(server: &mut Server) {
     log::warning(&format!("Append only file: {why}"));
     let aof = &mut server.persistence.aof;
     aof.background = None;
-    if aof.turning_off.take().is_some() {
+    if aof.turning_off.is_some() {
+        // The result of the final fsync will never be known.
+        aof.turning_off = None;
         unsynced::drop_unacknowledged(server);
     }
     if let Err(error) = start_background(&mut server.persistence, &mut *server.host) {
@@ -411,8 +527,7 @@ fn mark_untrusted(server: &mut Server, why: String) {
 
 /// Records the applied replication offset in the AOF. The offset can advance even when nothing is written.
 fn note_position(replication: &mut Replication, aof: &mut Aof, propagation: &Propagation) {
-    if aof.state == AofState::On
-        && aof.trust == Trust::Good
+    if is_healthy(aof)
         && let Some(writer) = &mut aof.writer
     {
         writer.note(epoch::position(replication, propagation.selected()));
@@ -424,34 +539,48 @@ fn note_position(replication: &mut Replication, aof: &mut Aof, propagation: &Pro
 /// enough.
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
-    if now.since(server.persistence.aof.last_note) >= SECOND_US
-        && server.propagation.offset() == server.propagation.ended_at()
-    {
+    let is_note_due = now.since(server.persistence.aof.last_note) >= SECOND_US;
+    let has_uncollected_commands = server.propagation.offset() != server.propagation.ended_at();
+    if is_note_due && !has_uncollected_commands {
         server.persistence.aof.last_note = now;
         note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
     }
-    let is_free = snapshot::is_free(server) && !server.persistence.backup.state.needs_files();
-    let Some(growth) = rewrite::excess_growth(&server.persistence.aof, &server.config).filter(|_| is_free) else {
+    rewrite_if_grown(server);
+}
+
+/// Begins an automatic rewrite if the AOF has grown by `auto-aof-rewrite-percentage`, and nothing delays the rewrite.
+fn rewrite_if_grown(server: &mut Server) {
+    if !snapshot::is_free(server) || server.persistence.backup.state.needs_files() {
         return;
-    };
-    if is_synced_ahead(server) && rewrite::poll_automatic(&mut server.persistence.aof, growth, server.now) {
-        // `begin` logs any failure.
-        let _ = rewrite::begin(server);
-        if let Some(rewrite) = &mut server.persistence.aof.rewrite {
-            rewrite.is_automatic = true;
-        }
+    }
+    let Some(growth) = rewrite::excess_growth(&server.persistence.aof, &server.config) else { return };
+    let is_synced = is_synced_ahead(server);
+    if !is_synced {
+        return;
+    }
+    let may_begin = rewrite::poll_automatic(&mut server.persistence.aof, growth, server.now);
+    if !may_begin {
+        return;
+    }
+    // `begin` logs any failure.
+    let _ = rewrite::begin(server);
+    if let Some(rewrite) = &mut server.persistence.aof.rewrite {
+        rewrite.is_automatic = true;
     }
 }
 
-/// May a rewrite begin? Writers wait for its first fsync, which could take seconds if much is unsynced, as under
-/// `appendfsync no`. The file is then synced once in advance, and the result is false until that has completed.
+/// Requests one fsync ahead of a rewrite if much of the file is unsynced, as under `appendfsync no`. Writers wait for
+/// the rewrite's first fsync, which could otherwise take seconds. Returns whether the rewrite may begin, which is false
+/// until the requested fsync has completed.
 pub(super) fn is_synced_ahead(server: &mut Server) -> bool {
     let aof = &server.persistence.aof;
     let is_behind = aof.writer.as_ref().is_some_and(|writer| writer.unsynced_bytes() > UNSYNCED_BYTES_MAX);
-    if is_behind && !std::mem::replace(&mut server.ext_mut().is_aof_synced_ahead, true) {
+    if is_behind && !server.ext().is_aof_synced_ahead {
+        server.ext_mut().is_aof_synced_ahead = true;
         write_and_sync(server);
     }
-    !server.ext().is_aof_synced_ahead || server.persistence.aof.syncing_since.is_none()
+    let is_in_flight = server.ext().is_aof_synced_ahead && server.persistence.aof.syncing_since.is_some();
+    !is_in_flight
 }
 
 /// Writes all buffered commands and requests a sync.
@@ -460,14 +589,14 @@ pub(super) fn write_and_sync(server: &mut Server) {
     note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
     flush(server, Postpone::Never);
     let aof = &server.persistence.aof;
-    if aof.state == AofState::On && aof.trust == Trust::Good && aof.writer.is_some() {
+    if is_healthy(aof) && aof.writer.is_some() {
         request_sync(&mut PersistenceContext::of(server));
     }
 }
 
 /// Blocks until the background job has executed all requests.
 pub(super) fn wait_for_background(server: &mut Server) {
-    while server.persistence.aof.background.as_ref().is_some_and(|background| background.waiting() > 0) {
+    while has_pending_orders(&server.persistence.aof) {
         server.host.wait_for_jobs();
     }
     settle(server);
@@ -496,7 +625,10 @@ pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String>
         return Ok(None);
     }
     match (server.persistence.aof.state, on) {
-        (AofState::Off, true) => rewrite::turn_on(server).map(|()| None),
+        (AofState::Off, true) => {
+            rewrite::turn_on(server)?;
+            Ok(None)
+        }
         (AofState::On | AofState::WaitRewrite, false) => {
             backup::fail(server, "appendonly is stopped");
             Ok(turn_off(server))
@@ -507,7 +639,8 @@ pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String>
 
 /// Enables or disables the AOF to match `appendonly`, after a period in which the setting could not be applied.
 pub(super) fn follow_directive(server: &mut Server) {
-    if set_enabled(server, server.config.appendonly).is_err() {
+    let result = set_enabled(server, server.config.appendonly);
+    if result.is_err() {
         // There is no client to report the failure to, so the first rewrite is retried.
         let aof = &mut server.persistence.aof;
         aof.state = AofState::WaitRewrite;
@@ -521,8 +654,11 @@ pub(super) fn request_end_offset(cx: &mut PersistenceContext<'_>) {
     let disk = cx.host.disk();
     let offset = cx.propagation.offset();
     let aof = &mut cx.persistence.aof;
-    let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
-    if is_whole && aof.manifest.end_last_incremental(offset.0) {
+    if !is_healthy(aof) || aof.committing.is_some() {
+        return;
+    }
+    let has_text_changed = aof.manifest.end_last_incremental(offset.0);
+    if has_text_changed {
         let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
         aof.send(Order::Persist(manifest));
     }
@@ -535,14 +671,15 @@ pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     rewrite::cancel(&mut PersistenceContext::of(server));
     request_end_offset(&mut PersistenceContext::of(server));
     let aof = &mut server.persistence.aof;
-    if aof.writer.take().is_some() {
+    if aof.writer.is_some() {
+        aof.writer = None;
         log::notice("The append only file is closed");
     }
     aof.state = AofState::Off;
     aof.trust = Trust::Good;
     aof.rewrite_scheduled = false;
     aof.unsynced = false;
-    let orders = aof.background.as_ref().filter(|background| background.waiting() > 0).map(Background::sent);
+    let orders = if has_pending_orders(aof) { Some(aof.orders()) } else { None };
     // The job may have finished already, but only `settle` learns whether the sync succeeded.
     aof.turning_off = aof.background.as_ref().map(Background::sent);
     follow(server);

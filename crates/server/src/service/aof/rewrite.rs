@@ -4,6 +4,16 @@
 //!
 //! If there is no old set (the file was just turned on), or none that can be trusted, the new incremental file has a
 //! temporary name and is valid only together with the new base.
+//!
+//! | state | field of `Aof` | next state |
+//! |---|---|---|
+//! | idle | | running, or scheduled if `request` cannot begin the rewrite yet |
+//! | scheduled | `rewrite_scheduled` | running, when the snapshot queue calls `begin` |
+//! | running: a job writes the base | `rewrite` | committing (`finish`), or idle (`failed`, `abandon`) |
+//! | committing: a job installs the files | `committing` | idle (`committed`) |
+//!
+//! After a failure, another rewrite is scheduled only if the AOF has no valid files. `aof::follow` is called after
+//! changes that affect whether writes are propagated or replies are held.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -63,6 +73,12 @@ impl Failure {
     }
 }
 
+/// Is the AOF without a valid set of files, because it was just enabled or has lost writes?
+fn lacks_valid_files(aof: &Aof) -> bool {
+    aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_))
+}
+
+/// A file name as the log shows it.
 fn text(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
@@ -77,8 +93,12 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
     }
     let is_free = snapshot::is_free(server);
     // The rewrite is postponed while a backup is in progress, because the backup needs the current files.
-    let is_needed = server.persistence.backup.state.needs_files();
-    if !is_free || is_needed || server.propagation.is_within_unit() || !aof::is_synced_ahead(server) {
+    let backup_needs_files = server.persistence.backup.state.needs_files();
+    // Switching files within a transaction would split it.
+    let is_in_transaction = server.propagation.is_within_unit();
+    let must_wait = !is_free || backup_needs_files || is_in_transaction;
+    let may_begin = if must_wait { false } else { aof::is_synced_ahead(server) };
+    if !may_begin {
         server.persistence.aof.rewrite_scheduled = true;
         return Err(RewriteRefusal::Scheduled);
     }
@@ -97,6 +117,7 @@ pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
     result.map_err(RewriteRefusal::Failed)
 }
 
+/// Directs further commands to a new incremental file, if the AOF is enabled, and starts to write the new base.
 fn try_begin(server: &mut Server) -> Result<(), String> {
     snapshot::claim(&mut PersistenceContext::of(server), Written::Aof)?;
     aof::prepare(&mut PersistenceContext::of(server)).map_err(|error| reason(&error))?;
@@ -109,10 +130,24 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     if matches!(aof.trust, Trust::WriteFailed(_)) {
         return Err("the append only file cannot be written".to_owned());
     }
-    let incremental_is_temp = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
+    let incremental_is_temp = lacks_valid_files(aof);
     if aof.state != AofState::Off {
         open_incremental(server, incremental_is_temp).map_err(|error| reason(&error))?;
     }
+    if let Err(why) = start_base(server, incremental_is_temp) {
+        server.persistence.aof.rewrite = None;
+        if incremental_is_temp {
+            drop_temp_incremental(&mut server.persistence.aof, &*server.host);
+        }
+        return Err(why);
+    }
+    aof::follow(server);
+    log::notice("Background append only file rewriting started");
+    Ok(())
+}
+
+/// Begins a snapshot, records the rewrite as running, and starts the job that writes the snapshot to a temporary file.
+fn start_base(server: &mut Server, incremental_is_temp: bool) -> Result<(), String> {
     let offset = server.propagation.offset();
     let base_is_rdb = server.config.aof_use_rdb_preamble;
     server.persistence.saves_begun += 1;
@@ -122,18 +157,18 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     let disk = server.host.disk();
     let names = &server.persistence.aof.names;
     let temp_base = disk.absolute(&names.path(&names.temp_base(process, number)));
-    let syncs = server.config.aof_rewrite_incremental_fsync;
+    let syncs_incrementally = server.config.aof_rewrite_incremental_fsync;
     let breathe = server.host.breathe();
     let checksum = SharedChecksum::default();
-    let file = checksum.sink(FileSink::new(disk, &temp_base, &temp_base, syncs, breathe));
+    let file = checksum.sink(FileSink::new(disk, &temp_base, &temp_base, syncs_incrementally, breathe));
     let sink: Box<dyn PieceSink> = if base_is_rdb {
         let mut options = snapshot::rdb_options(server, size.clone(), true);
         options.arrivals = import::arrivals(server);
         let cx = &mut PersistenceContext::of(server);
         workers::for_writer(cx, RdbWriter::new(options, file), Purpose::AofRewrite, Urgency::Low)
     } else {
-        let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
-        let mut sink = CommandSink::new(file, now, server.scripting.libraries.codes())
+        let timestamp = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
+        let mut sink = CommandSink::new(file, timestamp, server.scripting.libraries.codes())
             .with_catalog(server.keyspace.indexes.catalog());
         sink.pass(&import::arrivals_as_commands(server));
         Box::new(sink)
@@ -151,16 +186,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
         checksum,
         is_automatic: false,
     });
-    if let Err(why) =
-        snapshot::start(&mut PersistenceContext::of(server), sink, Purpose::AofRewrite, Waiting::No, &size, dirty)
-    {
-        server.persistence.aof.rewrite = None;
-        drop_temp_incremental(&mut server.persistence.aof, &*server.host, incremental_is_temp);
-        return Err(why);
-    }
-    aof::follow(server);
-    log::notice("Background append only file rewriting started");
-    Ok(())
+    snapshot::start(&mut PersistenceContext::of(server), sink, Purpose::AofRewrite, Waiting::No, &size, dirty)
 }
 
 /// Creates a new incremental file, which receives all subsequent commands. Unless it is temporary, their replies are
@@ -180,6 +206,8 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
         return Ok(());
     }
     aof.manifest = manifest;
+    // The old file is fsynced before the manifest lists its successor, because a restart accepts a torn tail only in
+    // the last file.
     if let Some(old) = old {
         aof.other_bytes += old.len();
         aof.send(Order::Sync {
@@ -198,7 +226,7 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     Ok(())
 }
 
-/// Handles the end of a rewrite's snapshot.
+/// Handles the end of a rewrite's snapshot: commits the new base if it was written, and otherwise removes it.
 pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: SnapshotEnd) -> Result<(), Failure> {
     let Some(rewrite) = cx.persistence.aof.rewrite.take() else { return Ok(()) };
     let aof = &mut cx.persistence.aof;
@@ -240,9 +268,12 @@ fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
         log::notice(&format!("The new AOF incr file is {}", text(&name)));
         renames.push((absolute(&aof.names.temp_incremental()), absolute(&name)));
     }
-    manifest.retire_incrementals(usize::from(is_on));
+    // The new base contains the writes of all incremental files except the open one.
+    let kept_count = if is_on { 1 } else { 0 };
+    manifest.retire_incrementals(kept_count);
     let removals = manifest.history.iter().map(|file| absolute(&file.name)).collect();
     let new_manifest = aof.new_manifest(&manifest, |path| disk.absolute(path));
+    // A second manifest, without the obsolete files, is installed after they have been removed.
     let cleaned = if keeps_history {
         None
     } else {
@@ -262,13 +293,15 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
         return;
     };
     if is_unwanted {
+        // The AOF existed only for a backup, which has already requested the removal of these files.
         return;
     }
     if let Err(why) = result {
         log::warning(&format!("Cannot install the rewritten AOF: {why}"));
         // The new manifest may be on disk despite the error, so its file numbers must not be reused.
         server.persistence.aof.manifest.skip_numbers_of(&manifest);
-        return failed(server, Failure { incremental_is_temp: rewrite.incremental_is_temp, why });
+        failed(server, Failure { incremental_is_temp: rewrite.incremental_is_temp, why });
+        return;
     }
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
@@ -281,34 +314,40 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
         && let Some(writer) = &mut aof.writer
     {
         writer.rebase(&rewrite.checksum.lock());
-        let was_waiting = aof.state == AofState::WaitRewrite;
-        aof.state = AofState::On;
-        // The lost writes may belong to an existing incremental file that stays in use with the new base. Only an
-        // incremental file that was created for this rewrite is certain to be complete.
-        let is_lost = matches!(aof.trust, Trust::Lost(_));
-        aof.rewrite_scheduled |= is_lost && !rewrite.incremental_is_temp;
-        if is_lost && rewrite.incremental_is_temp {
-            log::notice("The append only file has been repaired; accepting writes again");
-            aof.trust = Trust::Good;
-        }
-        if rewrite.incremental_is_temp {
-            // Trust the AOF again, because earlier failures concerned other files.
-            aof.send(Order::Trust);
-        }
         debug_assert!(rewrite.epoch <= server.propagation.ended_epoch(), "a base file holds only ended epochs");
-        aof.released = aof.released.max(rewrite.epoch);
-        aof.synced_offset = aof.synced_offset.max(rewrite.offset);
-        aof.unsynced = true;
-        aof.rewrite_base_bytes = aof.current_bytes();
-        if was_waiting {
-            aof.last_sync = server.now.mono;
-        }
+        resume_on_new_base(aof, &rewrite, server.now);
     }
     log::notice("Background AOF rewrite finished successfully");
     aof::follow(server);
     backup::handle_base_written(&mut server.persistence, &*server.host);
 }
 
+/// Updates an enabled AOF after the files of `rewrite` were installed. The writes in the new base are now durable.
+fn resume_on_new_base(aof: &mut Aof, rewrite: &Rewrite, now: Now) {
+    if aof.state == AofState::WaitRewrite {
+        aof.last_sync = now.mono;
+    }
+    aof.state = AofState::On;
+    let has_lost_writes = matches!(aof.trust, Trust::Lost(_));
+    if rewrite.incremental_is_temp {
+        if has_lost_writes {
+            log::notice("The append only file has been repaired; accepting writes again");
+            aof.trust = Trust::Good;
+        }
+        // The background job may trust the AOF again, because earlier failures concerned other files.
+        aof.send(Order::Trust);
+    } else if has_lost_writes {
+        // The lost writes may belong to the incremental file that stays in use with the new base. Only a rewrite with
+        // a temporary incremental file is certain to be complete.
+        aof.rewrite_scheduled = true;
+    }
+    aof.released = aof.released.max(rewrite.epoch);
+    aof.synced_offset = aof.synced_offset.max(rewrite.offset);
+    aof.unsynced = true;
+    aof.rewrite_base_bytes = aof.current_bytes();
+}
+
+/// Counts a failed rewrite, and decides whether it is retried.
 fn note_failure(persistence: &mut Persistence, now: Now) {
     let aof = &mut persistence.aof;
     aof.last_rewrite_ok = false;
@@ -316,11 +355,14 @@ fn note_failure(persistence: &mut Persistence, now: Now) {
     aof.last_retry = now.mono;
     // The AOF leaves `WaitRewrite` and `Trust::Lost` only through a successful rewrite, so another attempt is
     // scheduled.
-    aof.rewrite_scheduled = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
+    aof.rewrite_scheduled = lacks_valid_files(aof);
 }
 
+/// Cleans up after a rewrite that had begun, and fails the backup that depends on it, if any.
 pub(crate) fn failed(server: &mut Server, Failure { incremental_is_temp, why }: Failure) {
-    drop_temp_incremental(&mut server.persistence.aof, &*server.host, incremental_is_temp);
+    if incremental_is_temp {
+        drop_temp_incremental(&mut server.persistence.aof, &*server.host);
+    }
     note_failure(&mut server.persistence, server.now);
     aof::follow(server);
     if server.persistence.backup.state.needs_files() {
@@ -329,10 +371,7 @@ pub(crate) fn failed(server: &mut Server, Failure { incremental_is_temp, why }: 
 }
 
 /// Removes the temporary incremental file of a rewrite that failed.
-fn drop_temp_incremental(aof: &mut Aof, host: &dyn Host, is_temp: bool) {
-    if !is_temp {
-        return;
-    }
+fn drop_temp_incremental(aof: &mut Aof, host: &dyn Host) {
     let disk = host.disk();
     let name = aof.names.temp_incremental();
     log::notice(&format!("Removing the temp incr aof file {}", text(&name)));
@@ -353,7 +392,9 @@ pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
     let Some(rewrite) = cx.persistence.aof.rewrite.take() else { return };
     cx.persistence.running = None;
     cx.keyspace.discard_snapshot();
-    drop_temp_incremental(&mut cx.persistence.aof, cx.host, rewrite.incremental_is_temp);
+    if rewrite.incremental_is_temp {
+        drop_temp_incremental(&mut cx.persistence.aof, cx.host);
+    }
     // The writer does not delete a base that it has already written completely.
     cx.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
 }
@@ -420,17 +461,22 @@ pub(crate) fn remove_leftovers(persistence: &mut Persistence, host: &dyn Host) {
 
 /// The delay before the next attempt after `failures` consecutive failures.
 fn retry_pause_us(failures: u64) -> u64 {
-    RETRY_US << failures.saturating_sub(1).min(RETRY_DOUBLINGS_MAX)
+    let doublings = failures.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
+    RETRY_US << doublings
 }
 
-/// Is a rewrite scheduled, and nothing else running?
+/// Is a rewrite scheduled, with no other operation or retry delay to wait for?
 pub(crate) fn is_scheduled_due(server: &Server) -> bool {
-    let is_free = snapshot::is_free(server);
     let aof = &server.persistence.aof;
-    let waits = aof.limit.consecutive_failures > 0 || matches!(aof.trust, Trust::Lost(_));
-    let may_try = !waits || server.now.mono.since(aof.last_retry) >= retry_pause_us(aof.limit.consecutive_failures);
-    let is_needed = server.persistence.backup.state.needs_files();
-    aof.rewrite_scheduled && is_free && aof.committing.is_none() && may_try && !is_needed
+    if !aof.rewrite_scheduled {
+        return false;
+    }
+    let is_busy = !snapshot::is_free(server) || aof.committing.is_some();
+    let backup_needs_files = server.persistence.backup.state.needs_files();
+    let failures = aof.limit.consecutive_failures;
+    let follows_failure = failures > 0 || matches!(aof.trust, Trust::Lost(_));
+    let is_backing_off = follows_failure && server.now.mono.since(aof.last_retry) < retry_pause_us(failures);
+    !is_busy && !backup_needs_files && !is_backing_off
 }
 
 /// The percentage by which the files have grown since the last rewrite, if that calls for another one.
@@ -442,36 +488,35 @@ pub(super) fn excess_growth(aof: &Aof, config: &Config) -> Option<i64> {
         return None;
     }
     let base = aof.rewrite_base_bytes.max(1);
-    let growth = (bytes as i64).saturating_mul(100) / base as i64 - 100;
+    let percent_of_base = (bytes as i64).saturating_mul(100) / base as i64;
+    let growth = percent_of_base - 100;
     (growth >= percentage).then_some(growth)
 }
 
 /// Returns true if a rewrite must begin for this `excess_growth`, and false while failed rewrites delay it.
 pub(super) fn poll_automatic(aof: &mut Aof, growth: i64, now: Now) -> bool {
-    match aof.limit.holds_back(now.mono) {
-        (true, Some(minutes)) => {
-            let count = aof.limit.consecutive_failures;
-            log::warning(&format!(
-                "Background AOF rewrite has repeatedly failed {count} times and triggered the limit, will retry in {minutes} \
-                 minutes"
-            ));
-            false
-        }
-        (true, None) => false,
-        (false, _) => {
-            log::notice(&format!("Starting automatic rewriting of AOF on {growth}% growth"));
-            true
-        }
+    let (must_wait, new_delay_minutes) = aof.limit.holds_back(now.mono);
+    if !must_wait {
+        log::notice(&format!("Starting automatic rewriting of AOF on {growth}% growth"));
+        return true;
     }
+    if let Some(minutes) = new_delay_minutes {
+        let count = aof.limit.consecutive_failures;
+        log::warning(&format!(
+            "Background AOF rewrite has repeatedly failed {count} times and triggered the limit, will retry in {minutes} \
+             minutes"
+        ));
+    }
+    false
 }
 
 /// Removes obsolete history files, unless the configuration keeps them. They are deleted once the background job has
 /// executed the returned number of requests.
 pub fn remove_history(cx: &mut PersistenceContext<'_>) -> Option<u64> {
     let disk = cx.host.disk();
-    let keeps = cx.config.aof_disable_auto_gc;
+    let keeps_history = cx.config.aof_disable_auto_gc;
     let aof = &mut cx.persistence.aof;
-    if keeps || aof.manifest.history.is_empty() || aof.is_rewriting() || aof.background.is_none() {
+    if keeps_history || aof.manifest.history.is_empty() || aof.is_rewriting() || aof.background.is_none() {
         return None;
     }
     let mut paths = Vec::new();
