@@ -1,5 +1,16 @@
 //! Snapshots and RDB saves: starts a keyspace snapshot and its writer job, advances it in time slices, and handles the
 //! result. Only this file knows both the keyspace and the writer.
+//!
+//! A *scan* on the main thread copies the keys into *pieces*, which the writer job serializes.
+//!
+//! | state | condition | next state |
+//! |---|---|---|
+//! | free | `is_free` | scanning (`start`) |
+//! | scanning | `Persistence::running` is set | writing, once all keys are copied; discarding, if it is aborted |
+//! | writing | `Running::all_taken` | free, when the writer ends (`finish`, `complete_save`) |
+//! | discarding | `Keyspace::is_discarding_snapshot` | free, once the scan has ended and its copies are released |
+//!
+//! A save that is accepted but cannot run yet is *postponed* (`Persistence::rdb_waits`). `snapshot_queue` begins it.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +46,8 @@ use super::{epoch, progress, workers};
 
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
-/// The interval at which a due save point asks for an RDB file that another server has claimed.
+/// A server claims the RDB file before it saves, so that two servers never write the same file. If a save point is due
+/// while another server holds the claim, the next attempt follows after this delay.
 const CLAIM_RETRY_US: u64 = 1_000_000;
 
 /// Why a save cannot start.
@@ -70,6 +82,7 @@ impl Waiting {
     }
 }
 
+/// Starts an RDB save. If no snapshot can start yet, the save is postponed, which also counts as success.
 pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
@@ -81,7 +94,9 @@ pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal
         return Ok(());
     }
     // The file records the replication offset, so every change in the dataset must be in the log by then.
-    if !server.propagation.is_within_unit() && !server.persistence.is_ahead {
+    // That is impossible in the middle of a transaction or of a write command; `rdb_sink` then omits the offset.
+    let is_mid_write = server.propagation.is_within_unit() || server.persistence.is_ahead;
+    if !is_mid_write {
         epoch::end(server);
     }
     let dirty = server.keyspace.dirty;
@@ -89,11 +104,12 @@ pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal
     let options = rdb_options(server, size.clone(), false);
     let cx = &mut PersistenceContext::of(server);
     let sink = rdb_sink(cx, options, how);
-    start(cx, sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
+    if let Err(why) = start(cx, sink, Purpose::Rdb, how, &size, dirty) {
         log::warning(&format!("Can't save in background: {why}"));
         note_failure(cx.persistence);
-        SaveRefusal::Failed(why)
-    })
+        return Err(SaveRefusal::Failed(why));
+    }
+    Ok(())
 }
 
 /// Claims a file that this server is about to write. Fails if another server writes to it.
@@ -115,8 +131,8 @@ pub fn give_back_claims(persistence: &mut Persistence, config: &Config) {
         persistence.claims.give_back(Written::Rdb);
     }
     let aof = &persistence.aof;
-    let is_written = aof.state != AofState::Off || aof.is_rewriting() || aof.turning_off.is_some();
-    if !config.appendonly && !is_written {
+    let is_aof_in_use = aof.state != AofState::Off || aof.is_rewriting() || aof.turning_off.is_some();
+    if !config.appendonly && !is_aof_in_use {
         persistence.claims.give_back(Written::Aof);
     }
 }
@@ -125,12 +141,14 @@ pub fn give_back_claims(persistence: &mut Persistence, config: &Config) {
 /// its scan must still run to the end, which takes a few slices, and its copies must be written or dropped; a hung disk
 /// delays that.
 pub(super) fn is_free(server: &Server) -> bool {
-    let has_room = server.keyspace.snapshot_bytes_held() < SCAN_WINDOW_MAX / 2;
-    let is_whole = server.persistence.loading.is_none();
-    is_whole && server.persistence.running.is_none() && !server.keyspace.is_snapshotting() && has_room
+    let holds_many_copies = server.keyspace.snapshot_bytes_held() >= SCAN_WINDOW_MAX / 2;
+    let is_loading = server.persistence.loading.is_some();
+    let has_snapshot = server.persistence.running.is_some() || server.keyspace.is_snapshotting();
+    !is_loading && !has_snapshot && !holds_many_copies
 }
 
-/// Starts the writer job for a snapshot that the keyspace has already begun.
+/// Starts the writer job for a snapshot that the keyspace has already begun. `dirty` is the keyspace's count of
+/// changes at that moment.
 pub(super) fn start(
     cx: &mut PersistenceContext<'_>,
     sink: Box<dyn PieceSink>,
@@ -180,7 +198,8 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiti
     let incremental = cx.config.rdb_save_incremental_fsync;
     let file = FileSink::new(cx.host.disk(), &temp, &path, incremental, cx.host.breathe());
     let propagation = &cx.propagation;
-    if cx.persistence.is_ahead || propagation.offset() != propagation.ended_at() {
+    let has_unlogged_changes = cx.persistence.is_ahead || propagation.offset() != propagation.ended_at();
+    if has_unlogged_changes {
         // Omit the replication position, because the data does not match the offset: after a restart, a replica could
         // resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
@@ -203,15 +222,47 @@ pub(super) fn version_aux(dialect: RdbDialect) -> (&'static str, Vec<u8>) {
 /// The options for writing files, from the configuration.
 pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> RdbOptions {
     let config = &server.config;
-    let access = match eviction_policy(server).map(|policy| policy.order) {
+    let access = access_note(server);
+    warn_of_dialect_limits(server, &size);
+    let aux = aux_fields(server, is_aof_base);
+    // The commands of an AOF or of a replication stream may be replayed on top of the file.
+    let may_precede_commands = is_aof_base || has_replication_history(server);
+    RdbOptions {
+        form: match config.rdb_dialect {
+            RdbDialect::Redis => Form::Redis,
+            RdbDialect::Valkey => Form::Valkey,
+            RdbDialect::Redis70 => Form::Redis70,
+        },
+        compression: if config.rdbcompression.0 { Compression::Lzf } else { Compression::None },
+        checksum: config.rdbchecksum,
+        functions: server.scripting.libraries.codes(),
+        catalog: server.keyspace.indexes.catalog().clone(),
+        arrivals: Vec::new(),
+        aux,
+        size,
+        access,
+        policy: server.keyspace.policy,
+        fidelity: if may_precede_commands { Fidelity::Exact } else { Fidelity::Settled },
+        omits_module_types: false,
+        now: server.now.unix(),
+    }
+}
+
+/// The eviction metadata that an RDB file stores for each key under the current policy.
+fn access_note(server: &Server) -> AccessNote {
+    match eviction_policy(server).map(|policy| policy.order) {
         Some(VictimOrder::Lfu | VictimOrder::Adaptive) => AccessNote::Frequency,
         // The LRM policies evict in the same order, but their times are not idle times.
         Some(VictimOrder::Lru) if server.keyspace.policy.access == AccessPolicy::Lru => AccessNote::Idle,
         Some(VictimOrder::Lru | VictimOrder::Ttl | VictimOrder::Random | VictimOrder::Queues) | None => {
             AccessNote::None
         }
-    };
-    let number = |value: usize| value.to_string().into_bytes();
+    }
+}
+
+/// Logs a warning for each kind of data in the snapshot that `rdb-dialect` cannot represent.
+fn warn_of_dialect_limits(server: &Server, size: &SnapshotSize) {
+    let config = &server.config;
     if config.rdb_dialect == RdbDialect::Redis70 && size.has_field_expiry {
         log::warning(
             "rdb-dialect redis-7.0 does not support hash field expiration: the fields are written without their TTLs.",
@@ -231,14 +282,18 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
             "The file has search indexes, so only Russet and Redis with RediSearch can load it; `russet convert` omits them.",
         );
     }
+}
+
+/// The names and values of the AUX fields at the start of an RDB file.
+fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)> {
+    let number = |value: usize| value.to_string().into_bytes();
     let mut aux = vec![
-        version_aux(config.rdb_dialect),
+        version_aux(server.config.rdb_dialect),
         ("redis-bits", number(usize::BITS as usize)),
         ("ctime", number(server.now.unix().seconds().max(0) as usize)),
         ("used-mem", number(server.used_memory())),
     ];
-    let continues_history = server.replication.is_active && server.replication.has_history && !is_aof_base;
-    if continues_history {
+    if has_replication_history(server) && !is_aof_base {
         let db = server.stream_db().map_or("-1".to_owned(), |db| db.0.to_string());
         aux.push(("repl-stream-db", db.into_bytes()));
     }
@@ -252,32 +307,21 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
     }
     aux.extend(russet_data::internal::features_field(&server.keyspace));
     aux.push(("aof-base", number(usize::from(is_aof_base))));
-    RdbOptions {
-        form: match config.rdb_dialect {
-            RdbDialect::Redis => Form::Redis,
-            RdbDialect::Valkey => Form::Valkey,
-            RdbDialect::Redis70 => Form::Redis70,
-        },
-        compression: if config.rdbcompression.0 { Compression::Lzf } else { Compression::None },
-        checksum: config.rdbchecksum,
-        functions: server.scripting.libraries.codes(),
-        catalog: server.keyspace.indexes.catalog().clone(),
-        arrivals: Vec::new(),
-        aux,
-        size,
-        access,
-        policy: server.keyspace.policy,
-        fidelity: if is_aof_base || continues_history { Fidelity::Exact } else { Fidelity::Settled },
-        omits_module_types: false,
-        now: server.now.unix(),
-    }
+    aux
+}
+
+fn has_replication_history(server: &Server) -> bool {
+    server.replication.is_active && server.replication.has_history
 }
 
 /// Blocks until a running snapshot that is not an RDB save has ended.
 #[must_use]
 pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     while cx.persistence.running.as_ref().is_some_and(|running| running.purpose != Purpose::Rdb) {
-        if let Some(event) = take_all(cx).or_else(|| finish_if_written(cx)) {
+        if let Some(event) = take_all(cx) {
+            return Some(event);
+        }
+        if let Some(event) = finish_if_written(cx) {
             return Some(event);
         }
         cx.host.wait_for_jobs();
@@ -287,37 +331,40 @@ pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
 
 /// Completes the RDB save that has just begun, while all clients wait.
 pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveRefusal> {
-    loop {
+    let end = loop {
         let event = take_all(cx);
         debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
         let Some(running) = &cx.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
-            cx.persistence.running = None;
-            cx.persistence.temp_file = None;
-            give_back_claims(cx.persistence, cx.config);
-            return match end {
-                SnapshotEnd::Written(_) => {
-                    note_success(cx.persistence, cx.now, cx.keyspace.dirty);
-                    log::notice("DB saved on disk");
-                    Ok(())
-                }
-                SnapshotEnd::Failed(why) => {
-                    // The caller gets the error. Only failed background saves make the server refuse writes.
-                    log::warning(&format!("Error saving DB on disk: {why}"));
-                    Err(SaveRefusal::Failed(why))
-                }
-            };
+            break end;
         }
         cx.host.wait_for_jobs();
+    };
+    cx.persistence.running = None;
+    cx.persistence.temp_file = None;
+    give_back_claims(cx.persistence, cx.config);
+    match end {
+        SnapshotEnd::Written(_) => {
+            note_success(cx.persistence, cx.now, cx.keyspace.dirty);
+            log::notice("DB saved on disk");
+            Ok(())
+        }
+        SnapshotEnd::Failed(why) => {
+            // The caller gets the error. Only failed background saves make the server refuse writes.
+            log::warning(&format!("Error saving DB on disk: {why}"));
+            Err(SaveRefusal::Failed(why))
+        }
     }
 }
 
-/// Scans the rest of the snapshot while all clients are blocked.
+/// Scans the rest of the snapshot while all clients are blocked. Returns an event only if the snapshot was for a slow
+/// replica, and had to be aborted.
 fn take_all(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     let mut before = MonoTime(cx.host.mono_us());
     while !all_is_taken(cx.persistence) {
         let now = MonoTime(cx.host.mono_us());
-        progress::log_snapshot(cx.persistence, std::mem::replace(&mut before, now), now);
+        progress::log_snapshot(cx.persistence, before, now);
+        before = now;
         if awaits_replicas(cx.persistence, cx.sharing) {
             // Nothing is sent while the event loop is blocked, so the rest of the snapshot would pile up in memory.
             return finish(cx, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
@@ -389,7 +436,8 @@ pub fn slice(cx: &mut PersistenceContext<'_>, turn_us: u64) {
     let mut before = cx.host.mono_us();
     cx.persistence.pace.turn(before, turn_us);
     while cx.persistence.pace.may_continue() && wants_slice(cx.persistence, cx.keyspace, cx.sharing, cx.memory) {
-        if take_step(cx.persistence, cx.keyspace) == SnapshotStep::Done {
+        let step = take_step(cx.persistence, cx.keyspace);
+        if step == SnapshotStep::Done {
             return;
         }
         let after = cx.host.mono_us();
@@ -408,7 +456,10 @@ pub(super) fn fail_as_stopped(cx: &mut PersistenceContext<'_>, us: u64) -> Optio
 /// Fails a snapshot for replicas, which then request another.
 #[must_use]
 pub(super) fn abort_full_sync(cx: &mut PersistenceContext<'_>, why: &str) -> Option<Event> {
-    cx.persistence.is_running(Purpose::Replicas).then(|| finish(cx, SnapshotEnd::Failed(why.to_owned())))?
+    if !cx.persistence.is_running(Purpose::Replicas) {
+        return None;
+    }
+    finish(cx, SnapshotEnd::Failed(why.to_owned()))
 }
 
 /// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is retried
@@ -463,12 +514,13 @@ fn finish(cx: &mut PersistenceContext<'_>, end: SnapshotEnd) -> Option<Event> {
     None
 }
 
-/// Cancels a running save as if it had never begun. Returns whether there was one.
+/// Cancels a running or postponed save as if it had never begun, and returns whether there was one. A scheduled save is
+/// cancelled too, but does not count for the result.
 pub fn cancel(persistence: &mut Persistence, keyspace: &mut Keyspace) -> bool {
     persistence.rdb_scheduled = false;
-    let waited = std::mem::take(&mut persistence.rdb_waits);
+    let was_postponed = std::mem::take(&mut persistence.rdb_waits);
     if !persistence.is_running(Purpose::Rdb) {
-        return waited;
+        return was_postponed;
     }
     persistence.running = None;
     keyspace.discard_snapshot();
@@ -477,9 +529,9 @@ pub fn cancel(persistence: &mut Persistence, keyspace: &mut Keyspace) -> bool {
 
 /// Like `cancel`, for when the existing RDB file must no longer change, or the dataset is about to be replaced.
 pub(super) fn cancel_and_remove_file(persistence: &mut Persistence, keyspace: &mut Keyspace, host: &dyn Host) -> bool {
-    let was_there = cancel(persistence, keyspace);
+    let had_save = cancel(persistence, keyspace);
     remove_cancelled_file(persistence, host);
-    was_there
+    had_save
 }
 
 /// Removes the temporary file of the last save, if that was cancelled. Its writer thread may still rename it over a
@@ -511,27 +563,28 @@ pub fn cron(server: &mut Server) {
         return;
     }
     give_back_claims(&mut server.persistence, &server.config);
-    if server.persistence.running.is_some() {
-        if let Some(running) = &server.persistence.running {
-            running.snapshot.set_key_delay(server.config.rdb_key_save_delay);
-        }
+    if let Some(running) = &server.persistence.running {
+        running.snapshot.set_key_delay(server.config.rdb_key_save_delay);
         return;
     }
     if server.persistence.rdb_waits {
         return;
     }
     let now = server.now.mono;
-    if let Some((changes, seconds)) = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now)
-        && now >= server.ext().rdb_claim_at
-    {
-        if try_claim(&mut PersistenceContext::of(server), Written::Rdb).is_err() {
-            server.ext_mut().rdb_claim_at = now.plus_us(CLAIM_RETRY_US);
-            return;
-        }
-        log::notice(&format!("{changes} changes in {seconds} seconds. Saving..."));
-        if begin_rdb(server).is_ok() {
-            log::notice("Background saving started");
-        }
+    let save_point = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now);
+    let Some((changes, seconds)) = save_point else { return };
+    if now < server.ext().rdb_claim_at {
+        return;
+    }
+    // The file is claimed here because `begin_rdb` would log every failed attempt.
+    let claim = try_claim(&mut PersistenceContext::of(server), Written::Rdb);
+    if claim.is_err() {
+        server.ext_mut().rdb_claim_at = now.plus_us(CLAIM_RETRY_US);
+        return;
+    }
+    log::notice(&format!("{changes} changes in {seconds} seconds. Saving..."));
+    if begin_rdb(server).is_ok() {
+        log::notice("Background saving started");
     }
 }
 
@@ -540,7 +593,11 @@ pub(super) fn retry_failed(server: &mut Server) {
     const RETRY_US: u64 = 5_000_000;
     let persistence = &server.persistence;
     let is_due = persistence.last_try_at.is_none_or(|at| server.now.mono.since(at) >= RETRY_US);
-    if !persistence.last_bgsave_ok && is_due && !server.config.save.0.is_empty() && begin_rdb(server).is_ok() {
+    let has_save_points = !server.config.save.0.is_empty();
+    if persistence.last_bgsave_ok || !is_due || !has_save_points {
+        return;
+    }
+    if begin_rdb(server).is_ok() {
         log::notice("Retrying the failed background save");
     }
 }

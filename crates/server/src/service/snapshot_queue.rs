@@ -19,19 +19,36 @@ pub fn settle(server: &mut Server) {
         commit::route(server, event);
     }
     master::begin_snapshot(server);
-    if server.persistence.rdb_waits
-        && server.now.mono >= server.persistence.saves_resume_at
-        && snapshot::is_free(server)
-    {
+    begin_postponed_save(server);
+    backup::begin_pending(server);
+    begin_scheduled_rewrite(server);
+    begin_scheduled_save(server);
+}
+
+/// Begins a save that had to wait for another snapshot or for memory, once it can run.
+fn begin_postponed_save(server: &mut Server) {
+    let is_due = server.persistence.rdb_waits && server.now.mono >= server.persistence.saves_resume_at;
+    if is_due && snapshot::is_free(server) {
         server.persistence.rdb_waits = false;
         // If the save does not begin, the log has the reason.
         let _ = snapshot::begin_rdb(server);
     }
-    backup::begin_pending(server);
-    if rewrite::is_scheduled_due(server) && super::aof::is_synced_ahead(server) {
+}
+
+/// Begins a scheduled AOF rewrite, once it can run.
+fn begin_scheduled_rewrite(server: &mut Server) {
+    if !rewrite::is_scheduled_due(server) {
+        return;
+    }
+    let is_synced = super::aof::is_synced_ahead(server);
+    if is_synced {
         // `begin` logs any failure.
         let _ = rewrite::begin(server);
     }
+}
+
+/// Begins the save that BGSAVE SCHEDULE has requested, once it can run.
+fn begin_scheduled_save(server: &mut Server) {
     if server.persistence.rdb_scheduled && snapshot::is_free(server) {
         server.persistence.rdb_scheduled = false;
         if snapshot::begin_rdb(server).is_ok() {
@@ -72,8 +89,10 @@ pub(super) fn wait_until_free(server: &mut Server) {
     while let Some(event) = snapshot::wait_for_other(&mut PersistenceContext::of(server)) {
         commit::route(server, Some(event));
     }
+    // The scan of an aborted snapshot must still run to its end. After that, its writer must release the copies.
     while server.persistence.running.is_none() && !snapshot::is_free(server) {
-        if server.keyspace.snapshot_step() == SnapshotStep::Done {
+        let step = server.keyspace.snapshot_step();
+        if step == SnapshotStep::Done {
             server.host.wait_for_jobs();
         }
     }
