@@ -1,5 +1,10 @@
 //! Enforces the memory limits: evicts keys above `maxmemory`, and clients above `maxmemory-clients`. Also schedules
 //! active defragmentation (`activedefrag`).
+//!
+//! The limit applies to the *data*: all allocated memory except *working memory*, such as buffers (see
+//! `server::memory`). Eviction runs before commands, in time slices. If a slice ends above the limit,
+//! `Eviction::left_over` records the memory in use. The excess up to that level is *old*, and is evicted gradually over
+//! the next turns (iterations of the event loop). Anything above that level is evicted before the next command.
 
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
@@ -37,6 +42,9 @@ const DEFRAG_STEPS: usize = 2;
 const BUSY_US: u64 = 500_000;
 const DEFRAG_BUSY_PERCENT: u32 = 10;
 
+/// Evictions between two readings of the clock. A preempted process still evicts at least this many keys in a slice.
+const EVICTIONS_PER_CLOCK_READ: u32 = 16;
+
 /// Evicting this many keys takes about as long as purging the allocator's unused pages.
 const PURGE_KEYS_MIN: u32 = 16;
 
@@ -44,7 +52,8 @@ const PURGE_KEYS_MIN: u32 = 16;
 /// that, its own records are evicted.
 const LEASE_TABLE_DIVISOR: usize = 4;
 
-/// A request that adds this many bytes to a full cache causes enough evictions to find its own keys.
+/// A request that adds this many bytes to a full cache causes so many evictions that its own keys could be among the
+/// victims. Those keys are therefore spared.
 const SPARED_BYTES_MIN: usize = 4096;
 
 /// The result of an eviction run.
@@ -58,11 +67,13 @@ pub enum Room {
     None,
 }
 
-/// The eviction policy in force; None for `noeviction`.
+/// The eviction policy in force; None for `noeviction` and in import mode.
 pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
     let config = &server.config;
+    if config.import_mode {
+        return None;
+    }
     EvictionPolicy::of(server.settings().maxmemory_policy(config), config.maxmemory_samples.max(1) as usize)
-        .filter(|_| !config.import_mode)
 }
 
 /// Evicts keys until the data are within their limit, or the slice ends. The commands of a turn share one slice for
@@ -81,24 +92,35 @@ pub(super) fn request_bytes(
     argv: &[&[u8]],
     may_add_data: impl FnOnce() -> bool,
 ) -> Option<usize> {
-    let client = server.clients.get_at(index);
-    let Some(client) = client.filter(|client| counts_in_advance(server, client.usage.unfinished) && may_add_data())
-    else {
+    let Some(client) = server.clients.get_at(index) else { return Some(0) };
+    let counts_as_data = counts_in_advance(server, client.usage.unfinished) && may_add_data();
+    if !counts_as_data {
         return Some(0);
-    };
+    }
     // Measure this request itself, because `usage.unfinished` may still include an earlier request of the same
     // pipeline.
-    let own_bytes =
-        argv.iter().map(|arg| arg.len()).sum::<usize>() + client.multi.as_ref().map_or(0, |multi| multi.allocated);
-    (own_bytes <= server.memory.data_limit || is_spared(server)).then_some(client.usage.unfinished)
+    let argument_bytes: usize = argv.iter().map(|arg| arg.len()).sum();
+    let transaction_bytes = client.multi.as_ref().map_or(0, |multi| multi.allocated);
+    let exceeds_limit = argument_bytes + transaction_bytes > server.memory.data_limit;
+    if exceeds_limit && !is_spared(server) {
+        return None;
+    }
+    Some(client.usage.unfinished)
 }
 
 /// Whether memory for a write request of `bytes` bytes must be freed before it executes. If not, keys are evicted
 /// afterwards for the data that it added.
 #[inline]
 fn counts_in_advance(server: &Server, bytes: usize) -> bool {
-    bytes > 0
-        && (bytes > server.memory.data_limit / 4 || eviction_policy(server).is_none_or(|policy| policy.volatile_only))
+    if bytes == 0 {
+        return false;
+    }
+    let is_huge = bytes > server.memory.data_limit / 4;
+    if is_huge {
+        return true;
+    }
+    // Unless the policy can evict any key, there may be nothing to evict afterwards.
+    eviction_policy(server).is_none_or(|policy| policy.volatile_only)
 }
 
 /// Is eviction suspended? It is during loading, and on a replica that leaves eviction to its master.
@@ -116,8 +138,10 @@ pub(super) fn is_within_limit(eviction: &Eviction) -> bool {
 /// Would the memory gates pass any request, and evict nothing?
 #[inline]
 pub(super) fn admits_all(server: &Server) -> bool {
-    !server.memory.is_gated
-        || is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
+    if !server.memory.is_gated {
+        return true;
+    }
+    is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
 /// Like `make_room`, but also frees memory for a pending request. The argument `request_bytes` is the result of the
@@ -126,7 +150,11 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let limit = server.memory.data_limit;
     let mut used = if limit == 0 || is_spared(server) { Counted::default() } else { count(server, request_bytes) };
     // Before evicting keys, free the shared messages and deleted values that all recipients have read.
-    while used.bytes > limit.max(used.data) && server.keyspace.garbage.retention.sweep() {
+    while used.bytes > limit && used.includes_buffers() {
+        let has_freed = server.keyspace.garbage.retention.sweep();
+        if !has_freed {
+            break;
+        }
         used = count(server, request_bytes);
     }
     if used.bytes <= limit {
@@ -134,7 +162,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
         return Room::Enough;
     }
-    if used.bytes > used.data {
+    if used.includes_buffers() {
         // Buffers rarely fit into the gaps that evicted keys leave, so the resident memory can grow although the
         // allocator's total does not. Force an early reading of the resident memory.
         server.memory.probe.above = 0;
@@ -149,114 +177,211 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
     let is_urgent = request_bytes > limit / 4 && server.memory.pressure.lacks_headroom_for(request_bytes);
     let slice_us = if is_urgent { u64::MAX } else { slice_us(server.config.maxmemory_eviction_tenacity) };
-    let start = server.host.mono_us();
-    let before = server.eviction;
-    // Beyond a quarter of the cache, evicting the new value may be cheaper than evicting the others.
-    if (SPARED_BYTES_MIN..=limit / 4).contains(&used.bytes.saturating_sub(limit.max(before.left_over))) {
+    let start_us = server.host.mono_us();
+    // The keys of the last write are spared if it added much. Beyond a quarter of the cache, however, evicting the new
+    // value may be cheaper than evicting the others.
+    let added_bytes = used.bytes.saturating_sub(limit.max(server.eviction.left_over));
+    if added_bytes >= SPARED_BYTES_MIN && added_bytes <= limit / 4 {
         server.keyspace.spare_last_writes();
     }
-    let mut evicted = 0u32;
-    let mut has_compressed = false;
-    let mut gained_at_us = start;
-    let room = loop {
-        let is_old_excess = used.bytes <= before.left_over;
-        if is_old_excess && before.spent_us > slice_us / 2 {
-            break Room::Coming;
-        }
-        // The clock is read only every 16 keys, so a preempted process still evicts at least that many.
-        if evicted > 0 && evicted.is_multiple_of(16) {
-            let spent = server.host.mono_us() - start;
-            if spent > slice_us || (is_old_excess && before.spent_us + spent > slice_us / 2) {
-                break Room::Coming;
-            }
-        }
-        if server.keyspace.compression.is_enabled() {
-            let now_us = server.host.mono_us();
-            let may_scan = before.spent_us <= slice_us / 2;
-            let is_late = has_compressed && now_us - start > slice_us / 2;
-            let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
-            if is_late && (is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some()) {
-                // Leave the excess to compression in later turns.
-                break Room::Coming;
-            }
-            // If requests outpace compression, each waits until as much is freed as was added. Keys are evicted or writes
-            // are refused only once compression has freed nothing for a while.
-            if (!is_late || now_us - gained_at_us <= slice_us / 2 && evicted == 0)
-                && compression::free_memory(&mut server.keyspace, limit, policy, may_scan || is_late, server.now.mono)
-            {
-                let end_us = server.host.mono_us();
-                let bytes_before = used.bytes;
-                server.keyspace.compression.main_thread_us += end_us - now_us;
-                has_compressed = true;
-                used = count(server, request_bytes);
-                if used.bytes < bytes_before {
-                    gained_at_us = end_us;
-                }
-                if used.bytes <= limit {
-                    break Room::Enough;
-                }
-                continue;
-            }
-        }
-        if !evict_one(&mut server.keyspace, policy, limit) {
-            // Only the data and the request itself cause OOM errors, and not while another thread is freeing memory.
-            break match used.data > limit {
-                // One exception, as in Redis: writes are refused if further unread replies would get their client
-                // disconnected at the process's memory limit.
-                false
-                    if server.memory.has_unbounded_replies
-                        && super::backpressure::lacks_headroom_for_replies(server) =>
-                {
-                    Room::None
-                }
-                false => Room::Enough,
-                true if server.keyspace.garbage.pending() > 0 => Room::Coming,
-                true if used.data - limit <= server.keyspace.compression.bytes_in_flight() => Room::Coming,
-                true => Room::None,
-            };
-        }
-        super::deliver::after_command(server);
-        evicted += 1;
-        if evicted == 1 && is_within_limit(&server.eviction) {
-            break Room::Enough;
-        }
-        used = count(server, request_bytes);
-        if used.bytes <= limit {
-            break Room::Enough;
-        }
+    let mut run = EvictionRun {
+        limit,
+        policy,
+        request_bytes,
+        slice_us,
+        start_us,
+        earlier_us: server.eviction.spent_us,
+        left_over: server.eviction.left_over,
+        used,
+        evicted_count: 0,
+        has_compressed: false,
+        compression_gained_at_us: start_us,
     };
-    if is_urgent && evicted > PURGE_KEYS_MIN {
+    let room = run.free_memory(server);
+    if is_urgent && run.evicted_count > PURGE_KEYS_MIN {
         alloc::purge();
     }
-    if room != Room::Coming {
+    let continues_later = room == Room::Coming;
+    if !continues_later {
         server.keyspace.end_sparing();
     }
-    server.eviction.spent_us += server.host.mono_us() - start;
-    note_left_over(
-        &mut server.stats,
-        &mut server.eviction,
-        server.now.mono,
-        if room == Room::Coming { used.bytes } else { 0 },
-    );
+    server.eviction.spent_us += server.host.mono_us() - start_us;
+    let left_over = if continues_later { run.used.bytes } else { 0 };
+    note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, left_over);
     room
+}
+
+/// One time slice of eviction.
+struct EvictionRun {
+    /// The limit of the data, in bytes.
+    limit: usize,
+    policy: Option<EvictionPolicy>,
+    /// The bytes of the pending request that count as data.
+    request_bytes: usize,
+    slice_us: u64,
+    start_us: u64,
+    /// The time that earlier runs have spent in this turn.
+    earlier_us: u64,
+    /// The memory in use when the previous run stopped above the limit, or zero if it left no excess.
+    left_over: usize,
+    /// The latest measurement of the memory.
+    used: Counted,
+    evicted_count: u32,
+    has_compressed: bool,
+    /// When compression last freed memory in this run; initially `start_us`.
+    compression_gained_at_us: u64,
+}
+
+/// The result of an attempt to compress values instead of evicting a key.
+enum CompressionStep {
+    /// A step was executed, and the memory was measured again.
+    Executed,
+    /// The excess is left to compression in later turns.
+    Deferred,
+    /// Compression cannot help now, so a key must be evicted.
+    Unavailable,
+}
+
+impl EvictionRun {
+    /// Compresses values and evicts keys until the memory is within the limit, the time is up, or no key is left.
+    #[inline]
+    fn free_memory(&mut self, server: &mut Server) -> Room {
+        while self.used.bytes > self.limit {
+            if self.is_out_of_time(&*server.host) {
+                return Room::Coming;
+            }
+            if server.keyspace.compression.is_enabled() {
+                match self.compress(server) {
+                    CompressionStep::Executed => continue,
+                    CompressionStep::Deferred => return Room::Coming,
+                    CompressionStep::Unavailable => {}
+                }
+            }
+            let has_evicted = evict_one(&mut server.keyspace, self.policy, self.limit);
+            if !has_evicted {
+                return result_without_victims(server, self.used.data, self.limit);
+            }
+            super::deliver::after_command(server);
+            self.evicted_count += 1;
+            // If the first eviction was enough, the quick check saves summing the accounts again.
+            if self.evicted_count == 1 && is_within_limit(&server.eviction) {
+                break;
+            }
+            self.used = count(server, self.request_bytes);
+        }
+        Room::Enough
+    }
+
+    /// Has this run freed as much as was added since the previous run stopped above the limit?
+    fn has_only_old_excess(&self) -> bool {
+        self.used.bytes <= self.left_over
+    }
+
+    /// Must the run stop? It has a whole slice for new excess. For old excess, all runs of a turn share half a slice.
+    #[inline]
+    fn is_out_of_time(&self, host: &dyn Host) -> bool {
+        let shared_us = self.slice_us / 2;
+        if self.has_only_old_excess() && self.earlier_us > shared_us {
+            return true;
+        }
+        let reads_clock = self.evicted_count > 0 && self.evicted_count.is_multiple_of(EVICTIONS_PER_CLOCK_READ);
+        if !reads_clock {
+            return false;
+        }
+        let spent_us = host.mono_us() - self.start_us;
+        if self.has_only_old_excess() { self.earlier_us + spent_us > shared_us } else { spent_us > self.slice_us }
+    }
+
+    /// Executes one step of compression, unless the excess can wait or compression has stopped helping.
+    fn compress(&mut self, server: &mut Server) -> CompressionStep {
+        let now_us = server.host.mono_us();
+        let budget_us = self.slice_us / 2;
+        let is_over_budget = self.has_compressed && now_us - self.start_us > budget_us;
+        if is_over_budget {
+            if self.may_defer_to_compression() {
+                return CompressionStep::Deferred;
+            }
+            // Requests outpace compression, so each waits until as much is freed as was added. Keys are evicted or
+            // writes are refused only once compression has freed nothing for a while.
+            let has_stalled = now_us - self.compression_gained_at_us > budget_us;
+            if has_stalled || self.evicted_count > 0 {
+                return CompressionStep::Unavailable;
+            }
+        }
+        // A scan for compressible values may find nothing for long. It runs only while the turn has time left, or
+        // while the request has to wait anyway.
+        let may_scan = self.earlier_us <= budget_us || is_over_budget;
+        let has_executed =
+            compression::free_memory(&mut server.keyspace, self.limit, self.policy, may_scan, server.now.mono);
+        if !has_executed {
+            return CompressionStep::Unavailable;
+        }
+        let end_us = server.host.mono_us();
+        server.keyspace.compression.main_thread_us += end_us - now_us;
+        self.has_compressed = true;
+        let bytes_before = self.used.bytes;
+        self.used = count(server, self.request_bytes);
+        if self.used.bytes < bytes_before {
+            self.compression_gained_at_us = end_us;
+        }
+        CompressionStep::Executed
+    }
+
+    /// May the remaining excess wait for compression in later turns? It may if it is small, if it has not grown, or if
+    /// it has only just appeared and eviction can still remove it later.
+    fn may_defer_to_compression(&self) -> bool {
+        debug_assert!(self.used.bytes > self.limit, "a run ends as soon as the memory is within the limit");
+        let is_small = self.used.bytes - self.limit <= compression::backlog_bytes_max(self.limit);
+        let is_first_and_evictable = self.left_over == 0 && self.policy.is_some();
+        is_small || self.has_only_old_excess() || is_first_and_evictable
+    }
+}
+
+/// The result of a run that is above `limit` but finds nothing to evict. `Room::None` causes OOM errors. `data_bytes`
+/// counts the data and the pending request, without other buffers.
+fn result_without_victims(server: &Server, data_bytes: usize, limit: usize) -> Room {
+    if data_bytes <= limit {
+        // Buffers alone cause no OOM errors, with one exception, as in Redis: writes are refused if further unread
+        // replies would get their client disconnected at the process's memory limit.
+        let risks_disconnect =
+            server.memory.has_unbounded_replies && super::backpressure::lacks_headroom_for_replies(server);
+        return if risks_disconnect { Room::None } else { Room::Enough };
+    }
+    // Writes are not refused while another thread is about to free memory.
+    if server.keyspace.garbage.pending() > 0 {
+        return Room::Coming;
+    }
+    let excess_bytes = data_bytes - limit;
+    if excess_bytes <= server.keyspace.compression.bytes_in_flight() { Room::Coming } else { Room::None }
 }
 
 /// The memory that eviction keeps within the limit.
 #[derive(Clone, Copy, Default)]
 struct Counted {
+    /// The data, and the pending request if it counts in advance.
     data: usize,
     /// `data` plus the working memory that causes eviction (`Server::displacing_bytes`).
     bytes: usize,
 }
 
+impl Counted {
+    /// Does any working memory count toward the limit?
+    fn includes_buffers(self) -> bool {
+        self.bytes > self.data
+    }
+}
+
 /// Measures the memory that eviction compares with the limit. `request_bytes` of the clients' input count as data.
+/// Also refreshes the threshold of `is_within_limit`, and the keyspace's copy of the working memory.
 fn count(server: &mut Server, request_bytes: usize) -> Counted {
     let usage = server.memory_usage();
     let displacing = server.displacing_bytes(&usage);
     let unfinished = server.clients.usage().unfinished;
+    // The threshold must hold for any client, so it allows for all unfinished requests if they may count as data.
     let counted_max =
         if unfinished > displacing && counts_in_advance(server, unfinished) { unfinished } else { displacing };
-    server.eviction.safe_below = server.memory.data_limit.saturating_add(usage.working - counted_max);
+    let exempt_bytes = usage.working - counted_max;
+    server.eviction.safe_below = server.memory.data_limit.saturating_add(exempt_bytes);
     server.keyspace.working_memory = usage.working;
     // A request that was freed since its client was counted is in neither the allocator's total nor this result.
     let data = if request_bytes == 0 {
@@ -264,14 +389,23 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
     } else {
         (alloc::used_memory() + request_bytes).saturating_sub(usage.working)
     };
-    Counted { data, bytes: data + displacing.saturating_sub(request_bytes) }
+    // The request is one of the buffers behind `displacing`, and must not count twice.
+    let other_buffers = displacing.saturating_sub(request_bytes);
+    Counted { data, bytes: data + other_buffers }
 }
 
 /// Evicts a key, or a record of the lease table if that table exceeds its share of `limit` or no key may be evicted.
+/// Returns false if nothing was evicted.
 #[inline]
 fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usize) -> bool {
     let exceeds_share = keyspace.leases.is_active() && keyspace.leases.evictable_bytes() > limit / LEASE_TABLE_DIVISOR;
-    !exceeds_share && policy.is_some_and(|policy| keyspace.evict_key(policy)) || keyspace.evict_from_lease_table()
+    if !exceeds_share && let Some(policy) = policy {
+        let has_evicted = keyspace.evict_key(policy);
+        if has_evicted {
+            return true;
+        }
+    }
+    keyspace.evict_from_lease_table()
 }
 
 /// The time slice for `renew_access`, in microseconds. A turn that changes the eviction policy runs two slices.
@@ -280,19 +414,30 @@ const RENEW_SLICE_US: u64 = 200;
 /// Converts the keys' access bits (their eviction metadata) after a change of the eviction policy, for one time slice.
 pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
     let start = host.mono_us();
-    while keyspace.renew_access() && host.mono_us() - start < RENEW_SLICE_US {}
+    loop {
+        let has_more = keyspace.renew_access();
+        if !has_more || host.mono_us() - start >= RENEW_SLICE_US {
+            return;
+        }
+    }
 }
 
 /// Moves entries out of sparse pages for one time slice, if `activedefrag` is on and fragmentation is high.
+///
+/// Defragmentation is idle while its share of the time, `running_percent`, is zero. A periodic check of the
+/// fragmentation starts a pass over all keys. At the end of a pass, `end_defrag_pass` starts another or returns to
+/// idle.
 pub fn defragment(server: &mut Server) {
     let now = server.now.mono.0;
     let defrag = &server.keyspace.defrag;
-    if defrag.running_percent == 0 && (!server.config.activedefrag || now < defrag.look_at_us) {
+    let is_idle = defrag.running_percent == 0;
+    let is_check_due = server.config.activedefrag && now >= defrag.look_at_us;
+    if is_idle && !is_check_due {
         return;
     }
     let ignored_bytes = defrag_ignored_bytes(server);
     let defrag = &mut server.keyspace.defrag;
-    if defrag.running_percent == 0 {
+    if is_idle {
         defrag.look_at_us = now + DEFRAG_CHECK_US;
         // A heap this small cannot exceed the threshold, so skip the allocator's statistics, which take microseconds.
         if (server.stats.peak_memory as u64) < ignored_bytes {
@@ -302,7 +447,8 @@ pub fn defragment(server: &mut Server) {
         defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
         defrag.since_us = now;
     }
-    if defragments_at(server).is_none_or(|at| now < at.0) {
+    let is_slice_due = defragments_at(server).is_some_and(|at| now >= at.0);
+    if !is_slice_due {
         return;
     }
     let defrag = &mut server.keyspace.defrag;
@@ -312,30 +458,46 @@ pub fn defragment(server: &mut Server) {
         defrag.look_at_us = now + DEFRAG_CHECK_US;
         defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
     }
-    let start = server.host.mono_us();
-    let slice_us = time_share::slice_us(server, server.config.active_defrag_cycle_us.max(0) as u64);
-    let (is_over, spent) = loop {
-        let is_over = server.keyspace.move_entries(DEFRAG_STEPS);
-        let spent = server.host.mono_us() - start;
-        if is_over || spent >= slice_us {
-            break (is_over, spent);
-        }
-    };
-    let keys = server.keyspace.total_keys() as u64;
-    let defrag = &mut server.keyspace.defrag;
-    let percent_max = match server.stats.busy_rate.per_second() {
-        ..=BUSY_US => 100,
-        _ => DEFRAG_BUSY_PERCENT.max(server.config.active_defrag_cycle_min as u32),
-    };
-    defrag.next_at_us = now + spent * 100 / u64::from(defrag.running_percent.min(percent_max));
-    if !is_over && server.config.activedefrag {
-        return;
+    let is_pass_complete = run_defrag_slice(server);
+    if is_pass_complete || !server.config.activedefrag {
+        end_defrag_pass(server, ignored_bytes);
     }
-    // Another pass over all keys follows if fragmentation is still high and this pass moved over 1 % of the entries.
-    let counts = (defrag.mover.moved, defrag.mover.stayed);
-    let before = std::mem::replace(&mut defrag.before_walk, counts);
-    let moved = counts.0 - before.0;
-    let stayed = counts.1 - before.1;
+}
+
+/// Moves entries for one time slice, and schedules the next slice. Returns whether the pass has visited all keys.
+fn run_defrag_slice(server: &mut Server) -> bool {
+    debug_assert!(server.keyspace.defrag.running_percent > 0, "a running pass has a share of the time");
+    let start_us = server.host.mono_us();
+    let slice_us = time_share::slice_us(server, server.config.active_defrag_cycle_us.max(0) as u64);
+    loop {
+        let is_pass_complete = server.keyspace.move_entries(DEFRAG_STEPS);
+        let spent_us = server.host.mono_us() - start_us;
+        if is_pass_complete || spent_us >= slice_us {
+            schedule_defrag_slice(server, spent_us);
+            return is_pass_complete;
+        }
+    }
+}
+
+/// Schedules the next slice so that the last one, which took `spent_us`, amounts to the allowed share of the time.
+fn schedule_defrag_slice(server: &mut Server, spent_us: u64) {
+    let is_busy = server.stats.busy_rate.per_second() > BUSY_US;
+    let percent_max = if is_busy { DEFRAG_BUSY_PERCENT.max(server.config.active_defrag_cycle_min as u32) } else { 100 };
+    let defrag = &mut server.keyspace.defrag;
+    let percent = defrag.running_percent.min(percent_max);
+    defrag.next_at_us = server.now.mono.0 + spent_us * 100 / u64::from(percent);
+}
+
+/// Ends a pass over the keys. Another follows if fragmentation is still high and this one moved over 1 % of the
+/// entries.
+fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
+    let now = server.now.mono.0;
+    let has_keys = server.keyspace.total_keys() > 0;
+    let defrag = &mut server.keyspace.defrag;
+    let (moved_before, stayed_before) = defrag.before_walk;
+    defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
+    let moved = defrag.mover.moved - moved_before;
+    let stayed = defrag.mover.stayed - stayed_before;
     let is_fruitless = moved * 100 <= moved + stayed;
     defrag.running_percent =
         if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
@@ -343,7 +505,8 @@ pub fn defragment(server: &mut Server) {
         defrag.total_us += now - defrag.since_us;
         // A pass that moved almost nothing postpones the next check. A pass over an empty keyspace does not, because it
         // does not show whether later keys can be moved.
-        defrag.look_at_us = now + if is_fruitless && keys > 0 { DEFRAG_BACKOFF_US } else { DEFRAG_CHECK_US };
+        let delay_us = if is_fruitless && has_keys { DEFRAG_BACKOFF_US } else { DEFRAG_CHECK_US };
+        defrag.look_at_us = now + delay_us;
     }
 }
 
@@ -357,8 +520,11 @@ pub fn defragments_at(server: &Server) -> Option<MonoTime> {
 /// servers, so a small memory limit lowers the value.
 fn defrag_ignored_bytes(server: &Server) -> u64 {
     let configured = server.config.active_defrag_ignore_bytes;
+    if configured != DEFRAG_IGNORE_BYTES_DEFAULT {
+        return configured;
+    }
     let limits = [server.memory.data_limit, server.memory.process_limit].into_iter().filter(|&limit| limit > 0);
-    match limits.min().filter(|_| configured == DEFRAG_IGNORE_BYTES_DEFAULT) {
+    match limits.min() {
         Some(limit) => (limit as u64 / 10).clamp(DEFRAG_IGNORE_BYTES_MIN, configured),
         None => configured,
     }
@@ -368,16 +534,19 @@ fn defrag_ignored_bytes(server: &Server) -> u64 {
 fn defrag_percent(config: &Config, ignored_bytes: u64) -> u32 {
     let stats = alloc::allocator_stats();
     let wasted = stats.active.saturating_sub(stats.allocated);
-    let percent = wasted.saturating_mul(100) / stats.allocated.max(1);
-    let [lower, upper] =
-        [config.active_defrag_threshold_lower, config.active_defrag_threshold_upper].map(|percent| percent as usize);
-    if (wasted as u64) < ignored_bytes || percent < lower {
+    let wasted_percent = wasted.saturating_mul(100) / stats.allocated.max(1);
+    let lower = config.active_defrag_threshold_lower as usize;
+    let upper = config.active_defrag_threshold_upper as usize;
+    if (wasted as u64) < ignored_bytes || wasted_percent < lower {
         return 0;
     }
-    let least = config.active_defrag_cycle_min as usize;
-    let most = config.active_defrag_cycle_max as usize;
-    let above = (percent - lower).min(upper.saturating_sub(lower));
-    (least + most.saturating_sub(least) * above / upper.saturating_sub(lower).max(1)) as u32
+    // The share rises linearly from `cycle_min` at the lower threshold to `cycle_max` at the upper one.
+    let cycle_min = config.active_defrag_cycle_min as usize;
+    let cycle_max = config.active_defrag_cycle_max as usize;
+    let threshold_span = upper.saturating_sub(lower);
+    let above_lower = (wasted_percent - lower).min(threshold_span);
+    let increase = cycle_max.saturating_sub(cycle_min) * above_lower / threshold_span.max(1);
+    (cycle_min + increase) as u32
 }
 
 /// Was memory exhausted when the current request began? The result stays fixed while the request executes, so a
@@ -432,6 +601,7 @@ pub fn evict_clients(server: &mut Server) {
 /// Brings the sum of client memory up to date with one client.
 pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: ClientIndex) {
     clients.recount(index);
+    // Output that an I/O thread holds does not count as far as it only shares the values of keys.
     let borrowed = clients.ext(index).map_or(0, |ext| ext.borrowed_in_flight);
     if let Some(client) = clients.at(index) {
         let bytes = if client.is_gone() { 0 } else { client.memory_bytes() - borrowed.min(client.detached_bytes()) };

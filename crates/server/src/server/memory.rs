@@ -167,12 +167,15 @@ impl Budget {
     /// accounts leave, but at least the account's reserve.
     pub(crate) fn limit_for(&self, account: Account) -> usize {
         let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
-        self.share_of(account, self.bytes - self.slack_bytes).max(self.reserve_of(account) + backlog)
+        let share = self.share_of(account, self.bytes - self.slack_bytes);
+        let reserve = self.reserve_of(account) + backlog;
+        share.max(reserve)
     }
 
     /// Like `limit_for`, for an owner that may use all of the process's free memory.
     pub(crate) fn free_limit_for(&self, account: Account) -> usize {
-        self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes)).max(self.limit_for(account))
+        let share = self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes));
+        share.max(self.limit_for(account))
     }
 
     /// Must the account's owner wait or spill?
@@ -183,7 +186,8 @@ impl Budget {
     /// Whether the owner of `account` must refuse work. It never has to while the account holds at most a quarter of
     /// the budget, whatever the other accounts hold.
     pub(crate) fn is_exhausted(&self, account: Account) -> bool {
-        self.usage.bytes_of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
+        let limit = self.share_of(account, self.bytes).max(self.bytes / 4);
+        self.usage.bytes_of(account) > limit
     }
 
     /// Whether a client with `own_bytes` of unread replies must pause. `unread_bytes` is the length of all clients'
@@ -191,14 +195,23 @@ impl Budget {
     /// client's backlog can take.
     pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
-        unread_bytes.max(self.usage.bytes_of(Account::ClientOutput)) >= limit && own_bytes >= limit / 4 / client_count
+        let total_bytes = unread_bytes.max(self.usage.bytes_of(Account::ClientOutput));
+        if total_bytes < limit {
+            return false;
+        }
+        let own_share = limit / 4 / client_count;
+        own_bytes >= own_share
     }
 
+    /// The part of a budget of `bytes` that the other accounts leave for `account`.
     fn share_of(&self, account: Account, bytes: usize) -> usize {
-        (bytes + self.backlog_bytes + self.cache_stats_bytes)
-            .saturating_sub(self.usage.working - self.usage.bytes_of(account))
+        // The replication backlog and the cache statistics are working memory, but come on top of the budget.
+        let total_bytes = bytes + self.backlog_bytes + self.cache_stats_bytes;
+        let used_by_others = self.usage.working - self.usage.bytes_of(account);
+        total_bytes.saturating_sub(used_by_others)
     }
 
+    /// The bytes that `account` may hold without waiting, whatever the other accounts hold.
     fn reserve_of(&self, account: Account) -> usize {
         /// The minimum reserve for snapshots, which covers the writer's buffers and the smallest window of the scan.
         const SNAPSHOT_RESERVE_MIN: usize = 3 << 20;
@@ -241,14 +254,16 @@ impl Server {
         let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
         let process_bytes = self.memory.pressure.headroom_beside(usage.data + backlog_bytes + cache_stats_bytes);
         let cache_stats_bytes = cache_stats_bytes.min(process_bytes.saturating_sub(BUDGET_MIN));
-        let (firm, unused) = match self.memory.data_limit {
-            0 => (UNLIMITED, 0),
-            limit => (self.working_allowance(), limit.saturating_sub(usage.data)),
-        };
+        // The budget is `working-memory` plus the unused part of the data's limit, as far as the process can hold it.
+        // Without a limit on the data, only the process's limit bounds the budget.
+        let data_limit = self.memory.data_limit;
+        let firm = if data_limit == 0 { UNLIMITED } else { self.working_allowance() };
+        let unused = data_limit.saturating_sub(usage.data);
         let bounded = |bytes: usize| bytes.min(process_bytes).clamp(BUDGET_MIN, UNLIMITED);
         let bytes = bounded(firm.saturating_add(unused));
         let firm_bytes = bounded(firm);
         let slack_bytes = firm_bytes.min(self.working_allowance()) / 4;
+        debug_assert!(firm_bytes <= bytes, "the firm budget is a part of the whole budget");
         Budget { usage, bytes, backlog_bytes, cache_stats_bytes, process_bytes, firm_bytes, slack_bytes }
     }
 
@@ -261,54 +276,82 @@ impl Server {
         }
     }
 
-    /// The working memory that causes eviction, as in Redis: client buffers that pausing cannot bound, in excess of
-    /// `working-memory`. The threshold is lower when the process has little free memory.
+    /// The working memory that counts toward the data's limit, and so evicts keys.
+    ///
+    /// Eviction maintains the invariant `data + displacing_bytes <= data_limit`. The result is the part of
+    /// `unpausable_bytes` above an exemption, so both of these hold once eviction has caught up:
+    ///
+    /// ```text
+    /// data                    <= data_limit
+    /// data + unpausable_bytes <= data_limit + exemption,   where exemption <= working-memory
+    /// ```
+    ///
+    /// Snapshots, replication, the AOF and the replies of paused clients are never part of the result.
+    ///
+    /// The exemption is `working-memory`, or half of the process's free memory if that is less. Two cases modify it:
+    /// - While pausing bounds the client buffers, they evict nothing until they exceed 5/8 of `working-memory`.
+    /// - Otherwise there is no such threshold, and `working-memory` is first subtracted from the free memory.
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
-        // Readers are paused at half of the allowance, before their replies can evict keys.
         let is_unbounded = self.memory.has_unbounded_replies || self.clients.usage().unfinished > allowance / 4;
-        let allowance_min = if is_unbounded { 0 } else { allowance / 8 * 5 };
-        if usage.working <= allowance_min {
+        // Readers are paused at half of the allowance, before their replies reach this threshold.
+        let threshold = if is_unbounded { 0 } else { allowance / 8 * 5 };
+        // Client buffers are a part of the working memory, so they need not be summed in this case.
+        if usage.working <= threshold {
             return 0;
         }
-        let all = self.clients.usage();
-        let paused = self.clients.paused_usage();
-        // Strings that replies share with the keyspace take additional memory only after their keys are deleted.
-        let replies = (all.replies - paused.replies)
-            .max(all.unread - paused.unread)
-            .min(usage.bytes_of(Account::ClientOutput) - paused.replies);
-        let bytes = all.unfinished + replies + usage.bytes_of(Account::Pushes) + usage.bytes_of(Account::Connections);
-        if bytes + paused.replies <= allowance_min {
+        let unpausable_bytes = self.unpausable_bytes(usage);
+        let client_bytes = unpausable_bytes + self.clients.paused_usage().replies;
+        if client_bytes <= threshold {
             return 0;
         }
         // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
-        let spare = self.memory.pressure.headroom_beside(usage.data + usage.working);
+        let free_bytes = self.memory.pressure.headroom_beside(usage.data + usage.working);
         // Unbounded buffers must leave free memory for the next large request or reply.
-        let exempt = if is_unbounded { spare.saturating_sub(allowance) } else { spare };
-        bytes.saturating_sub(allowance.min(exempt / 2))
+        let spare_bytes = if is_unbounded { free_bytes.saturating_sub(allowance) } else { free_bytes };
+        let exemption = allowance.min(spare_bytes / 2);
+        unpausable_bytes.saturating_sub(exemption)
+    }
+
+    /// The client buffers that no pause currently bounds: unfinished requests, the replies of clients that are not
+    /// paused, pushes, and the connections themselves.
+    #[inline]
+    fn unpausable_bytes(&self, usage: &Usage) -> usize {
+        let all = self.clients.usage();
+        let paused = self.clients.paused_usage();
+        let buffer_bytes = all.replies - paused.replies;
+        let unread_bytes = all.unread - paused.unread;
+        // `unread_bytes` includes strings that replies share with the keyspace. Those take additional memory only after
+        // their keys are deleted, so no more is counted than the account holds.
+        let charged_bytes = usage.bytes_of(Account::ClientOutput) - paused.replies;
+        let reply_bytes = buffer_bytes.max(unread_bytes).min(charged_bytes);
+        all.unfinished + reply_bytes + usage.bytes_of(Account::Pushes) + usage.bytes_of(Account::Connections)
     }
 
     /// Derives the limits from the configuration and the host's limit.
     pub(crate) fn follow_memory_limits(&mut self) {
-        let lowest = |one: usize, other: usize| [one, other].into_iter().filter(|&limit| limit > 0).min().unwrap_or(0);
         let config = &mut self.config;
         let memory = &mut self.memory;
-        let process_limit = lowest(memory.host_limit, config.process_memory_limit as usize);
-        if std::mem::replace(&mut memory.process_limit, process_limit) != process_limit {
+        let process_limit = stricter_limit(memory.host_limit, config.process_memory_limit as usize);
+        if memory.process_limit != process_limit {
+            memory.process_limit = process_limit;
             // Probe in this turn, so that `pressure` and the spill threshold follow the new limit at once.
             memory.probe.above = 0;
         }
         if config.maxmemory_percent > 0 {
             config.maxmemory = (memory.process_limit as u128 * u128::from(config.maxmemory_percent) / 100) as u64;
         }
-        memory.data_limit = lowest(config.maxmemory as usize, memory.pressure.data_cap.map_or(0, |cap| cap.max(1)));
+        // A cap is at least one byte, because zero would mean no limit.
+        let data_cap = memory.pressure.data_cap.map_or(0, |cap| cap.max(1));
+        memory.data_limit = stricter_limit(config.maxmemory as usize, data_cap);
         memory.update_gate();
         self.keyspace.process_limit = memory.process_limit;
         self.eviction.safe_below = 0;
         self.memory.budget_bytes = self.memory_budget().bytes;
     }
 
+    /// The memory of the replication log, of full syncs, of the stream from the master, and of the cluster bus.
     fn replication_bytes(&self) -> usize {
         let spooled = self.sharing.as_ref().map_or(0, |sharing| sharing.spool.memory_bytes());
         let received = self.replication.master.as_ref().map_or(0, |master| {
@@ -318,5 +361,13 @@ impl Server {
         let replicas = self.replication.replicas.iter();
         let read: usize = replicas.map(|(_, replica)| replica.read_back.memory_bytes(log::READ_BYTES as usize)).sum();
         self.mem_total_replication_buffers() + spooled + read + received + self.memory.bus_bytes
+    }
+}
+
+/// The lower of two limits, where zero means no limit.
+fn stricter_limit(one: usize, other: usize) -> usize {
+    match (one, other) {
+        (0, limit) | (limit, 0) => limit,
+        _ => one.min(other),
     }
 }
