@@ -5,9 +5,15 @@
 //! batch = meaning u8 | two clocks u32 | database u16 | hint*
 //! hint  = access bits u24 | key length u16 | key
 //! ```
-//! Numbers are little endian. The clocks are those to which the bits refer, on the master.
+//! Numbers are little endian. The clocks are those to which the bits refer, on the master. Only S3-FIFO uses the
+//! second clock.
+//!
+//! An `AccessScan` is either within a pass or between two. The first pass sends all keys. A later pass begins once any
+//! key has been accessed, and sends the keys that were accessed since the previous pass began. A change of the bits'
+//! meaning resets the scan to its first pass.
 
 use super::{AccessPolicy, DbIndex, Keyspace, lru};
+use crate::storage::Table;
 
 /// The size at which a batch is complete. The segment in progress may add to it.
 const BATCH_BYTES: usize = 96 << 10;
@@ -16,6 +22,8 @@ const BATCH_KEYS: usize = 8192;
 /// Longer keys get no hints.
 const KEY_BYTES_MAX: usize = 1024;
 const HEADER_BYTES: usize = 11;
+/// The number of hints whose keys are prefetched together.
+const PREFETCH_KEYS: usize = 16;
 
 /// The meaning of the access bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +55,19 @@ struct Pass {
     accesses: u64,
 }
 
+/// The meaning of a keyspace's access bits, and the current values of the clocks to which they refer.
+#[derive(Clone, Copy)]
+struct AccessClocks {
+    meaning: Meaning,
+    values: [u32; 2],
+}
+
+/// The access bits of one key.
+struct Hint<'a> {
+    key: &'a [u8],
+    bits: u32,
+}
+
 impl AccessScan {
     /// Have the bits of all keys been sent at least once?
     pub fn has_sent_all(&self) -> bool {
@@ -55,83 +76,148 @@ impl AccessScan {
 
     /// Continues the scan, and returns the hints that it has found. None if there are none.
     pub fn next_batch(&mut self, keyspace: &Keyspace) -> Option<Vec<u8>> {
-        let (meaning, clocks) = keyspace.access_clocks();
-        if keyspace.is_renewing_access() || self.current.or(self.previous).is_some_and(|pass| pass.meaning != meaning) {
+        let clocks = keyspace.access_clocks();
+        let latest_pass = self.current.or(self.previous);
+        let has_meaning_changed = latest_pass.is_some_and(|pass| pass.meaning != clocks.meaning);
+        if keyspace.is_renewing_access() || has_meaning_changed {
             *self = AccessScan::default();
             return None;
         }
-        let accesses = keyspace.stats.keyspace_hits.wrapping_add(keyspace.dirty);
-        if self.current.is_none() && self.previous.is_some_and(|pass| pass.accesses == accesses) {
-            return None;
-        }
-        self.current.get_or_insert(Pass { meaning, clock: clocks[0], accesses });
-        let since = self.previous.map(|pass| meaning.age(clocks[0], pass.clock));
-        while let Some(table) = keyspace.dbs.get(self.db).map(|db| db.table()) {
-            let mut batch = vec![meaning as u8];
-            let mut visited = 0;
-            batch.extend(clocks.iter().flat_map(|clock| clock.to_le_bytes()).chain((self.db as u16).to_le_bytes()));
-            let mut next = Some(self.hash).filter(|_| !table.is_empty());
-            while let Some(hash) = next.filter(|_| batch.len() < BATCH_BYTES && visited < BATCH_KEYS) {
-                visited += 1;
-                next = table.for_each_in_segment(hash, |entry| {
-                    visited += 1;
-                    let is_new = since.is_none_or(|since| meaning.age(clocks[0], meaning.time(entry.lru())) <= since);
-                    if is_new && entry.key().len() <= KEY_BYTES_MAX {
-                        let hint = u64::from(entry.lru()) | (entry.key().len() as u64) << 24;
-                        batch.extend_from_slice(&hint.to_le_bytes()[..5]);
-                        batch.extend_from_slice(entry.key());
-                    }
-                });
+        if self.current.is_none() {
+            let accesses = keyspace.stats.keyspace_hits.wrapping_add(keyspace.dirty);
+            let is_unchanged = self.previous.is_some_and(|pass| pass.accesses == accesses);
+            if is_unchanged {
+                return None;
             }
-            (self.db, self.hash) = next.map_or((self.db + 1, 0), |hash| (self.db, hash));
-            if visited > 0 {
-                return Some(batch).filter(|batch| batch.len() > HEADER_BYTES);
-            }
+            self.current = Some(Pass { meaning: clocks.meaning, clock: clocks.values[0], accesses });
         }
+        while let Some(db) = keyspace.dbs.get(self.db) {
+            if db.table().is_empty() {
+                self.advance_to_next_db();
+                continue;
+            }
+            let batch = self.scan_table(db.table(), clocks);
+            let has_hints = batch.len() > HEADER_BYTES;
+            return has_hints.then_some(batch);
+        }
+        // The pass is complete.
         *self = AccessScan { previous: self.current, ..AccessScan::default() };
         None
+    }
+
+    /// Continues the scan in the current database's table until a batch is complete or the table ends. Returns the
+    /// batch, which may consist of its header alone.
+    fn scan_table(&mut self, table: &Table, clocks: AccessClocks) -> Vec<u8> {
+        let meaning = clocks.meaning;
+        let now = clocks.values[0];
+        // The previous pass has already sent the accesses from before its start.
+        let age_max = self.previous.map(|pass| meaning.age(now, pass.clock));
+        let mut batch = batch_header(clocks, self.db as u16);
+        let mut visited = 0;
+        while batch.len() < BATCH_BYTES && visited < BATCH_KEYS {
+            // A segment counts like a key, so that empty segments cannot prolong the step.
+            visited += 1;
+            let next_hash = table.for_each_in_segment(self.hash, |entry| {
+                visited += 1;
+                let age = meaning.age(now, meaning.time(entry.lru()));
+                let is_new = age_max.is_none_or(|age_max| age <= age_max);
+                if is_new && entry.key().len() <= KEY_BYTES_MAX {
+                    let hint = Hint { key: entry.key(), bits: entry.lru() };
+                    hint.emit(&mut batch);
+                }
+            });
+            let Some(next_hash) = next_hash else {
+                self.advance_to_next_db();
+                break;
+            };
+            self.hash = next_hash;
+        }
+        batch
+    }
+
+    fn advance_to_next_db(&mut self) {
+        self.db += 1;
+        self.hash = 0;
+    }
+}
+
+/// Starts a batch for the database `db`.
+fn batch_header(clocks: AccessClocks, db: u16) -> Vec<u8> {
+    let mut batch = Vec::with_capacity(HEADER_BYTES);
+    batch.push(clocks.meaning as u8);
+    for clock in clocks.values {
+        batch.extend_from_slice(&clock.to_le_bytes());
+    }
+    batch.extend_from_slice(&db.to_le_bytes());
+    debug_assert_eq!(batch.len(), HEADER_BYTES);
+    batch
+}
+
+impl Hint<'_> {
+    /// Appends this hint to a batch.
+    #[inline]
+    fn emit(&self, batch: &mut Vec<u8>) {
+        let [bits_low, bits_middle, bits_high, _] = self.bits.to_le_bytes();
+        let [len_low, len_high] = (self.key.len() as u16).to_le_bytes();
+        batch.extend_from_slice(&[bits_low, bits_middle, bits_high, len_low, len_high]);
+        batch.extend_from_slice(self.key);
     }
 }
 
 /// Gives existing keys the access bits in a batch from the master. None if the batch is malformed, or for another
 /// eviction policy.
 pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8]) -> Option<()> {
-    let (&[meaning, a, b, c, d, e, f, g, h, db_low, db_high], mut rest) = batch.split_first_chunk()?;
-    let (own_meaning, own_clocks) = keyspace.access_clocks();
-    let db =
-        keyspace.index_of(u16::from_le_bytes([db_low, db_high]).into()).filter(|_| meaning == own_meaning as u8)?;
-    let clocks = [[a, b, c, d], [e, f, g, h]].map(u32::from_le_bytes);
-    // The wall clocks of two machines differ, so times are shifted. Other clocks are adopted.
-    let shift = match own_meaning {
-        Meaning::Lru | Meaning::Lrm => own_clocks[0].wrapping_sub(clocks[0]),
-        Meaning::Lfu => own_clocks[0].wrapping_sub(clocks[0]) << 8,
+    let (&meaning, rest) = batch.split_first()?;
+    let (&first_clock, rest) = rest.split_first_chunk::<4>()?;
+    let (&second_clock, rest) = rest.split_first_chunk::<4>()?;
+    let (&db, mut rest) = rest.split_first_chunk::<2>()?;
+    let own_clocks = keyspace.access_clocks();
+    if meaning != own_clocks.meaning as u8 {
+        return None;
+    }
+    let db = keyspace.index_of(u16::from_le_bytes(db).into())?;
+    let master_clocks = [u32::from_le_bytes(first_clock), u32::from_le_bytes(second_clock)];
+    let clock_skew = own_clocks.values[0].wrapping_sub(master_clocks[0]);
+    let correction = match own_clocks.meaning {
+        // These bits hold a time on the master's wall clock, which may differ from this machine's. Adding the
+        // difference preserves each key's idle time.
+        Meaning::Lru | Meaning::Lrm => clock_skew,
+        // LFU stores such a time above its 8-bit counter.
+        Meaning::Lfu => clock_skew << 8,
+        // These policies have logical clocks. The replica aligns them with the master's, so the bits apply unchanged.
         Meaning::Queues | Meaning::Adaptive => {
-            keyspace.adopt_access_clocks(clocks);
+            keyspace.adopt_access_clocks(master_clocks);
             0
         }
     };
+    // All hints are parsed first, so that a malformed batch changes no key.
     let mut hints = Vec::new();
-    while let Some(&[a, b, c, len_low, len_high]) = rest.split_off(..5) {
-        let key = rest.split_off(..usize::from(u16::from_le_bytes([len_low, len_high])))?;
-        hints.push((key, u32::from_le_bytes([a, b, c, 0]).wrapping_add(shift)));
+    while let Some(&[bits_low, bits_middle, bits_high, len_low, len_high]) = rest.split_off(..5) {
+        let master_bits = u32::from_le_bytes([bits_low, bits_middle, bits_high, 0]);
+        let key_len = usize::from(u16::from_le_bytes([len_low, len_high]));
+        let key = rest.split_off(..key_len)?;
+        hints.push(Hint { key, bits: master_bits.wrapping_add(correction) });
     }
-    for hints in hints.chunks(16) {
+    for hints in hints.chunks(PREFETCH_KEYS) {
         keyspace.set_access_bits(db, hints);
     }
     Some(())
 }
 
 impl Keyspace {
-    fn access_clocks(&self) -> (Meaning, [u32; 2]) {
-        match (&self.adaptive, self.policy.access) {
-            (Some(adaptive), _) => (Meaning::Adaptive, [adaptive.tick().into(), 0]),
-            (None, AccessPolicy::Lru) => (Meaning::Lru, [lru::lru_clock(self.now), 0]),
-            (None, AccessPolicy::Lrm) => (Meaning::Lrm, [lru::lru_clock(self.now), 0]),
-            (None, AccessPolicy::Lfu) => (Meaning::Lfu, [lru::minutes(self.now), 0]),
-            (None, AccessPolicy::Queues) => (Meaning::Queues, self.queues.ticks()),
+    fn access_clocks(&self) -> AccessClocks {
+        if let Some(adaptive) = &self.adaptive {
+            return AccessClocks { meaning: Meaning::Adaptive, values: [adaptive.tick().into(), 0] };
+        }
+        match self.policy.access {
+            AccessPolicy::Lru => AccessClocks { meaning: Meaning::Lru, values: [lru::lru_clock(self.now), 0] },
+            AccessPolicy::Lrm => AccessClocks { meaning: Meaning::Lrm, values: [lru::lru_clock(self.now), 0] },
+            AccessPolicy::Lfu => AccessClocks { meaning: Meaning::Lfu, values: [lru::minutes(self.now), 0] },
+            AccessPolicy::Queues => AccessClocks { meaning: Meaning::Queues, values: self.queues.ticks() },
         }
     }
 
+    /// Aligns the logical clocks of the adaptive policy or of S3-FIFO with the master's.
     fn adopt_access_clocks(&mut self, clocks: [u32; 2]) {
         match &mut self.adaptive {
             Some(adaptive) => adaptive.adopt_tick(clocks[0] as u16),
@@ -139,15 +225,21 @@ impl Keyspace {
         }
     }
 
-    fn set_access_bits(&mut self, db: DbIndex, hints: &[(&[u8], u32)]) {
-        let hashes: smallvec::SmallVec<[u64; 16]> = hints.iter().map(|hint| self.prefetch_bucket(db, hint.0)).collect();
+    /// Applies the hints whose keys exist. All buckets and then all entries are prefetched first, so that their cache
+    /// misses overlap.
+    fn set_access_bits(&mut self, db: DbIndex, hints: &[Hint<'_>]) {
+        let mut hashes = smallvec::SmallVec::<[u64; PREFETCH_KEYS]>::new();
+        for hint in hints {
+            let hash = self.prefetch_bucket(db, hint.key);
+            hashes.push(hash);
+        }
         for &hash in &hashes {
             self.prefetch_entry(db, hash);
         }
-        for (&(key, bits), hash) in hints.iter().zip(hashes) {
+        for (hint, hash) in hints.iter().zip(hashes) {
             let hash = self.hash_in(db, hash);
-            if let Some(mut found) = self.dbs[usize::from(db.0)].get_mut(hash, key) {
-                found.entry.set_lru(bits);
+            if let Some(mut found) = self.dbs[usize::from(db.0)].get_mut(hash, hint.key) {
+                found.entry.set_lru(hint.bits);
             }
         }
     }
@@ -163,12 +255,13 @@ impl Meaning {
     /// The time from `then` to `now`. The bits of S3-FIFO do not show when they changed, so all keys count as new.
     #[inline]
     fn age(self, now: u32, then: u32) -> u32 {
-        now.wrapping_sub(then)
-            & match self {
-                Meaning::Lru | Meaning::Lrm => 0xff_ffff,
-                Meaning::Lfu | Meaning::Adaptive => 0xffff,
-                Meaning::Queues => 0,
-            }
+        // The clocks wrap around after 24 or 16 bits.
+        let clock_mask = match self {
+            Meaning::Lru | Meaning::Lrm => 0xff_ffff,
+            Meaning::Lfu | Meaning::Adaptive => 0xffff,
+            Meaning::Queues => 0,
+        };
+        now.wrapping_sub(then) & clock_mask
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
 //! exact order of TTLs would evict every short-lived lock as soon as it is taken.
+//!
+//! A *blessed* key (BLESS SET key NO-EVICT) is never evicted. A *spared* key has just been written, and is evicted only
+//! if no other key can be.
 
 use super::spared::Spared;
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
@@ -85,12 +88,11 @@ impl Pool {
         while self.sample_positions.len() <= db {
             self.sample_positions.push([rng.next_u64(), rng.next_u64()]);
         }
-        let later = self.next_place(table);
-        let [next, then] = &mut self.sample_positions[db];
-        let place = std::mem::replace(next, *then);
-        table.prefetch_place(*next);
-        *then = later;
-        place
+        let [current, next] = self.sample_positions[db];
+        let after_next = self.next_place(table);
+        self.sample_positions[db] = [next, after_next];
+        table.prefetch_place(next);
+        current
     }
 
     /// Returns a position to sample in a non-empty table. Random positions would sometimes miss a part of the table for
@@ -98,6 +100,26 @@ impl Pool {
     pub(super) fn next_place(&mut self, table: &Table) -> u64 {
         self.fraction = self.fraction.wrapping_add(POSITION_STEP);
         table.place_at(self.fraction)
+    }
+
+    /// Searches whole batches of a table for an evictable key that is not spared, because single samples miss it if
+    /// nearly all keys are blessed. Stores the key with `hold_key`, and returns whether one was found.
+    fn hold_victim_among_blessed(&mut self, table: &Table, volatile_only: bool) -> bool {
+        const BATCH_KEYS: usize = 64;
+        for _ in 0..BLESSED_BATCHES_MAX {
+            let mut is_found = false;
+            let position = self.next_place(table);
+            table.sample_batch(position, BATCH_KEYS, |_, entry| {
+                if is_evictable(entry, volatile_only) && !self.spared.contains(|| table.hash(entry.key())) {
+                    self.hold_key(entry.key());
+                    is_found = true;
+                }
+            });
+            if is_found {
+                return true;
+            }
+        }
+        false
     }
 
     /// Stores the victim's key.
@@ -111,10 +133,11 @@ impl Pool {
     }
 }
 
-/// Inserts a key into the sorted candidates (best last), if it scores higher than the worst of them.
+/// Inserts a key into the sorted candidates (best last), unless it is already among them. If the pool is full, the key
+/// replaces the worst candidate, but only if it scores higher.
 pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, hash: impl FnOnce() -> u64) {
-    let full = candidates.len() == POOL_SIZE;
-    if full && score <= candidates[0].score {
+    let is_full = candidates.len() == POOL_SIZE;
+    if is_full && score <= candidates[0].score {
         return;
     }
     let hash = hash();
@@ -122,7 +145,8 @@ pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, ha
         return;
     }
     let at = candidates.partition_point(|candidate| candidate.score < score);
-    if full {
+    if is_full {
+        debug_assert!(at > 0, "the key scores higher than the worst candidate");
         candidates.copy_within(1..at, 0);
         candidates[at - 1] = Candidate { score, db, hash };
     } else {
@@ -151,12 +175,17 @@ impl EvictionPolicy {
     }
 
     /// The eviction score of an entry. A greater score is evicted sooner.
-    fn score(self, entry: EntryRef<'_>, keep: &KeyspacePolicy, now: UnixMillis) -> u64 {
+    fn score(self, entry: EntryRef<'_>, keyspace_policy: &KeyspacePolicy, now: UnixMillis) -> u64 {
         match self.order {
             // Idle times are whole seconds. Among keys of the same second, those with short values, such as locks, are
             // evicted last, because they free the least memory.
             VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!entry.has_short_value()),
-            VictimOrder::Lfu => (255 - u64::from(lru::lfu_counter(entry.lru(), keep, now))) << 8 | LFU_TIE_BITS,
+            VictimOrder::Lfu => {
+                let frequency = u64::from(lru::lfu_counter(entry.lru(), keyspace_policy, now));
+                // All tie bits are set, so that a key that is scored again never falls below its randomized sample
+                // score unless its frequency has risen.
+                ((255 - frequency) << 8) | LFU_TIE_BITS
+            }
             VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
             VictimOrder::Random | VictimOrder::Queues | VictimOrder::Adaptive => 0,
         }
@@ -169,13 +198,23 @@ impl EvictionPolicy {
 
 #[inline]
 fn is_evictable(entry: EntryRef<'_>, volatile_only: bool) -> bool {
-    (!volatile_only || entry.expire_at().is_some()) && !entry.is_blessed()
+    if volatile_only && entry.expire_at().is_none() {
+        return false;
+    }
+    !entry.is_blessed()
 }
 
 impl Keyspace {
     /// Evicts one key by this policy; false if there is none to evict.
     pub(crate) fn evict_key(&mut self, policy: EvictionPolicy) -> bool {
-        let is_evicted = self.evict_unspared(policy) || self.evict_pool.spared.clear() && self.evict_unspared(policy);
+        let mut is_evicted = self.evict_unspared(policy);
+        if !is_evicted {
+            // The spared keys are the last resort.
+            let had_spared_keys = self.evict_pool.spared.clear();
+            if had_spared_keys {
+                is_evicted = self.evict_unspared(policy);
+            }
+        }
         self.evict_pool.spared.skip_changes();
         is_evicted
     }
@@ -190,6 +229,7 @@ impl Keyspace {
         self.evict_pool.spared.clear();
     }
 
+    /// Evicts one key that is not spared. Returns false if none was found.
     fn evict_unspared(&mut self, policy: EvictionPolicy) -> bool {
         match policy.order {
             VictimOrder::Random => return self.evict_random(policy.volatile_only),
@@ -201,13 +241,15 @@ impl Keyspace {
         // attempt.
         for _ in 0..3 {
             if self.evict_pool.victims_left == 0 || self.evict_pool.candidates.is_empty() {
-                if !self.fill_pool(policy) {
+                let has_evictable_keys = self.fill_pool(policy);
+                if !has_evictable_keys {
                     return false;
                 }
                 self.evict_pool.victims_left = VICTIMS_PER_BATCH;
             }
             self.evict_pool.victims_left -= 1;
-            if self.evict_best(policy) {
+            let is_evicted = self.evict_best(policy);
+            if is_evicted {
                 return true;
             }
         }
@@ -215,12 +257,15 @@ impl Keyspace {
         self.evict_random(policy.volatile_only)
     }
 
-    /// Evicts the best candidate in the pool. Returns false if none of the candidates still exists.
+    /// Evicts the best candidate in the pool. Returns false if none of the candidates can still be evicted.
     fn evict_best(&mut self, policy: EvictionPolicy) -> bool {
         while let Some(best) = self.evict_pool.candidates.pop() {
             let found = self.dbs[usize::from(best.db.0)].table().get_by_hash(best.hash);
             let is_spared = self.evict_pool.spared.contains(|| best.hash);
-            let Some(entry) = found.filter(|&entry| policy.is_evictable(entry) && !is_spared) else { continue };
+            let Some(entry) = found else { continue };
+            if !policy.is_evictable(entry) || is_spared {
+                continue;
+            }
             let score = policy.score(entry, &self.policy, self.now);
             if score < best.score {
                 // The key was accessed since it was sampled. Reinsert it with its current score, which may still be the
@@ -232,6 +277,8 @@ impl Keyspace {
                 self.prefetch_bucket_of_hash(next.db, next.hash);
             }
             self.evict_pool.hold_key(entry.key());
+            // `known` caches the hash of the current request's key. It holds the victim's hash during the deletion, so
+            // that the victim's key is not hashed again.
             let request_key = std::mem::replace(&mut self.known, KnownKey::new(&self.evict_pool.key, best.hash));
             let is_evicted = self.evict_chosen(best.db);
             self.known = request_key;
@@ -242,15 +289,15 @@ impl Keyspace {
 
     /// Samples every database into the pool; false if none holds an evictable key.
     fn fill_pool(&mut self, policy: EvictionPolicy) -> bool {
-        let mut any = false;
+        let mut has_evictable_keys = false;
         let now = self.now;
-        let keep = self.policy;
+        let keyspace_policy = self.policy;
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt) {
             let eligible = db.evictable(policy.volatile_only);
             if eligible == 0 {
                 continue;
             }
-            any = true;
+            has_evictable_keys = true;
             let pool = &mut self.evict_pool;
             let wanted = policy.samples * VICTIMS_PER_BATCH;
             let mut seen = 0;
@@ -262,52 +309,45 @@ impl Keyspace {
                         seen += 1;
                         let hash = || self.hasher.hash_near(near, entry.key());
                         let tie = if policy.order == VictimOrder::Lfu { self.rng.next_u64() & LFU_TIE_BITS } else { 0 };
-                        offer(&mut pool.candidates, policy.score(entry, &keep, now) ^ tie, DbIndex(index as u16), hash);
+                        let score = policy.score(entry, &keyspace_policy, now) ^ tie;
+                        offer(&mut pool.candidates, score, DbIndex(index as u16), hash);
                     }
                 });
                 if seen >= enough {
                     break;
                 }
             }
+            // If the table yields too few keys with an expiry, the expiry index supplies the rest.
             if seen < enough && policy.volatile_only {
                 for entry in sample_expiring(db, &mut self.rng, wanted - seen) {
                     let hash = || db.table().hash(entry.key());
-                    offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);
+                    let score = policy.score(entry, &keyspace_policy, now);
+                    offer(&mut pool.candidates, score, DbIndex(index as u16), hash);
                 }
             }
         }
-        any
+        has_evictable_keys
     }
 
+    /// Evicts a random key that is not spared. The databases are tried in order, starting at a random one. Returns
+    /// false if no key was found.
     pub(super) fn evict_random(&mut self, volatile_only: bool) -> bool {
         let count = self.occupied.0.len();
         let start = self.rng.below(count as u64) as usize;
         for step in 0..count {
-            let index = usize::from(self.occupied.0[(start + step) % count].0);
-            let db = &self.dbs[index];
-            let eligible = db.evictable(volatile_only);
-            if eligible == 0 || self.exempt.contains(&DbIndex(index as u16)) {
+            let index = self.occupied.0[(start + step) % count];
+            let db = &self.dbs[usize::from(index.0)];
+            if db.evictable(volatile_only) == 0 || self.exempt.contains(&index) {
                 continue;
             }
-            let mut entries = (0..table_attempts(db, volatile_only)).map_while(|_| db.table().random(&mut self.rng));
-            let is_unspared = |entry: &EntryRef<'_>| !self.evict_pool.spared.contains(|| db.table().hash(entry.key()));
-            let found = entries.find(|entry| is_evictable(*entry, volatile_only) && is_unspared(entry));
-            let expiring = || sample_expiring(db, &mut self.rng, 1).find(is_unspared);
-            if let Some(entry) = found.or_else(expiring) {
+            if let Some(entry) = random_victim(db, &self.evict_pool.spared, &mut self.rng, volatile_only) {
                 self.evict_pool.hold_key(entry.key());
-                return self.evict_chosen(DbIndex(index as u16));
+                return self.evict_chosen(index);
             }
-            let pool = &mut self.evict_pool;
-            let mut is_found = false;
-            for _ in (0..BLESSED_BATCHES_MAX).filter(|_| db.blessed(volatile_only) > 0) {
-                db.table().sample_batch(pool.next_place(db.table()), 64, |_, entry| {
-                    if is_evictable(entry, volatile_only) && !pool.spared.contains(|| db.table().hash(entry.key())) {
-                        pool.hold_key(entry.key());
-                        is_found = true;
-                    }
-                });
+            if db.blessed(volatile_only) > 0 {
+                let is_found = self.evict_pool.hold_victim_among_blessed(db.table(), volatile_only);
                 if is_found {
-                    return self.evict_chosen(DbIndex(index as u16));
+                    return self.evict_chosen(index);
                 }
             }
         }
@@ -338,21 +378,42 @@ impl Keyspace {
     }
 }
 
+/// Draws a random evictable entry that is not spared: from the table or, if that fails, from the expiry index.
+fn random_victim<'d>(db: &'d DbState, spared: &Spared, rng: &mut Rng, volatile_only: bool) -> Option<EntryRef<'d>> {
+    let is_spared = |entry: EntryRef<'_>| spared.contains(|| db.table().hash(entry.key()));
+    for _ in 0..table_attempts(db, volatile_only) {
+        let Some(entry) = db.table().random(rng) else { break };
+        if is_evictable(entry, volatile_only) && !is_spared(entry) {
+            return Some(entry);
+        }
+    }
+    sample_expiring(db, rng, 1).find(|&entry| !is_spared(entry))
+}
+
 /// The number of attempts to sample a table that has evictable keys. Zero if those are so rare that sampling the expiry
 /// index is cheaper.
 fn table_attempts(db: &DbState, volatile_only: bool) -> usize {
-    match db.table().len() / db.evictable(volatile_only) {
-        rarity @ ..=RARITY_MAX => 32 * rarity,
-        _ if db.blessed(volatile_only) > 0 => BLESSED_BATCHES_MAX,
-        _ => 0,
+    // One key in `rarity` is evictable.
+    let rarity = db.table().len() / db.evictable(volatile_only);
+    if rarity <= RARITY_MAX {
+        32 * rarity
+    } else if db.blessed(volatile_only) > 0 {
+        BLESSED_BATCHES_MAX
+    } else {
+        0
     }
 }
 
 /// Up to `count` random entries that expire and are not blessed.
 fn sample_expiring<'d>(db: &'d DbState, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'d>> + use<'d> {
     let mut entries = Vec::new();
-    db.table().sample_expiring(rng, count, |entry| entries.extend(Some(entry).filter(|entry| !entry.is_blessed())));
-    // The table visits whole segments. More samples would select the exact order of TTLs.
+    db.table().sample_expiring(rng, count, |entry| {
+        if !entry.is_blessed() {
+            entries.push(entry);
+        }
+    });
+    // The table visits whole segments, so it may yield too many entries. A partial shuffle keeps `count` random ones,
+    // because more samples would make eviction follow the exact order of TTLs.
     let count = count.min(entries.len());
     for index in 0..count {
         let other = index + rng.below((entries.len() - index) as u64) as usize;
